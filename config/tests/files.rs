@@ -57,7 +57,7 @@ fn an_unknown_preset_names_the_one_that_was_meant() {
 }
 
 #[test]
-fn all_that_is_wrong_with_a_preset_is_said_at_once() {
+fn all_preset_errors_are_reported_together() {
     let text = "elecion = \"ballot\"\nheartbeat_ms = 0\nsilence_ms = \"150\"\nwindow_slots = -1\n";
     insta::assert_snapshot!(Behaviour::parse(text, "mine.toml").unwrap_err(), @r#"
     error: the preset has an unknown key `elecion`
@@ -154,7 +154,7 @@ fn a_short_node_file_is_enough() {
 }
 
 #[test]
-fn all_that_is_wrong_with_a_node_file_is_said_at_once() {
+fn all_node_file_errors_are_reported_together() {
     let text = NODE
         .replace("schema = 1", "schema = 2")
         .replace("\"/var/lib/paxos\"", "\"var/lib\"")
@@ -261,8 +261,8 @@ fn insecure_and_invalid_node_settings_are_rejected() {
 #[test]
 fn a_password_in_a_file_is_not_repeated_pitfall_94() {
     let text = NODE.to_owned() + "[security]\npassword = \"hunter2\"\n";
-    let said = NodeConfig::parse(&text, "node.toml").unwrap_err().to_string();
-    assert!(said.contains("`password`") && !said.contains("hunter2"), "{said}");
+    let output = NodeConfig::parse(&text, "node.toml").unwrap_err().to_string();
+    assert!(output.contains("`password`") && !output.contains("hunter2"), "{output}");
 }
 
 #[test]

@@ -182,13 +182,13 @@ impl<'a, C: Change> Driver<'a, C> {
                 break;
             }
             plans.retain(|it| !it.plan.is_empty());
-            let answers = dialog::ask_about_risks(
+            let decisions = dialog::ask_about_risks(
                 self.context,
                 plans,
                 self.change.accepted_risks(),
                 self.request.has_selection,
             );
-            let plans = self.plans_to_execute(answers, applied)?;
+            let plans = self.plans_to_execute(decisions, applied)?;
             if let Err(error) = self.confirm(&plans) {
                 return plans.iter().try_for_each(|it| applied.fail(it.group, error.clone()));
             }
@@ -284,11 +284,11 @@ impl<'a, C: Change> Driver<'a, C> {
     /// postponed plans in `applied`.
     fn plans_to_execute(
         &self,
-        answers: Vec<(Planned<'a>, Consent)>,
+        decisions: Vec<(Planned<'a>, Consent)>,
         applied: &mut Applied<'_>,
     ) -> Result<Vec<Planned<'a>>> {
         let (mut runnable, mut warnings) = (Vec::new(), Vec::new());
-        for (mut planned, consent) in answers {
+        for (mut planned, consent) in decisions {
             match consent {
                 Consent::Given => {}
                 Consent::Declined(error) => {

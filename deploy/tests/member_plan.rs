@@ -116,9 +116,9 @@ fn replace(world: &World, old: &str, new: &str) -> Result<Plan> {
 fn assert_rejected(outcome: Result<Plan>, kind: Kind, words: &[&str]) {
     let error = outcome.expect_err("the plan should be rejected");
     assert_eq!(error.kind, kind, "{error}");
-    let said = format!("{error} {}", error.advice());
+    let output = format!("{error} {}", error.advice());
     for word in words {
-        assert!(said.contains(word), "`{word}` is not in: {said}");
+        assert!(output.contains(word), "`{word}` is not in: {output}");
     }
 }
 

@@ -216,9 +216,9 @@ fn destroy_names_old_data_and_leaves_none_in_a_previous_data_directory() {
     world.of(1).old_data.push("/var/lib/paxos/replaced-20260102T030405Z".to_owned());
     world.of(2).backup = Some("backup-0123456789ab".to_owned());
     world.of(3).backup = Some("backup-of-the-operator".to_owned());
-    let said = text(&destroy(&world).unwrap());
-    assert!(said.contains("old data in /var/lib/paxos/replaced-20260102T030405Z"), "{said}");
-    assert!(said.contains("remove the data of 2 nodes") && !said.contains("n3"), "{said}");
+    let output = text(&destroy(&world).unwrap());
+    assert!(output.contains("old data in /var/lib/paxos/replaced-20260102T030405Z"), "{output}");
+    assert!(output.contains("remove the data of 2 nodes") && !output.contains("n3"), "{output}");
     world.of(3).data_left_in = Some("/srv/old".to_owned());
     assert!(destroy(&world).unwrap_err().to_string().contains("still in /srv/old"));
 }
@@ -239,7 +239,7 @@ fn foreign_and_unreadable_data_is_rejected() {
     assert_plan_rejected(&world, &["n2", "7 files"], "move it away");
 
     let mut world = World::running();
-    world.of(2).data = Data::Broken { said: "identity: bad checksum at byte 12".to_owned() };
+    world.of(2).data = Data::Broken { output: "identity: bad checksum at byte 12".to_owned() };
     assert_plan_rejected(&world, &["n2", "bad checksum at byte 12"], "nothing was changed");
 
     let mut world = World::running();

@@ -89,8 +89,8 @@ fn reboot_is_rejected_for_the_local_machine_or_a_node_that_would_not_restart() {
     let assert_rejected = |change: fn(&mut Facts), says: &str| {
         let mut world = world();
         change(world.of(3));
-        let said = reboot(&world, 3).unwrap_err().to_string();
-        assert!(said.contains(says), "{said}");
+        let output = reboot(&world, 3).unwrap_err().to_string();
+        assert!(output.contains(says), "{output}");
     };
     assert_rejected(
         |it| it.machine = machine("own", "pid:[7]"),
@@ -108,7 +108,7 @@ fn reboot_is_rejected_for_the_local_machine_or_a_node_that_would_not_restart() {
     assert_rejected(|it| it.has_invalid_settings = true, "access.toml");
     assert_rejected(|it| it.data = Data::Blank, "is no longer in");
     assert_rejected(
-        |it| it.data = Data::Broken { said: "bad identity".to_owned() },
+        |it| it.data = Data::Broken { output: "bad identity".to_owned() },
         "bad identity",
     );
     assert_rejected(

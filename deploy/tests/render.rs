@@ -52,8 +52,8 @@ fn docker_compose_understands_the_project() {
         }
         asked += 1;
         let output = run(&["-f", path.to_str().unwrap(), "config"]).unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{tool:?}: {said}");
+        let result = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{tool:?}: {result}");
         let text = String::from_utf8_lossy(&output.stdout);
         for service in ["n1:", "n3:", "client2:"] {
             assert!(text.contains(service), "{tool:?} lost {service}\n{text}");

@@ -101,8 +101,11 @@ fn minority_waits_for_no_leader_and_names_recover() {
     let mut world = crashing();
     world.facts.retain(|id, _| *id == 1);
     world.inventory.hosts.truncate(1);
-    let said = text(&skip(&world, &["n2", "n3"]).unwrap());
-    assert!(said.contains("`paxosctl recover`") && !said.contains("wait for a leader"), "{said}");
+    let output = text(&skip(&world, &["n2", "n3"]).unwrap());
+    assert!(
+        output.contains("`paxosctl recover`") && !output.contains("wait for a leader"),
+        "{output}"
+    );
 }
 
 #[test]

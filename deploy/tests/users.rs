@@ -22,7 +22,7 @@ enum Fault {
     /// The next change is lost, as when the leader dies.
     LosesRequest,
     /// The next change takes effect, but the node reports an error.
-    LosesAnswer,
+    LosesResponse,
     Stopped,
     /// The node does not count connections.
     OldRelease,
@@ -64,8 +64,8 @@ impl Node for FakeNode {
             (Fault::NoQuorum, _) => (1, "no leader"),
             (_, "list") => (0, ""),
             (Fault::RejectsChanges, _) => (3, "bad rule"),
-            (fault @ (Fault::LosesRequest | Fault::LosesAnswer), _) => {
-                if fault == Fault::LosesAnswer {
+            (fault @ (Fault::LosesRequest | Fault::LosesResponse), _) => {
+                if fault == Fault::LosesResponse {
                     apply(&mut list, &words);
                 }
                 self.fault.set(Fault::None);
@@ -160,8 +160,8 @@ async fn one_host_cannot_pretend_a_removal_or_hide_a_user() {
 }
 
 #[tokio::test]
-async fn change_takes_effect_once_if_requests_or_answers_are_lost() {
-    for fault in [Fault::LosesRequest, Fault::LosesAnswer] {
+async fn change_takes_effect_once_if_requests_or_responses_are_lost() {
+    for fault in [Fault::LosesRequest, Fault::LosesResponse] {
         for count in [1, 3] {
             let nodes = cluster(&vec![fault; count]);
             change(&nodes, "web", add("second")).await.unwrap();

@@ -28,9 +28,9 @@ pub(crate) fn steps_of(plan: &Plan, id: u32) -> Vec<Step> {
 
 pub(crate) fn assert_plan_rejected(world: &World, says: &[&str], hint: &str) {
     let error = world.plan().unwrap_err();
-    let said = error.to_string();
+    let output = error.to_string();
     for word in says {
-        assert!(said.contains(word), "{word} is not in: {said}");
+        assert!(output.contains(word), "{word} is not in: {output}");
     }
     assert!(error.advice().to_string().contains(hint), "{error:?}");
 }

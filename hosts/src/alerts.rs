@@ -125,8 +125,8 @@ mod tests {
                 "schema = 1\ncluster.name = 'demo'\n[[host]]\nname = 'n1'\nid = 1\n\
                  address = '10.0.0.1'\n{before}[monitoring.alerts]\n{table}"
             );
-            let said = crate::parse(&text, "mine.toml", "/".as_ref()).unwrap_err().to_string();
-            assert!(said.contains(expected), "{said}");
+            let output = crate::parse(&text, "mine.toml", "/".as_ref()).unwrap_err().to_string();
+            assert!(output.contains(expected), "{output}");
         }
     }
 }

@@ -64,8 +64,8 @@ mod tests {
         ] {
             let text =
                 format!("{}\n[backup]\n{table}", include_str!("../inventories/loopback.toml"));
-            let said = crate::parse(&text, "mine.toml", "/".as_ref()).unwrap_err().to_string();
-            assert!(said.contains(expected), "{said}");
+            let output = crate::parse(&text, "mine.toml", "/".as_ref()).unwrap_err().to_string();
+            assert!(output.contains(expected), "{output}");
         }
     }
 }

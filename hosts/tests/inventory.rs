@@ -178,9 +178,9 @@ fn two_spellings_of_one_address_are_one_machine() {
     let text = "schema = 1\n[cluster]\nname = \"demo\"\n".to_owned()
         + &host(1, "fd00::12")
         + &host(2, "fd00:0:0:0:0:0:0:12");
-    let said = complaints(&text);
-    assert!(said.contains("hosts n1 and n2 would both listen on port"), "{said}");
-    assert!(said.contains("--> mine.toml:8:1"), "the error is not at the second host: {said}");
+    let output = complaints(&text);
+    assert!(output.contains("hosts n1 and n2 would both listen on port"), "{output}");
+    assert!(output.contains("--> mine.toml:8:1"), "the error is not at the second host: {output}");
 }
 
 #[test]

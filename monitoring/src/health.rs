@@ -148,7 +148,8 @@ pub enum State {
     /// The node or its host is alive, but its status cannot be read from this machine.
     Unreadable,
     /// The status request timed out. The node may still be running.
-    NoAnswer,
+    #[serde(rename = "no-answer")]
+    NoResponse,
     /// The host responds to neither HTTP nor ssh, and no peer is connected to the node.
     Unreachable,
     /// The host responds, but the node is not running.

@@ -14,22 +14,22 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream};
 
 /// Maximum size of a response body.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     pub code: u16,
     pub text: String,
 }
 
 /// Sends a GET request on a new connection, with the timeout `within`.
-pub async fn get(address: &str, path: &str, within: Duration) -> io::Result<Answer> {
+pub async fn get(address: &str, path: &str, within: Duration) -> io::Result<Response> {
     send(TcpStream::connect(address), request_for(path)?, within).await
 }
 
 /// Like [`get`], for an address of this machine. The request is also sent from that address,
 /// because the node may not recognize its machine's other addresses.
-pub async fn get_local(address: SocketAddr, path: &str, within: Duration) -> io::Result<Answer> {
+pub async fn get_local(address: SocketAddr, path: &str, within: Duration) -> io::Result<Response> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.bind((address.ip(), 0).into())?;
     send(socket.connect(address), request_for(path)?, within).await
@@ -46,36 +46,36 @@ pub async fn send<S: AsyncRead + AsyncWrite + Unpin>(
     connect: impl Future<Output = io::Result<S>>,
     request: Request<String>,
     within: Duration,
-) -> io::Result<Answer> {
+) -> io::Result<Response> {
     let timeout_text = format!("no response within {} ms", within.as_millis());
-    let answer = tokio::time::timeout(within, async { exchange(connect.await?, request).await });
-    answer.await.unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, timeout_text)))
+    let response = tokio::time::timeout(within, async { exchange(connect.await?, request).await });
+    response.await.unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, timeout_text)))
 }
 
-/// Sends `request` on `stream`, and reads a response of at most [`ANSWER_BYTES_MAX`].
+/// Sends `request` on `stream`, and reads a response of at most [`RESPONSE_BYTES_MAX`].
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<String>,
-) -> io::Result<Answer> {
+) -> io::Result<Response> {
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.map_err(describe)?;
-    let read_answer = async {
+    let read_response = async {
         let mut response = sender.send_request(request).await.map_err(describe)?;
         let mut body = Vec::new();
         while let Some(frame) = response.frame().await {
             body.extend_from_slice(&frame.map_err(describe)?.into_data().unwrap_or_default());
-            if body.len() > ANSWER_BYTES_MAX {
+            if body.len() > RESPONSE_BYTES_MAX {
                 let text = "the response is too large to come from a node";
                 return Err(io::Error::new(ErrorKind::InvalidData, text));
             }
         }
         let text = String::from_utf8_lossy(&body).into_owned();
-        Ok(Answer { code: response.status().as_u16(), text })
+        Ok(Response { code: response.status().as_u16(), text })
     };
     // hyper transfers data only while its connection is polled.
     tokio::select! {
         biased;
-        answer = read_answer => answer,
+        result = read_response => result,
         Err(error) = drive(connection) => Err(describe(error)),
     }
 }
@@ -101,18 +101,18 @@ mod tests {
 
     use super::*;
 
-    /// Sends a request to a server that responds with `answer` and closes the connection.
-    async fn get_from_server(answer: &[u8]) -> io::Result<Answer> {
+    /// Sends a request to a server that responds with `response` and closes the connection.
+    async fn get_from_server(response: &[u8]) -> io::Result<Response> {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
         let serve = async {
             let (mut stream, _) = listener.accept().await?;
             // Read the request first. Otherwise, closing the connection would reset it.
             stream.read_exact(&mut [0; b"GET / HTTP/1.0\r\n\r\n".len()]).await?;
-            stream.write_all(answer).await
+            stream.write_all(response).await
         };
-        let (served, answer) = tokio::join!(serve, get(&address, "/", Duration::from_secs(60)));
-        served.and(answer)
+        let (served, response) = tokio::join!(serve, get(&address, "/", Duration::from_secs(60)));
+        served.and(response)
     }
 
     #[tokio::test]
@@ -126,13 +126,14 @@ mod tests {
 
     #[tokio::test]
     async fn complete_page_that_is_not_utf8_is_accepted() {
-        let answer = get_from_server(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ncaf\xe9").await;
-        assert_eq!(answer.unwrap(), Answer { code: 200, text: "caf\u{fffd}".to_owned() });
+        let response =
+            get_from_server(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ncaf\xe9").await;
+        assert_eq!(response.unwrap(), Response { code: 200, text: "caf\u{fffd}".to_owned() });
     }
 
     #[tokio::test]
     async fn page_that_is_cut_off_is_an_error() {
-        let answer = get_from_server(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ncaf").await;
-        assert_eq!(answer.unwrap_err().kind(), ErrorKind::UnexpectedEof);
+        let response = get_from_server(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ncaf").await;
+        assert_eq!(response.unwrap_err().kind(), ErrorKind::UnexpectedEof);
     }
 }

@@ -67,7 +67,7 @@ impl Failure {
     pub(crate) fn and_by_ssh(self, ssh: Failure) -> Failure {
         let text = format!("{self}; ssh: {ssh}");
         match (self, ssh) {
-            (_, Failure::Loading(said)) => Failure::Loading(said),
+            (_, Failure::Loading(message)) => Failure::Loading(message),
             // The node responded over HTTP, so it must be running.
             (Failure::Forbidden(_), _) => Failure::Forbidden(text),
             (Failure::Unexpected(_), _) => Failure::Unexpected(text),

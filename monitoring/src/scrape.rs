@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::http::{self, Answer};
+use crate::http::{self, Response};
 use crate::sample::{Failure, Reading, Sample, Target, Via};
 
 /// Maximum size of a `/status` response. Nodes fetch their peers' statuses, and maliciously crafted
@@ -66,17 +66,17 @@ async fn scrape(
 ) -> Sample {
     let address = &target.http;
     let http_timeout = if fallback.is_some() { deadlines.http } else { deadlines.http_only };
-    let answer = http::get(address, "/status", http_timeout).await;
-    let by_http = answer
+    let response = http::get(address, "/status", http_timeout).await;
+    let by_http = response
         .map_err(|error| failure(address, &error))
-        .and_then(|answer| status_page(address, answer));
+        .and_then(|response| status_page(address, response));
     let outcome = match (by_http, fallback) {
         (Ok(page), _) => Reading::from_page(&target, &page, Via::Http),
         (Err(failure @ Failure::Loading(_)), _) | (Err(failure), None) => Err(failure),
         (Err(failure), Some(fallback)) => {
             let by_ssh = timeout_at(start + deadlines.total, fallback(target.clone())).await;
-            let no_answer = format!("no response within {} ms", deadlines.total.as_millis());
-            match by_ssh.unwrap_or(Err(Failure::Silent(no_answer))) {
+            let no_response = format!("no response within {} ms", deadlines.total.as_millis());
+            match by_ssh.unwrap_or(Err(Failure::Silent(no_response))) {
                 Ok(page) => Reading::from_page(&target, &page, Via::Ssh),
                 Err(by_ssh) => Err(failure.and_by_ssh(by_ssh)),
             }
@@ -100,13 +100,13 @@ fn failure(address: &str, error: &io::Error) -> Failure {
 }
 
 /// Returns the body of a `/status` response, or the reason why the node did not return its status.
-fn status_page(address: &str, answer: Answer) -> Result<String, Failure> {
-    let first_line = answer.text.lines().next().unwrap_or_default();
-    match answer.code {
-        200 if answer.text.len() > STATUS_BYTES_MAX => Err(Failure::Unexpected(format!(
+fn status_page(address: &str, response: Response) -> Result<String, Failure> {
+    let first_line = response.text.lines().next().unwrap_or_default();
+    match response.code {
+        200 if response.text.len() > STATUS_BYTES_MAX => Err(Failure::Unexpected(format!(
             "{address}: the response is too large to be a node status"
         ))),
-        200 => Ok(answer.text),
+        200 => Ok(response.text),
         403 => {
             // Omit the node's explanation of `scrape_from`, because `paxosctl` explains this
             // setting in a hint.

@@ -284,7 +284,7 @@ golden! {
         leaderless(s);
         kill(s, 3);
     };
-    nobody_answers: 3, |s| (1..=3).for_each(|id| kill(s, id));
+    no_node_responds: 3, |s| (1..=3).for_each(|id| kill(s, id));
     a_leader_that_chooses_nothing_is_not_available: 3, |s| {
         for id in [1, 3] {
             kill(s, id);

@@ -27,20 +27,20 @@ fn target(id: u32, http: String) -> Target {
     Target { node: format!("n{id}"), id, host: "h".into(), http }
 }
 
-/// Starts a server that handles connections sequentially. `answer` returns the response for a path.
-/// The server then closes the connection.
-fn server(answer: impl Fn(&str) -> String + Send + 'static) -> String {
+/// Starts a server that handles connections sequentially. `handler` returns the response for a
+/// path. The server then closes the connection.
+fn server(handler: impl Fn(&str) -> String + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         for stream in listener.incoming().take(4) {
-            serve(stream.unwrap(), &answer);
+            serve(stream.unwrap(), &handler);
         }
     });
     address
 }
 
-fn serve(mut stream: TcpStream, answer: &impl Fn(&str) -> String) {
+fn serve(mut stream: TcpStream, handler: &impl Fn(&str) -> String) {
     let mut head = Vec::new();
     let mut byte = [0];
     while !head.ends_with(b"\r\n\r\n") {
@@ -52,7 +52,7 @@ fn serve(mut stream: TcpStream, answer: &impl Fn(&str) -> String) {
     let request = String::from_utf8(head).unwrap();
     let path = request.split(' ').nth(1).unwrap();
     // An error means that the client has closed the connection.
-    let _ = stream.write_all(answer(path).as_bytes());
+    let _ = stream.write_all(handler(path).as_bytes());
 }
 
 fn response(code: u16, body: &str) -> String {
@@ -79,7 +79,7 @@ fn closed() -> String {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn dead_and_silent_nodes_delay_no_other_answer() {
+async fn dead_and_hung_nodes_do_not_delay_the_others() {
     let (_listener, silent) = silent();
     let targets = [
         target(1, node(1)),
@@ -119,7 +119,7 @@ async fn dead_and_silent_nodes_delay_no_other_answer() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn only_nodes_without_an_http_answer_are_read_through_ssh() {
+async fn only_nodes_without_an_http_response_are_read_through_ssh() {
     let (_listener, silent) = silent();
     let asked = Arc::new(AtomicUsize::new(0));
     let fallback: Fallback = {

@@ -55,7 +55,7 @@ fn measure(security: PeerSecurity, len: usize, window: u64, host: u8) -> f64 {
         Configuration { members: members.collect(), store_version: 1, ..Configuration::default() };
     let [one, two] = &nodes;
     std::thread::scope(|threads| {
-        threads.spawn(|| run(two, &configuration, security, answer));
+        threads.spawn(|| run(two, &configuration, security, reply_to_accepts));
         let ask = async |links, events| ask(links, events, len, window).await;
         run(one, &configuration, security, ask)
     })
@@ -100,22 +100,22 @@ async fn ask(links: Links, mut events: LinkEvents, len: usize, window: u64) -> f
         Message::Accept { ballot: Ballot::ZERO, slot: Slot(slot), value, chosen_below: Slot(1) }
     };
     let start = Instant::now();
-    let (mut sent, mut answered) = (0, 0);
+    let (mut sent, mut reply_count) = (0, 0);
     while start.elapsed() < EACH {
-        while sent - answered < window {
+        while sent - reply_count < window {
             sent += 1;
             assert_eq!(links.send(to, &accept(sent)), Sent::Queued);
         }
         links.flush();
         let Some(LinkEvent::Received { frames, .. }) = events.recv().await else { continue };
-        answered += frames.len() as u64;
+        reply_count += frames.len() as u64;
     }
-    let rate = answered as f64 / start.elapsed().as_secs_f64();
+    let rate = reply_count as f64 / start.elapsed().as_secs_f64();
     links.close().await;
     rate
 }
 
-async fn answer(links: Links, mut events: LinkEvents) {
+async fn reply_to_accepts(links: Links, mut events: LinkEvents) {
     while let Some(event) = events.recv().await {
         let (from, frames) = match event {
             LinkEvent::Disconnected(_) => break,

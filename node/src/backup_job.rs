@@ -33,7 +33,7 @@ use crate::os::clock;
 use crate::snapshot::backup::{self, Coverage};
 use crate::status::backup_files::JobFiles;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const SERVES_WITHIN: Duration = Duration::from_secs(30);
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(3600);
 /// The job fails if a snapshot's progress stays at the same percentage for this long.
@@ -115,7 +115,8 @@ impl Job<'_> {
     }
 
     async fn read_own_page(&self) -> Option<NodeStatus> {
-        let page = monitoring::http::get_local(self.config.listen.http, "/status", ANSWER_WITHIN);
+        let page =
+            monitoring::http::get_local(self.config.listen.http, "/status", RESPONSE_TIMEOUT);
         serde_json::from_str(&page.await.ok()?.text).ok()
     }
 
@@ -188,8 +189,8 @@ impl Job<'_> {
                     percent = coverage.percent;
                     moved = Instant::now();
                 }
-                answer if moved.elapsed() > PROGRESS_WITHIN => {
-                    answer?;
+                response if moved.elapsed() > PROGRESS_WITHIN => {
+                    response?;
                     break;
                 }
                 _ => {}
@@ -222,7 +223,7 @@ impl Job<'_> {
 
     fn ask<T: DeserializeOwned>(&self, request: &Request) -> Result<T> {
         let words = request.words();
-        Ok(serde_json::from_value(admin::call(&self.config.data_dir, &words, ANSWER_WITHIN)?)?)
+        Ok(serde_json::from_value(admin::call(&self.config.data_dir, &words, RESPONSE_TIMEOUT)?)?)
     }
 }
 

@@ -345,7 +345,7 @@ impl Data {
         }
         // The tick may have rejected a blocking command, which frees its element for another
         // client.
-        self.blocking.forget_answered_waiters(&mut self.clients);
+        self.blocking.remove_completed_waiters(&mut self.clients);
         let may_wake = self.blocking.has_touched_keys() && !self.has_dropped_store;
         effects.more = self.reads.confirmed.has_ready() || may_wake;
         self.monitors.send_lines(&mut self.clients.table, &mut self.clients.statistics.activity);

@@ -138,7 +138,7 @@ pub async fn run(
             biased;
             Some(order) = orders.recv() => match order {
                 Order::SetOpen(is_open, done) => done(handle.thread.borrow_mut().set_open(is_open)),
-                Order::Users(request, answer) => handle.thread.borrow_mut().data.request_users(&request, answer),
+                Order::Users(request, responder) => handle.thread.borrow_mut().data.request_users(&request, responder),
                 Order::ReplaceTls(tls) => handle.thread.borrow_mut().replace_tls(tls),
                 Order::CloseConnections => handle.thread.borrow_mut().begin_stop(clock::now()),
                 Order::Sleep(time) => std::thread::sleep(time),
@@ -197,7 +197,7 @@ impl DataThread {
         self.data.turn(now, &mut self.news, &mut self.effects);
         for deferred in self.data.take_deferred() {
             if let Some(spec) = self.data.resume(now, &deferred) {
-                self.answer(now, deferred.id, spec, deferred.command.as_command());
+                self.execute_locally(now, deferred.id, spec, deferred.command.as_command());
             }
             self.effects.more = true;
         }

@@ -181,14 +181,14 @@ pub struct Report {
 }
 
 /// A callback that receives the reply to an operator's [`store::UsersRequest`].
-pub struct UsersAnswer(Box<dyn FnOnce(UsersOutcome<'_>) + Send>);
+pub struct UsersReply(Box<dyn FnOnce(UsersOutcome<'_>) + Send>);
 
 /// The users after the request, and the number of connections to this node per password.
 pub type UsersOutcome<'a> = Result<(&'a Users, BTreeMap<LoginId, u32>), UsersError>;
 
-impl UsersAnswer {
-    pub fn new(receive: impl FnOnce(UsersOutcome<'_>) + Send + 'static) -> UsersAnswer {
-        UsersAnswer(Box::new(receive))
+impl UsersReply {
+    pub fn new(receive: impl FnOnce(UsersOutcome<'_>) + Send + 'static) -> UsersReply {
+        UsersReply(Box::new(receive))
     }
 
     pub fn send(self, outcome: UsersOutcome<'_>) {
@@ -196,7 +196,7 @@ impl UsersAnswer {
     }
 }
 
-impl std::fmt::Debug for UsersAnswer {
+impl std::fmt::Debug for UsersReply {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("UsersReply")
     }

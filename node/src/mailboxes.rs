@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 
 use crate::client_tls::ClientTls;
-use crate::exchange::{ToConsensus, ToData, UsersAnswer};
+use crate::exchange::{ToConsensus, ToData, UsersReply};
 use store::UsersRequest;
 
 /// How long after [`Order::CloseConnections`] the node starts rejecting requests that are still
@@ -32,7 +32,7 @@ pub enum Order {
     /// connections closed.
     SetOpen(bool, Box<dyn FnOnce(usize) + Send>),
     /// Lists or changes the users.
-    Users(UsersRequest, UsersAnswer),
+    Users(UsersRequest, UsersReply),
     /// Replaces the client port's TLS settings. `None` disables TLS.
     ReplaceTls(Option<ClientTls>),
     /// Replies to the requests already received, then closes all connections.

@@ -132,7 +132,7 @@ const EXIT_DATA: u8 = 74;
 const EXIT_SETTINGS: u8 = 78;
 
 /// Timeout for the reply to an admin request.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
 const PAGE_WITHIN: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
@@ -237,13 +237,13 @@ fn run(cli: Cli) -> Result<ExitCode> {
                 let file = Some(std::path::absolute(&path)?.display().to_string());
                 words = Request::Reload { file }.words();
             }
-            let answer = admin::call(&config.data_dir, &words, ANSWERED_WITHIN)?;
-            say(&serde_json::to_string_pretty(&answer)?);
+            let response = admin::call(&config.data_dir, &words, ADMIN_TIMEOUT)?;
+            say(&serde_json::to_string_pretty(&response)?);
         }
         Some(Verb::Get { page }) => {
-            let answer = get(&config, &page)?;
-            say(answer.text.trim_end());
-            if answer.code != 200 {
+            let response = get(&config, &page)?;
+            say(response.text.trim_end());
+            if response.code != 200 {
                 return Ok(ExitCode::FAILURE);
             }
         }
@@ -282,16 +282,16 @@ fn check_small_files(config: &NodeConfig, path: &Path, identity: &Identity) -> R
 }
 
 /// `paxosctl` queries the HTTP endpoints this way if ssh does not allow port forwarding.
-fn get(config: &NodeConfig, page: &str) -> Result<monitoring::http::Answer> {
+fn get(config: &NodeConfig, page: &str) -> Result<monitoring::http::Response> {
     if !page.starts_with('/') || page.contains(char::is_whitespace) {
         bail!("unknown endpoint `{page}`; use /metrics, /status, /healthz or /readyz");
     }
     // If the node listens on 0.0.0.0 or [::], Linux connects to the loopback address.
     let address = config.listen.http;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let answer = runtime.block_on(monitoring::http::get_local(address, page, PAGE_WITHIN));
+    let response = runtime.block_on(monitoring::http::get_local(address, page, PAGE_WITHIN));
     let doing = || format!("cannot get {page} from {address}: check that the node is running");
-    answer.with_context(doing)
+    response.with_context(doing)
 }
 
 fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> {
@@ -412,11 +412,11 @@ mod tests {
             child.current_dir(&dir);
             child.args(["--exact", "tests::a_panic_in_any_task_or_thread_ends_the_process"]);
             let output = child.arg("--nocapture").env(PANICS_IN, place).output().expect("run it");
-            let said = String::from_utf8_lossy(&output.stderr);
-            assert_eq!(output.status.signal(), Some(6), "{place}: {} {said}", output.status);
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            assert_eq!(output.status.signal(), Some(6), "{place}: {} {stderr}", output.status);
             let trace = std::fs::read_to_string(dir.path().join("data/trace/node.000001.log"));
             let reason = format!("a broken invariant in {place}");
-            assert!(said.contains(&reason) && trace.unwrap().contains(&reason), "{said}");
+            assert!(stderr.contains(&reason) && trace.unwrap().contains(&reason), "{stderr}");
         }
     }
 

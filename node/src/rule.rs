@@ -59,7 +59,7 @@ rules::names! {
     SecondPostponementIsRejected,
     PostponedWriteKeepsItsSeed,
     LinkWritesOnlyInChunks,
-    ChunkCarriesAnsweredReplies,
+    ChunkCarriesPrecomputedReplies,
     ChunkEndsBeforeBlockingCommand,
     TransactionWithSelectEndsChunk,
     RejectedTransactionRetriesAlone,

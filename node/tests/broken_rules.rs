@@ -103,7 +103,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     SecondPostponementIsRejected: dry_runs::write_that_turns_endless_after_its_dry_run_gets_busy,
     PostponedWriteKeepsItsSeed: long_requests::long_branch_of_a_script_keeps_its_chance,
     LinkWritesOnlyInChunks: chunks::write_outside_a_chunk_ends_the_link_behind_the_earlier_replies,
-    ChunkCarriesAnsweredReplies: chunks::transaction_has_all_its_replies_at_every_node,
+    ChunkCarriesPrecomputedReplies: chunks::transaction_has_all_its_replies_at_every_node,
     ChunkEndsBeforeBlockingCommand:
         chunks::chunk_ends_before_a_command_that_needs_the_ordinary_path,
     TransactionWithSelectEndsChunk: chunks::transaction_has_all_its_replies_at_every_node,
@@ -111,7 +111,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         blocks::full_leader_executes_a_deleting_transaction_with_a_producer_behind_it,
     OnlySleepersTimeOut: delivery::pop_in_a_batch_gets_its_element_after_its_timeout,
     PopWithoutElementSleepsAgain: delivery::pop_that_finds_nothing_in_the_log_sleeps_again,
-    KeysAreCheckedAtSleep: delivery::woken_reader_keeps_waiting_while_the_leader_does_not_answer_it,
+    KeysAreCheckedAtSleep: delivery::woken_reader_keeps_waiting_while_the_leader_is_not_responding,
     KeysAreCheckedAfterSnapshot: waiting::waiter_survives_a_snapshot_but_a_subscriber_is_closed,
     NewPopYieldsToOlderWaiters: waiting::pop_behind_its_own_push_does_not_overtake_a_waiting_client,
     LeftElementWakesNextWaiter:
@@ -230,7 +230,7 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     ChunkIsSettledBeforeItIsRepeated: moves::write_whose_reply_is_lost_is_executed_once,
     ChunkIsSettledBeforeItIsRepeated: moves::late_copy_of_a_moved_write_is_not_executed,
     ChunkWaitsForEarlierReplies: moves::repeated_read_does_not_see_the_write_behind_it,
-    SettledRepliesArePassedOnOnce: moves::partly_answered_pipeline_gets_each_reply_once,
+    SettledRepliesArePassedOnOnce: moves::pipeline_interrupted_between_replies_gets_each_reply_once,
     UnknownOutcomeClosesClient: moves::client_is_closed_if_no_node_has_the_reply_to_its_write,
     MoveBreaksWatch: moves::transaction_aborts_if_its_watched_key_has_changed_before_a_move,
     MoveRepeatsQueuedCommands: moves::open_transaction_moves_with_its_commands,
@@ -250,7 +250,7 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     ClosedSharedLinkIsSettled: moves::shared_writes_are_executed_once_wherever_their_link_breaks,
     SettleSkipsRepliesOfOthers: moves::shared_writes_are_executed_once_wherever_their_link_breaks,
     ClientSettlesOnlyItsCommand: neighbours::reply_that_no_node_keeps_costs_its_neighbour_nothing,
-    PartlyAnsweredClientKeepsItsChunk:
+    ChunkIsKeptUntilAllRepliesArrive:
         shared_blocks::shared_pipelines_are_executed_once_wherever_their_link_breaks,
     HangUpVoidsPostponedChunk: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     PauseIsNoTimeout: neighbours::bulk_load_behind_a_long_script_survives_its_half_close,

@@ -19,7 +19,7 @@ fn write(site: &Site, name: &str, count: usize) {
 /// quorum.
 fn write_at(site: &Site, ids: &[u32]) {
     for id in ids {
-        until(&format!("a write on n{id}"), || site.answers(*id, "SET k v\r\n", "+OK"));
+        until(&format!("a write on n{id}"), || site.replies_with(*id, "SET k v\r\n", "+OK"));
     }
 }
 
@@ -39,9 +39,9 @@ fn wait_for_heartbeats(site: &Site, from: u32, to: u32) {
 }
 
 fn assert_fenced(process: Process) {
-    let (code, said) = process.ended();
-    assert_eq!(code, Some(74), "{said}");
-    assert!(said.contains("n1 is fenced") && said.contains("member rebuild n1"), "{said}");
+    let (code, output) = process.ended();
+    assert_eq!(code, Some(74), "{output}");
+    assert!(output.contains("n1 is fenced") && output.contains("member rebuild n1"), "{output}");
 }
 
 /// Only n2 has the latest writes. n1 and n3 could form a quorum without them.
@@ -62,14 +62,14 @@ fn only_witness_fences_an_older_copy_for_good() {
 
     let [one, _three] = [1, 3].map(|id| site.start(id, &[]));
     assert_fenced(one);
-    until("all writes on n3", || site.answers(3, "DBSIZE\r\n", ":101"));
+    until("all writes on n3", || site.replies_with(3, "DBSIZE\r\n", ":101"));
     drop(two);
     assert_fenced(site.start(1, &[]));
 
     std::fs::remove_dir_all(data_dir).unwrap();
     std::fs::rename(right, data_dir).unwrap();
     let _one = site.start(1, &[]);
-    until("all writes on n1", || site.answers(1, "DBSIZE\r\n", ":101"));
+    until("all writes on n1", || site.replies_with(1, "DBSIZE\r\n", ":101"));
 }
 
 /// Kills all processes, as in a power failure on all machines.
@@ -124,17 +124,17 @@ fn a_node_with_another_history_stops() {
     write(&site, "again", 10);
     assert!(!site.has("lost39"), "the copy was not stale");
 
-    let (code, said) = site.start(2, &[]).ended();
-    assert_eq!(code, Some(74), "{said}");
+    let (code, output) = site.start(2, &[]).ended();
+    assert_eq!(code, Some(74), "{output}");
     for words in
         ["the nodes hold different data", "continued from a stale disk", "member replace n2"]
     {
-        assert!(said.contains(words), "`{words}` is missing: {said}");
+        assert!(output.contains(words), "`{words}` is missing: {output}");
     }
     assert_fenced(one);
     // n2 has the only copy of the lost writes, so a snapshot from n3 must never replace its data.
-    let (code, said) = site.start(2, &[]).ended();
-    assert!(code == Some(74) && said.contains("n1 ran on a stale disk"), "{said}");
+    let (code, output) = site.start(2, &[]).ended();
+    assert!(code == Some(74) && output.contains("n1 ran on a stale disk"), "{output}");
     assert!(!site.ask(2, &["backup", "survey"]).status.success());
     assert!(site.ask(2, &["backup", "survey", "--even-if-outvoted"]).status.success());
 }
@@ -165,10 +165,10 @@ mod alone_on_machine {
         wait_for_heartbeats(&site, 2, 3);
         let copied = site.start_copy(&copy, 1);
         until("the copy to be rejected", || {
-            let said = copied.said();
-            said.contains("two processes claim to be") && said.contains("connected to n2")
+            let output = copied.stderr_log();
+            output.contains("two processes claim to be") && output.contains("connected to n2")
         });
         write(&site, "after", 20);
-        assert!(!copied.said().contains("this node leads"), "{}", copied.said());
+        assert!(!copied.stderr_log().contains("this node leads"), "{}", copied.stderr_log());
     }
 }

@@ -42,7 +42,7 @@ fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
     client.write_all(b"SET before 1\r\nAPPEND bad 1\r\nSET after 1\r\n").unwrap();
     // Each reply proves that the node has served its connections once more.
     for _ in 0..3 {
-        until("a reply", || site.answers(1, "SELECT 0\r\n", "+OK"));
+        until("a reply", || site.replies_with(1, "SELECT 0\r\n", "+OK"));
     }
     let mut nodes = [first, start(2)];
     let crash = eventually("a crash attributed to the request", || {
@@ -70,13 +70,13 @@ fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
     let _nodes = [1, 2].map(start);
     let filler = format!("SET filler {}\r\n", "x".repeat(40_000));
     for _ in 0..16 {
-        until("a write", || site.answers(1, &filler, "+OK"));
+        until("a write", || site.replies_with(1, &filler, "+OK"));
     }
     // Node 3 has never run, and was not told to skip the request.
     let _third = start(3);
     for id in 1..=3 {
-        until("the other writes", || site.answers(id, "EXISTS before after\r\n", ":2"));
-        until("no skipped write", || site.answers(id, "EXISTS bad\r\n", ":0"));
+        until("the other writes", || site.replies_with(id, "EXISTS before after\r\n", ":2"));
+        until("no skipped write", || site.replies_with(id, "EXISTS bad\r\n", ":0"));
         assert_eq!(report(&site, id).crash, None);
     }
     assert!(skip(&site, 3, "999.1.1.0.0").contains("stop the node first"));
@@ -127,9 +127,9 @@ fn crash_in_a_chunk_names_its_command_and_no_gateway_repeats_it_after_the_skip()
         assert_eq!(skip(&site, id, &crash.position.to_string()), "");
     }
     let _nodes = [1, 2].map(start);
-    until("no skipped write", || site.answers(1, "EXISTS k bad\r\n", ":0"));
-    let answer = eventually("a reply", || ask_on_link(&site, &Request::Settle(id), ""));
-    assert_eq!(answer, kind::UNKNOWN);
+    until("no skipped write", || site.replies_with(1, "EXISTS k bad\r\n", ":0"));
+    let reply = eventually("a reply", || ask_on_link(&site, &Request::Settle(id), ""));
+    assert_eq!(reply, kind::UNKNOWN);
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn crash_in_a_chunk_names_its_command_and_no_gateway_repeats_it_after_the_skip()
 fn crashes_in_a_replay_name_their_cause_but_allow_no_skip() {
     let site = Site::format();
     let [first, _second] = [1, 2].map(|id| site.start(id, &[]));
-    until("a write", || site.answers(1, "SETRANGE k 0 v\r\n", ":1"));
+    until("a write", || site.replies_with(1, "SETRANGE k 0 v\r\n", ":1"));
     drop(first);
     let segmentation_fault = Cause::Signal(libc::SIGSEGV as u8);
     for (how, cause) in [
@@ -146,9 +146,9 @@ fn crashes_in_a_replay_name_their_cause_but_allow_no_skip() {
         ("pointer", Some(segmentation_fault)),
     ] {
         for _ in 0..4 {
-            let (code, said) =
+            let (code, output) =
                 site.start(1, &[("PAXOS_CRASH", &format!("SETRANGE {how}"))]).ended();
-            assert_eq!(code, None, "{said}");
+            assert_eq!(code, None, "{output}");
         }
         assert_eq!(report(&site, 1).crash.map(|crash| crash.cause), cause, "{how}");
     }
@@ -156,7 +156,7 @@ fn crashes_in_a_replay_name_their_cause_but_allow_no_skip() {
     assert!(skip(&site, 1, &position).contains("has already applied slot"));
 
     let first = site.start(1, &[]);
-    until("the write", || site.answers(1, "EXISTS k\r\n", ":1"));
+    until("the write", || site.replies_with(1, "EXISTS k\r\n", ":1"));
     assert_eq!(report(&site, 1).crash, None);
 
     // A snapshot proves that the request was executed, even if the `applying` file is lost.

@@ -41,9 +41,9 @@ fn each_broken_data_directory_has_its_reason() {
         assert_eq!(site.diagnose(1), None);
         accident(&site);
         assert_eq!(site.diagnose(1), Some(reason), "before starting");
-        let (code, said) = site.start(1, &[]).ended();
-        assert_ne!(code, Some(0), "{said}");
-        assert_eq!(site.diagnose(1), Some(reason), "{said}");
+        let (code, output) = site.start(1, &[]).ended();
+        assert_ne!(code, Some(0), "{output}");
+        assert_eq!(site.diagnose(1), Some(reason), "{output}");
     }
 }
 
@@ -66,7 +66,7 @@ fn error_of_the_last_process_is_reported_until_a_start_succeeds() {
 
     drop(other_process);
     let node = site.start(1, &[]);
-    eventually("node startup", || node.said().contains("node started").then_some(()));
+    eventually("node startup", || node.stderr_log().contains("node started").then_some(()));
     assert_eq!(site.diagnose(1), None);
 }
 

@@ -1,12 +1,12 @@
 //! Tests of writes, transactions, chunks and key expiry across leader changes, restarts and
 //! snapshots. The nodes run without sockets, so every test is a deterministic sequence of events.
 
-mod answering;
 pub(crate) mod blocks;
 pub(crate) mod chunks;
 pub(crate) mod cluster;
 mod cold_start;
 pub(crate) mod delivery;
+mod dispatch;
 pub(crate) mod dry_runs;
 mod events;
 pub(crate) mod forwarding;

@@ -8,7 +8,7 @@ use node::data::clients::ClientId;
 use node::status::metrics::Op;
 use paxos::Message;
 use proof::check::{Limits, Verdict, linearizable};
-use proof::history::{Action, Answer, History, Operation, Outcome};
+use proof::history::{Action, History, Operation, Outcome, Response};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -28,7 +28,7 @@ fn follower_reads_what_the_leader_has_written() {
 
 /// No time passes in this test, so no heartbeat tells the follower which slots are chosen.
 #[test]
-fn follower_answers_without_waiting_for_a_heartbeat() {
+fn follower_replies_without_waiting_for_a_heartbeat() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let (at_leader, at_follower) = (cluster.client(leader), cluster.client(follower));
     for (place, client, line, reply) in [
@@ -303,7 +303,7 @@ impl Run {
             let node = &mut self.cluster.nodes[client.place];
             let value = node.data.store.peek(key.as_bytes()).to_vec();
             let reply = if value.is_empty() { Reply::Null } else { Reply::bulk(value) };
-            return node.data.clients.answer(client.session, Op::Read, &reply);
+            return node.data.clients.reply_immediately(client.session, Op::Read, &reply);
         }
         self.cluster.send(client.place, client.session, &line);
     }
@@ -323,12 +323,12 @@ impl Run {
             (_, error) if error.starts_with('-') && error != "-1" && error != "$-1" => {
                 Outcome::Failed
             }
-            (Action::Get, "$-1") => Outcome::Ok(Answer::Value(None)),
+            (Action::Get, "$-1") => Outcome::Ok(Response::Value(None)),
             (Action::Get, value) => {
                 let value = value.trim_start_matches('$').to_owned();
-                Outcome::Ok(Answer::Value(Some(value.into())))
+                Outcome::Ok(Response::Value(Some(value.into())))
             }
-            _ => Outcome::Ok(Answer::Stored),
+            _ => Outcome::Ok(Response::Stored),
         };
     }
 }

@@ -25,8 +25,8 @@ fn format_can_be_repeated_after_the_disk_was_too_small() {
         let script = format!("trap '' XFSZ; ulimit -f {blocks}; exec \"$0\" \"$@\"");
         let mut limited = Command::new("sh");
         limited.args(["-c", &script]).arg(format.get_program()).args(format.get_args());
-        let said = String::from_utf8(limited.output().unwrap().stderr).unwrap();
-        assert!(said.contains("File too large"), "{blocks} blocks: {said}");
+        let output = String::from_utf8(limited.output().unwrap().stderr).unwrap();
+        assert!(output.contains("File too large"), "{blocks} blocks: {output}");
 
         let again = format.output().unwrap();
         assert!(again.status.success(), "{}", String::from_utf8_lossy(&again.stderr));

@@ -42,15 +42,15 @@ fn diverged_node_stops_and_refuses_to_restart() {
     // Start the node twice, because an operator, or a supervisor that ignores the exit code, may
     // restart it.
     for starts in 1..=2 {
-        let (code, said) = site.start(3, &[]).ended();
-        assert_eq!(code, Some(EXIT_DATA), "{said}");
+        let (code, output) = site.start(3, &[]).ended();
+        assert_eq!(code, Some(EXIT_DATA), "{output}");
         for words in [
             "differs from the data of the other members: after slot 64",
             "paxosctl member replace n3",
         ] {
-            assert!(said.contains(words), "`{words}` is missing: {said}");
+            assert!(output.contains(words), "`{words}` is missing: {output}");
         }
-        assert_eq!(said.contains("node started"), starts == 1, "{said}");
+        assert_eq!(output.contains("node started"), starts == 1, "{output}");
         assert_eq!(site.diagnose(3), Some(Reason::Diverged));
     }
     // The log itself is wrong, so even a different release fails before it contacts the peers.
@@ -64,11 +64,11 @@ fn blame_another_release(config: &NodeConfig) {
 }
 
 fn expect_rejected_replay(site: &Site, id: u32) {
-    let (code, said) = site.start(id, &[]).ended();
-    assert_eq!(code, Some(EXIT_DATA), "{said}");
-    assert!(!said.contains("node started"), "{said}");
+    let (code, output) = site.start(id, &[]).ended();
+    assert_eq!(code, Some(EXIT_DATA), "{output}");
+    assert!(!output.contains("node started"), "{output}");
     // A failed rollback is still recognized by its message.
-    assert_eq!(api::node_texts::reason_in(&said), Reason::ReplayMismatch, "{said}");
+    assert_eq!(api::node_texts::reason_in(&output), Reason::ReplayMismatch, "{output}");
     assert_eq!(site.diagnose(id), Some(Reason::ReplayMismatch));
 }
 
@@ -97,7 +97,7 @@ fn another_release_does_not_load_the_incorrect_snapshot_of_a_diverged_node() {
     skip_first_write(config, FORMER_MEMBER);
     let alone = site.start(3, &[]);
     until("a snapshot starts", || site.ask(3, &["admin", "snapshot", "65"]).status.success());
-    until("a wrong snapshot", || alone.said().contains("snapshot written"));
+    until("a wrong snapshot", || alone.stderr_log().contains("snapshot written"));
     drop(alone);
     let _others = [site.start(1, &[]), site.start(2, &[])];
     until("a write without n3", || site.set("before"));
@@ -106,7 +106,7 @@ fn another_release_does_not_load_the_incorrect_snapshot_of_a_diverged_node() {
     std::fs::remove_file(config.data_dir.join("skipped")).unwrap();
     blame_another_release(config);
     let _repaired = site.start(3, &[]);
-    until("n3 serves all keys", || site.answers(3, "EXISTS key before\r\n", ":2"));
+    until("n3 serves all keys", || site.replies_with(3, "EXISTS key before\r\n", ":2"));
     assert!(!config.data_dir.join("outvoted").exists());
 }
 
@@ -119,9 +119,13 @@ mod alone_on_machine {
     fn write_just_before_a_stop_of_all_nodes_is_checked_by_each_replay() {
         let site = Site::format();
         let nodes = [1, 2, 3].map(|id| site.start(id, &[]));
-        until("all nodes serve", || (1..=3).all(|id| site.answers(id, "EXISTS key\r\n", ":0")));
-        assert!(site.answers(1, "SET key value\r\n", "+OK"));
-        until("all nodes have it", || (1..=3).all(|id| site.answers(id, "EXISTS key\r\n", ":1")));
+        until("all nodes serve", || {
+            (1..=3).all(|id| site.replies_with(id, "EXISTS key\r\n", ":0"))
+        });
+        assert!(site.replies_with(1, "SET key value\r\n", "+OK"));
+        until("all nodes have it", || {
+            (1..=3).all(|id| site.replies_with(id, "EXISTS key\r\n", ":1"))
+        });
         for node in &nodes {
             node.signal("TERM");
         }
@@ -145,10 +149,10 @@ fn node_that_finds_writes_of_its_clone_stops() {
         write_log(config, NodeId(3), b"from the clone");
     }
     let mut others = [site.start(1, &[]), site.start(2, &[])];
-    let (code, said) = site.start(3, &[]).ended();
-    assert_eq!(code, Some(EXIT_DATA), "{said}");
+    let (code, output) = site.start(3, &[]).ended();
+    assert_eq!(code, Some(EXIT_DATA), "{output}");
     for words in ["writes from another process of this node", "n3 is fenced"] {
-        assert!(said.contains(words), "`{words}` is missing: {said}");
+        assert!(output.contains(words), "`{words}` is missing: {output}");
     }
     until("a write without n3", || site.set("later"));
     assert!(others.iter_mut().all(Process::is_running));
@@ -162,9 +166,9 @@ fn removed_node_and_empty_directory_do_not_start() {
     std::fs::remove_dir_all(&wiped.data_dir).unwrap();
     std::fs::create_dir(&wiped.data_dir).unwrap();
     for (id, words) in [(2, "removed by configuration 7"), (3, "paxosctl member rebuild")] {
-        let (code, said) = site.start(id, &[]).ended();
-        assert_eq!(code, Some(EXIT_NO_NODE), "{said}");
-        assert!(said.contains(words), "{said}");
+        let (code, output) = site.start(id, &[]).ended();
+        assert_eq!(code, Some(EXIT_NO_NODE), "{output}");
+        assert!(output.contains(words), "{output}");
     }
 }
 

@@ -21,8 +21,8 @@ fn raise(site: &Site, wanted: &str) {
     let mut heard = String::new();
     until(wanted, || {
         (1..=3).any(|id| {
-            let answer = site.ask(id, &words);
-            heard = String::from_utf8([answer.stdout, answer.stderr].concat()).unwrap();
+            let reply = site.ask(id, &words);
+            heard = String::from_utf8([reply.stdout, reply.stderr].concat()).unwrap();
             heard.contains(wanted)
         })
     });
@@ -61,11 +61,11 @@ fn store_version_is_raised_when_all_members_support_it() {
     // An operator restarts n3 with the older release. It must exit, because it does not support the
     // new store version.
     drop(upgraded);
-    let (code, said) = site.start(3, &[]).ended();
-    assert_eq!(code, Some(1), "{said}");
+    let (code, output) = site.start(3, &[]).ended();
+    assert_eq!(code, Some(1), "{output}");
     let words =
         format!("requires store version {NEXT}, but this release supports only up to {CURRENT}");
-    assert!(said.contains(&words), "{said}");
+    assert!(output.contains(&words), "{output}");
     let _upgraded = site.start(3, &newer);
     until("n3 again", || in_effect(&site, 3) == Some(NEXT));
 }

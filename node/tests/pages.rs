@@ -58,7 +58,7 @@ fn connect(address: SocketAddr) -> TcpStream {
 
 /// Sends raw bytes, and reads until the server closes the connection.
 fn raw(address: SocketAddr, request: &[u8]) -> String {
-    read_answer(send(address, request))
+    read_response(send(address, request))
 }
 
 fn send(address: SocketAddr, request: &[u8]) -> TcpStream {
@@ -68,18 +68,18 @@ fn send(address: SocketAddr, request: &[u8]) -> TcpStream {
     stream
 }
 
-fn read_answer(mut stream: TcpStream) -> String {
-    let mut answer = Vec::new();
-    if let Err(error) = stream.read_to_end(&mut answer) {
+fn read_response(mut stream: TcpStream) -> String {
+    let mut response = Vec::new();
+    if let Err(error) = stream.read_to_end(&mut response) {
         assert_ne!(error.kind(), ErrorKind::WouldBlock, "the server kept the connection open");
     }
-    String::from_utf8_lossy(&answer).into_owned()
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 fn get(address: SocketAddr, path: &str) -> (String, String) {
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    let answer = raw(address, request.as_bytes());
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a response has headers");
+    let response = raw(address, request.as_bytes());
+    let (head, body) = response.split_once("\r\n\r\n").expect("a response has headers");
     (head.to_owned(), body.to_owned())
 }
 
@@ -105,8 +105,8 @@ fn promtool_accepts_the_metrics_page() {
     };
     promtool.stdin.take().unwrap().write_all(page.as_bytes()).unwrap();
     let output = promtool.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && said.is_empty(), "promtool check metrics: {said}");
+    let result = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && result.is_empty(), "promtool check metrics: {result}");
 }
 
 #[test]
@@ -212,12 +212,12 @@ fn malformed_requests_are_closed_and_valid_ones_are_served() {
     ];
     // All requests wait for the timeout concurrently.
     for stream in requests.map(|request| send(address, request)) {
-        let answer = read_answer(stream);
-        assert!(!answer.starts_with("HTTP/1.1 200"), "{answer}");
+        let response = read_response(stream);
+        assert!(!response.starts_with("HTTP/1.1 200"), "{response}");
     }
     latest_status.store(status());
-    let answer = raw(address, b"GET /healthz HTTP/1.0\r\n\r\n");
-    assert!(answer.ends_with("\r\n\r\nok\n"), "{answer}");
+    let response = raw(address, b"GET /healthz HTTP/1.0\r\n\r\n");
+    assert!(response.ends_with("\r\n\r\nok\n"), "{response}");
 }
 
 /// An attacker opens more idle connections than the node keeps open. A load balancer must still get
@@ -244,10 +244,10 @@ fn idle_connections_do_not_block_the_health_pages() {
 /// A client sends many requests and reads nothing. At most one response may be buffered in the
 /// kernel.
 #[test]
-fn kernel_keeps_few_unread_answers() {
+fn unread_responses_do_not_pile_up_in_the_kernel() {
     let (address, _latest_status) = start(HEADER_TIMEOUT);
-    let answers = raw(address, &b"GET /runbook HTTP/1.1\n\n".repeat(200));
-    assert_eq!(answers.matches("HTTP/1.1 200").count(), 1);
+    let responses = raw(address, &b"GET /runbook HTTP/1.1\n\n".repeat(200));
+    assert_eq!(responses.matches("HTTP/1.1 200").count(), 1);
 }
 
 #[test]

@@ -256,8 +256,8 @@ fn hello_of(disk: &Disk, to: NodeId, process: u64) -> Hello {
 }
 
 /// Impersonates a member without TLS: accepts connections on the address of `disk`, and replies to
-/// each hello with `answer`. Returns the open connections.
-fn play(disk: &Disk, answer: impl Fn(Hello) -> Frame + 'static) -> Rc<RefCell<Vec<TcpStream>>> {
+/// each hello with `reply`. Returns the open connections.
+fn play(disk: &Disk, reply: impl Fn(Hello) -> Frame + 'static) -> Rc<RefCell<Vec<TcpStream>>> {
     let listener = std::net::TcpListener::bind(disk.config.listen.peer).expect("listen");
     listener.set_nonblocking(true).expect("non-blocking");
     let listener = TcpListener::from_std(listener).expect("listener");
@@ -273,7 +273,7 @@ fn play(disk: &Disk, answer: impl Fn(Hello) -> Frame + 'static) -> Rc<RefCell<Ve
                     None => assert_ne!(stream.read_buf(decoder.spare()).await.expect("read"), 0),
                 }
             };
-            stream.write_all(&bytes_of(&answer(hello))).await.expect("reply");
+            stream.write_all(&bytes_of(&reply(hello))).await.expect("reply");
             streams.borrow_mut().push(stream);
         }
     });

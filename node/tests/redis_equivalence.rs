@@ -428,7 +428,7 @@ fn missing_features_are_named_in_errors_and_are_not_listed() {
 /// `paxosctl import` uses the `unsupported` flag to find out which commands do not work here.
 #[test]
 fn rejected_commands_have_the_unsupported_flag() {
-    let is_local = |spec: &&Spec| matches!(spec.handler, Handler::Answer(_));
+    let is_local = |spec: &&Spec| matches!(spec.handler, Handler::Local(_));
     for spec in specs().filter(is_local).filter(|spec| spec.name != "quit") {
         let mut command = words(&spec.name.replace('|', " "));
         command.resize(spec.arity.unsigned_abs() as usize, b"1".to_vec());

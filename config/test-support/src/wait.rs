@@ -33,9 +33,9 @@ pub mod blocking {
         let began = Instant::now();
         loop {
             let asked = Instant::now();
-            let answer = ask();
-            if answer.is_some() || began.elapsed() >= wait_timeout {
-                return answer;
+            let value = ask();
+            if value.is_some() || began.elapsed() >= wait_timeout {
+                return value;
             }
             // Back off as the wait goes on. Back off further if the check is expensive, such as
             // running `paxosctl`, because it takes CPU time from the servers it is waiting for.
@@ -48,7 +48,7 @@ pub mod blocking {
     #[track_caller]
     pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
         match within(wait_timeout(), ask) {
-            Some(answer) => answer,
+            Some(value) => value,
             None => panic!("timed out after {:?}: {what}", wait_timeout()),
         }
     }

@@ -80,7 +80,7 @@ async fn client(
         };
         sender = sender.ready().await?;
         call(&mut sender, method, &message).await?;
-        stopwatch.answered(due, 1);
+        stopwatch.record_replies(due, 1);
     }
     Ok(())
 }

@@ -50,17 +50,17 @@ fn round_trip() -> io::Result<Duration> {
     let (mut server, _) = listener.accept()?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let answering = std::thread::spawn(move || {
+    let responder = std::thread::spawn(move || {
         let mut request = [0; REQUEST_BYTES];
         while server.read_exact(&mut request).is_ok() && server.write_all(b"+OK\r\n").is_ok() {}
     });
-    let mut answer = [0; 5];
+    let mut reply = [0; 5];
     let median = median(ROUND_TRIPS, |_| {
         client.write_all(&[b'v'; REQUEST_BYTES])?;
-        client.read_exact(&mut answer)
+        client.read_exact(&mut reply)
     });
     drop(client);
-    answering.join().expect("the responder thread does not panic");
+    responder.join().expect("the responder thread does not panic");
     median
 }
 

@@ -288,20 +288,20 @@ impl Client {
         Ok(Client { stream, input: vec![0; 64 << 10] })
     }
 
-    /// Runs a greedy client, counting completed requests in `answered`. Returns only if the
+    /// Runs a greedy client, counting completed requests in `completed`. Returns only if the
     /// connection fails.
     async fn be_greedy(
         mut self,
         request: Bytes,
         manner: Manner,
-        answered: Arc<AtomicU64>,
+        completed: Arc<AtomicU64>,
     ) -> Result<()> {
         let address = self.stream.peer_addr()?;
         loop {
             match manner {
                 Manner::Reads(_) => {
                     self.ask(&request).await?;
-                    answered.fetch_add(1, Relaxed);
+                    completed.fetch_add(1, Relaxed);
                 }
                 Manner::ReadsNothing(_) => {
                     self.stream.write_all(&request).await?;

@@ -148,7 +148,7 @@ impl Client {
                     }
                 }
             }
-            stopwatch.answered(due, operations);
+            stopwatch.record_replies(due, operations);
         }
         Ok(())
     }

@@ -265,8 +265,8 @@ pub fn description(verb: &str, new: &MemberConfig) -> Vec<String> {
 /// Runs `paxos-node admin member …` on node `at`. Returns its output or its error message.
 pub fn member(cluster: &LocalCluster, at: u32, words: &[impl AsRef<str>]) -> Result<Value, String> {
     let words = ["admin", "member"].into_iter().chain(words.iter().map(AsRef::as_ref));
-    let answer = ask_node(&cluster.nodes[at as usize - 1], words)?;
-    Ok(serde_json::from_str(&answer).expect("JSON"))
+    let response = ask_node(&cluster.nodes[at as usize - 1], words)?;
+    Ok(serde_json::from_str(&response).expect("JSON"))
 }
 
 /// Runs `paxos-node admin …` on node `at`. Returns its output or its error message.
@@ -288,10 +288,10 @@ pub async fn repaired_count(cluster: &LocalCluster, id: u32) -> u64 {
 /// Triggers a scrub on a node and waits until all its files are intact. Returns its
 /// [`repaired_count`].
 pub async fn scrub(cluster: &LocalCluster, id: u32) -> u64 {
-    let answer: Value = serde_json::from_str(&admin(cluster, id, "scrub").unwrap()).unwrap();
+    let response: Value = serde_json::from_str(&admin(cluster, id, "scrub").unwrap()).unwrap();
     until("the files are intact", async || {
         let now = status_of(cluster, id).await.scrub.unwrap();
-        Some(now.finished_count) >= answer["finished_count"].as_u64() && now.corrupt_count == 0
+        Some(now.finished_count) >= response["finished_count"].as_u64() && now.corrupt_count == 0
     })
     .await;
     repaired_count(cluster, id).await

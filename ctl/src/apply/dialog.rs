@@ -89,7 +89,7 @@ pub(super) fn ask_about_risks<'a>(
     let mut ask_once = |risks| {
         earlier_answers.entry(risks).or_insert_with_key(|it| confirm_risks(context, it)).clone()
     };
-    let mut answers = Vec::new();
+    let mut decisions = Vec::new();
     for planned in plans {
         let is_service = matches!(planned.group, Group::Service(_));
         let is_postponable =
@@ -112,9 +112,9 @@ pub(super) fn ask_about_risks<'a>(
         } else {
             Consent::Given
         };
-        answers.push((planned, consent));
+        decisions.push((planned, consent));
     }
-    answers
+    decisions
 }
 
 /// Prompts for those risks of a plan that `--allow` does not cover. `--yes` is not sufficient.

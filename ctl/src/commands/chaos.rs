@@ -307,11 +307,11 @@ impl Run<'_> {
             true => "writes continued without a pause".to_owned(),
             false => format!("no write was acknowledged for {:.1} s", pause.as_secs_f64()),
         };
-        let unanswered = (counts_after.unknown + counts_after.failed
+        let failed_count = (counts_after.unknown + counts_after.failed
             - counts_before.unknown
             - counts_before.failed) as usize;
-        if unanswered > 0 {
-            noticed += &format!(", {} failed", counted(unanswered, "direct request"));
+        if failed_count > 0 {
+            noticed += &format!(", {} failed", counted(failed_count, "direct request"));
         }
         let moves = self.gateway.move_count() - moves_before;
         if moves > 0 {

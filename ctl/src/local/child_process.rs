@@ -52,9 +52,9 @@ fn start_spawner_thread() -> mpsc::Sender<Order> {
     std::thread::Builder::new()
         .name("spawner".to_owned())
         .spawn(move || {
-            for (mut command, answer) in inbox {
+            for (mut command, response) in inbox {
                 // An error only means that the caller is no longer waiting for the child.
-                let _ = answer.send(command.spawn());
+                let _ = response.send(command.spawn());
             }
         })
         .expect("the system can create a thread");

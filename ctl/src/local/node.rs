@@ -186,8 +186,8 @@ pub async fn metric(http: SocketAddr, name: &str) -> Option<f64> {
 }
 
 async fn page(http: SocketAddr, path: &str) -> Option<String> {
-    let answer = http::get(&http.to_string(), path, PAGE_WITHIN).await.ok()?;
-    (answer.code == 200).then_some(answer.text)
+    let response = http::get(&http.to_string(), path, PAGE_WITHIN).await.ok()?;
+    (response.code == 200).then_some(response.text)
 }
 
 /// Returns the last lines of a text file, indented for a message.

@@ -68,9 +68,9 @@ impl Feed {
         let statistics = side.info("commandstats").await?;
         let (server, uses_events) = match track(side).await {
             Ok(server) => (server, false),
-            Err(Error::ErrorReply(_, said)) => match subscribe(side).await? {
+            Err(Error::ErrorReply(_, message)) => match subscribe(side).await? {
                 Some(server) => (server, true),
-                None => return Err(Error::CannotFollow(said)),
+                None => return Err(Error::CannotFollow(message)),
             },
             Err(other) => return Err(other),
         };
@@ -97,10 +97,10 @@ impl Feed {
     pub(crate) async fn take(&mut self, side: &mut Server<'_>) -> Result<Changes> {
         let mut all = Changes::default();
         for listener in &self.listeners {
-            let (request, answer) = oneshot::channel();
+            let (request, response) = oneshot::channel();
             let _ = listener.send(request).await;
-            let answer = answer.await.unwrap_or(Err(Lost::Closed));
-            let changes = answer.map_err(|lost| side.lost(lost))?;
+            let response = response.await.unwrap_or(Err(Lost::Closed));
+            let changes = response.map_err(|lost| side.lost(lost))?;
             all.names.extend(changes.names);
             all.are_all |= changes.are_all;
         }

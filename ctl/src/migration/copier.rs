@@ -293,7 +293,7 @@ impl<'a> Copier<'a> {
             }
             for reply in target.call(&pipeline).await? {
                 let count = replies::integer(reply)
-                    .map_err(|said| Error::ErrorReply(Side::Target, said))?;
+                    .map_err(|message| Error::ErrorReply(Side::Target, message))?;
                 deleted_count += usize::from(count > 0);
             }
         }

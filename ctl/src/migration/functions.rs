@@ -25,7 +25,7 @@ async fn read(server: &mut Server<'_>, master: usize) -> Result<Parsed<Libraries
     };
     Ok(match server.ask(master, &[b"FUNCTION", b"LIST", b"WITHCODE"]).await? {
         // Redis 6 has no functions.
-        Reply::Error(said) if said.starts_with("ERR unknown command") => Ok(Libraries::new()),
+        Reply::Error(message) if message.starts_with("ERR unknown command") => Ok(Libraries::new()),
         reply => replies::array(reply).and_then(|all| all.into_iter().map(library).collect()),
     })
 }
@@ -44,8 +44,8 @@ impl Found {
     pub(crate) async fn at(server: &mut Server<'_>) -> Result<Found> {
         let mut found = Found::default();
         for master in 0..server.facts.masters.len() {
-            let libraries = read(server, master).await?.unwrap_or_else(|said| {
-                found.list_error = Some(said);
+            let libraries = read(server, master).await?.unwrap_or_else(|message| {
+                found.list_error = Some(message);
                 Libraries::new()
             });
             for (name, code) in libraries {
@@ -59,8 +59,8 @@ impl Found {
 
     /// Returns the source's libraries that can be copied, and adds the others to `unsupported`.
     pub(crate) fn into_supported(mut self, unsupported: &mut Unsupported) -> Libraries {
-        if let Some(said) = self.list_error {
-            unsupported.add(&format!("the source replied: {said}"), "the functions");
+        if let Some(message) = self.list_error {
+            unsupported.add(&format!("the source replied: {message}"), "the functions");
         }
         for name in self.ambiguous {
             self.libraries.remove(&name);
@@ -103,8 +103,8 @@ impl Surplus {
 
     /// Returns the warning to show if these libraries are kept.
     pub(crate) fn warning(&self) -> Option<String> {
-        if let Some(said) = &self.list_error {
-            return Some(format!("the target keeps its functions, because it replied: {said}"));
+        if let Some(message) = &self.list_error {
+            return Some(format!("the target keeps its functions, because it replied: {message}"));
         }
         let names = self.names.join(", ");
         (!names.is_empty()).then(|| {
@@ -156,9 +156,11 @@ impl Functions {
                 Err(Error::ErrorReply(..)) if present.get(&name) == Some(&code) => {
                     self.copied.insert(name, code);
                 }
-                Err(Error::ErrorReply(_, said)) => {
-                    unsupported
-                        .add(&format!("the target replied: {said}"), format!("the library {name}"));
+                Err(Error::ErrorReply(_, message)) => {
+                    unsupported.add(
+                        &format!("the target replied: {message}"),
+                        format!("the library {name}"),
+                    );
                 }
                 Err(other) => return Err(other),
             }
@@ -172,7 +174,7 @@ impl Functions {
         }
         for master in 0..target.facts.masters.len() {
             let found = read(target, master).await?;
-            let found = found.map_err(|said| Error::ErrorReply(Side::Target, said))?;
+            let found = found.map_err(|message| Error::ErrorReply(Side::Target, message))?;
             if let Some((name, _)) =
                 self.copied.iter().find(|(name, code)| found.get(*name) != Some(code))
             {

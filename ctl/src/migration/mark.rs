@@ -53,7 +53,7 @@ impl Mark {
         target.select(0).await?;
         match target.ask_about_key(&[b"SET", self.key.as_bytes(), value.as_bytes()]).await? {
             reply if reply.error_word() == Some("NOPERM") => {}
-            Reply::Error(said) => return Err(Error::ErrorReply(Side::Target, said)),
+            Reply::Error(message) => return Err(Error::ErrorReply(Side::Target, message)),
             _ => self.written = Some(value),
         }
         Ok(self.written.is_some())
@@ -76,7 +76,7 @@ impl Mark {
         self.check(target).await?;
         if self.written.take().is_some() {
             let reply = target.ask_about_key(&[b"DEL", self.key.as_bytes()]).await?;
-            replies::no_error(reply).map_err(|said| Error::ErrorReply(Side::Target, said))?;
+            replies::no_error(reply).map_err(|message| Error::ErrorReply(Side::Target, message))?;
         }
         Ok(())
     }

@@ -382,9 +382,9 @@ impl Move<'_> {
                     self.blocked.push(master);
                     self.operator.tell(Event::Blocked { address, undo: &undo });
                 }
-                Err(said) => {
+                Err(message) => {
                     let text = format!(
-                        "cannot block writes on {address}, so it still accepts them: {said}"
+                        "cannot block writes on {address}, so it still accepts them: {message}"
                     );
                     self.operator.tell(Event::Warning(&text));
                 }

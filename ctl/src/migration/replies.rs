@@ -13,14 +13,14 @@ pub(crate) const UNKNOWN_FORM: &str = "unexpected reply format";
 
 fn unexpected(reply: Reply) -> String {
     match reply {
-        Reply::Error(said) => said,
+        Reply::Error(message) => message,
         _ => UNKNOWN_FORM.to_owned(),
     }
 }
 
 pub(crate) fn no_error(reply: Reply) -> Parsed<Reply> {
     match reply {
-        Reply::Error(said) => Err(said),
+        Reply::Error(message) => Err(message),
         reply => Ok(reply),
     }
 }

@@ -179,7 +179,7 @@ impl<'a> Server<'a> {
         let connection = opened.map_err(lost)?.with_timeout(REPLY_WITHIN);
         let mut connection =
             connection.with_buffer(WINDOW_BYTES).with_replies_up_to(REPLY_BYTES_MAX);
-        let rejected = |said| Error::ErrorReply(self.side, said);
+        let rejected = |message| Error::ErrorReply(self.side, message);
         if !login.is_empty() {
             let mut words: Vec<&[u8]> = vec![b"AUTH"];
             words.extend(login.iter().map(Vec::as_slice));
@@ -242,7 +242,8 @@ impl<'a> Server<'a> {
         words: &[&[u8]],
         parse: fn(Reply) -> Parsed<T>,
     ) -> Result<T> {
-        parse(self.ask(master, words).await?).map_err(|said| Error::ErrorReply(self.side, said))
+        parse(self.ask(master, words).await?)
+            .map_err(|message| Error::ErrorReply(self.side, message))
     }
 
     /// Like [`Server::ask`], for a command whose first argument is a key.
@@ -262,7 +263,7 @@ impl<'a> Server<'a> {
     /// the user may not have permission to run `COMMAND`.
     async fn knows(&mut self, command: &[u8]) -> Result<bool> {
         let reply = self.ask(0, &[command]).await?;
-        Ok(!matches!(reply, Reply::Error(said) if said.starts_with("ERR unknown command")))
+        Ok(!matches!(reply, Reply::Error(message) if message.starts_with("ERR unknown command")))
     }
 
     /// Returns a master's setting, or `None` if the master does not expose it. Most hosting
@@ -296,9 +297,9 @@ impl<'a> Server<'a> {
             return Ok(());
         }
         self.tell_all(&[b"SELECT", &word(db)]).await.map_err(|error| match error {
-            Error::ErrorReply(side, said) => {
+            Error::ErrorReply(side, message) => {
                 let advice = "a URL ending in /N migrates only database N";
-                Error::Unfit(side, format!("it has no database {db} ({said}); {advice}"))
+                Error::Unfit(side, format!("it has no database {db} ({message}); {advice}"))
             }
             other => other,
         })?;
@@ -333,7 +334,7 @@ impl<'a> Server<'a> {
         let is_fatal =
             |it: &&Reply| it.error_word().is_some_and(|it| !ERRORS_OF_KEYS.contains(&it));
         match replies.iter().find(is_fatal) {
-            Some(Reply::Error(said)) => Err(Error::ErrorReply(self.side, said.clone())),
+            Some(Reply::Error(message)) => Err(Error::ErrorReply(self.side, message.clone())),
             _ => Ok(replies),
         }
     }

@@ -269,12 +269,12 @@ impl Findings {
                 "follow",
                 "with --follow, applications can keep running during the copy",
             ),
-            Err(Error::CannotFollow(said)) => {
+            Err(Error::CannotFollow(message)) => {
                 let level = if plan.follows { Level::Problem } else { Level::Warning };
                 self.add(
                     level,
                     "follow",
-                    format!("applications must be stopped before the copy: {said}"),
+                    format!("applications must be stopped before the copy: {message}"),
                 );
             }
             Err(other) => return Err(other),

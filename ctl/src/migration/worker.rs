@@ -75,7 +75,8 @@ impl Worker<'_> {
     }
 
     fn check(&self, task: Task, key: &[u8], value: Parsed<Value>) -> Checked {
-        let value = value.map_err(|said| Outcome::Failed(format!("the source replied: {said}")))?;
+        let value =
+            value.map_err(|message| Outcome::Failed(format!("the source replied: {message}")))?;
         let (size, digest) = (value.size(key), Digest::of(&value));
         let bytes_max = self.target.facts.word_bytes_max;
         let reason = match &value.content {
@@ -124,8 +125,8 @@ impl Worker<'_> {
         let mut replies = self.target.call(&pipeline).await?.into_iter();
         for (value, count) in values.iter_mut().zip(counts) {
             for reply in replies.by_ref().take(count) {
-                if let (Ok(_), Err(said)) = (&value, replies::no_error(reply)) {
-                    *value = Err(failed_at_target(&said));
+                if let (Ok(_), Err(message)) = (&value, replies::no_error(reply)) {
+                    *value = Err(failed_at_target(&message));
                 }
             }
         }
@@ -150,7 +151,7 @@ impl Worker<'_> {
                     let difference = Difference { original: original.clone(), copy, now_ms };
                     *value = Err(Outcome::Differs(Box::new(difference)));
                 }
-                Err(said) => *value = Err(failed_at_target(&said)),
+                Err(message) => *value = Err(failed_at_target(&message)),
             }
         }
     }
@@ -177,7 +178,7 @@ impl Worker<'_> {
         for (value, reply) in values.iter_mut().filter(|value| value.is_ok()).zip(replies) {
             match reply {
                 Reply::Integer(1) => {}
-                Reply::Error(said) => *value = Err(failed_at_target(&said)),
+                Reply::Error(message) => *value = Err(failed_at_target(&message)),
                 _ => *value = Err(Outcome::Done(None)),
             }
         }
@@ -185,6 +186,6 @@ impl Worker<'_> {
     }
 }
 
-fn failed_at_target(said: &str) -> Outcome {
-    Outcome::Failed(format!("the target replied: {said}"))
+fn failed_at_target(message: &str) -> Outcome {
+    Outcome::Failed(format!("the target replied: {message}"))
 }

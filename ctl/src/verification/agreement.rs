@@ -87,16 +87,16 @@ mod tests {
 
     #[test]
     fn a_ballot_that_is_led_twice_is_found() {
-        let said = |texts: &[(u32, &str)]| {
+        let check = |texts: &[(u32, &str)]| {
             let lines = texts.iter().map(|(id, text)| (*id, (*text).to_owned()));
             ballots_led(&lines.collect())
         };
         let line = |ballot: &str| format!("INFO node: this node leads ballot={ballot} adopted=0\n");
         let (one, two) = (line("0.1.1"), line("0.2.2"));
-        assert_eq!(said(&[(1, &one), (2, &two)]), Ok(2));
+        assert_eq!(check(&[(1, &one), (2, &two)]), Ok(2));
         let again = format!("{one}… started …\n{one}");
-        assert!(said(&[(1, &again), (2, &two)]).is_err_and(|found| found.contains("second time")));
-        assert!(said(&[(1, &two)]).is_err_and(|found| found.contains("another node's")));
-        assert!(said(&[(1, "this node leads")]).is_err());
+        assert!(check(&[(1, &again), (2, &two)]).is_err_and(|found| found.contains("second time")));
+        assert!(check(&[(1, &two)]).is_err_and(|found| found.contains("another node's")));
+        assert!(check(&[(1, "this node leads")]).is_err());
     }
 }

@@ -142,7 +142,7 @@ impl Agent {
                 accepted = listener.accept() => {
                     // A broken connection affects only its client.
                     if let Ok((stream, _)) = accepted {
-                        let _ = self.answer(stream).await;
+                        let _ = self.reply(stream).await;
                     }
                 }
                 () = sleep_until(wake_at) => {}
@@ -429,7 +429,7 @@ impl Agent {
     }
 
     /// Handles one request from root or the agent's own account, and responds with a report.
-    async fn answer(&mut self, mut stream: UnixStream) -> io::Result<()> {
+    async fn reply(&mut self, mut stream: UnixStream) -> io::Result<()> {
         // Any account on the host can connect to an abstract socket.
         if ![0, own_uid()].contains(&stream.peer_cred()?.uid()) {
             return Ok(());
@@ -507,8 +507,7 @@ impl Agent {
 /// that does not exit, whereas other init systems soon kill all processes.
 fn is_shutting_down() -> bool {
     // During a shutdown, systemd may not respond at all.
-    let is_up =
-        |answer: Output| ["starting", "running", "degraded"].contains(&answer.stdout.trim());
+    let is_up = |reply: Output| ["starting", "running", "degraded"].contains(&reply.stdout.trim());
     let mut ask = process::command("systemctl");
     ask.arg("is-system-running");
     process::has_systemd() && !process::run(&mut ask, "", ORDER_WITHIN).is_ok_and(is_up)

@@ -47,7 +47,7 @@ pub(crate) fn may_have_crontab(site: &Site) -> bool {
         return lists_admit_node(read_list("/etc/cron.allow"), read_list("/etc/cron.deny"));
     };
     // `crontab -l` uses the same exit code for a missing crontab and for denied access.
-    let is_denied = |said: String| CRONTAB_DENIALS.iter().any(|words| said.contains(words));
+    let is_denied = |output: String| CRONTAB_DENIALS.iter().any(|words| output.contains(words));
     !node.tool(&["crontab", "-l"], "").is_err_and(|failure| is_denied(failure.to_string()))
 }
 
@@ -350,8 +350,8 @@ mod tests {
             std::process::Command::new("systemd-analyze").args(arguments).arg(&path).output()
         };
         let Ok(verified) = analyze(&["verify", "--man=no"]) else { return };
-        let said = String::from_utf8_lossy(&verified.stderr);
-        assert!(!said.contains("paxos-demo-n1"), "{said}");
+        let output = String::from_utf8_lossy(&verified.stderr);
+        assert!(!output.contains("paxos-demo-n1"), "{output}");
         // systemd rates the exposure of a unit from 0 (fully protected) to 100 (not protected).
         let rated =
             analyze(&["security", "--offline=true", "--threshold=20", "--no-pager"]).unwrap();

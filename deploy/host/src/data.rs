@@ -136,11 +136,11 @@ fn query_identity(site: &Site, readable: &Readable<'_>) -> Option<Data> {
         let failure = match process::run(&mut command, &settings, IDENTITY_WITHIN) {
             Ok(Output { status: 0, stdout, .. }) => match serde_json::from_str(&stdout) {
                 Ok(identity) => return Some(Data::Identity(identity)),
-                Err(error) => Data::Broken { said: format!("{}: {error}", stdout.trim()) },
+                Err(error) => Data::Broken { output: format!("{}: {error}", stdout.trim()) },
             },
             Ok(Output { status: UNFORMATTED, .. }) => return Some(Data::Blank),
             Ok(Output { status: ..KILLED_MIN, stdout, stderr }) => {
-                Data::Broken { said: format!("{stdout}{stderr}").trim().to_owned() }
+                Data::Broken { output: format!("{stdout}{stderr}").trim().to_owned() }
             }
             // This failure says nothing about the state of the data.
             _ => Data::NotNow {

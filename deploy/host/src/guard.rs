@@ -163,7 +163,7 @@ impl Turn<'_> {
     pub(crate) fn go_back_if_failed(&mut self) -> Result<()> {
         let Some(open) = self.open() else { return Ok(()) };
         let report = match node::order(self.site, &Order::Report) {
-            Ok(Some(answer)) => answer.report,
+            Ok(Some(response)) => response.report,
             Ok(None) => return self.go_back(HAS_ENDED),
             Err(failure) => return self.go_back(&failure.to_string()),
         };

@@ -21,7 +21,7 @@ use crate::{boot, diagnosis, digest, installation, layout, node, process, superv
 
 /// How many old releases, agents and settings files to keep, in addition to those in use.
 const OLD_FILES_KEPT: usize = 2;
-const NODE_ANSWERS_WITHIN: Duration = Duration::from_secs(15);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Creates one of the node's directories if it does not exist. In a shared directory such as /tmp,
 /// another account could create it first, so ownership is checked both before and after.
@@ -299,7 +299,7 @@ pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result
     let Some(running) = node::running(site)?.filter(|_| reloads) else { return Ok(()) };
     let reload = api::admin::Request::Reload { file: None }.arguments();
     let reload = Vec::from_iter(reload.iter().map(String::as_str));
-    let reloaded = node::demand(site, &reload, NODE_ANSWERS_WITHIN);
+    let reloaded = node::demand(site, &reload, RELOAD_TIMEOUT);
     // If the node has exited in the meantime, it reads the new file at startup.
     if reloaded.is_ok() || node::running(site)?.is_none_or(|now| now.pid != running.pid) {
         return Ok(());

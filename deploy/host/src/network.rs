@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::files::system_text;
 use crate::protocol::{Connection, Target};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of resolved addresses to try per host name.
 const ADDRESSES_MAX: usize = 2;
 const PAGE_BYTES_MAX: usize = 64 << 10;
@@ -45,7 +45,7 @@ fn connect_to(address: SocketAddr, target: &Target) -> Connection {
     let (mut took_us, mut stream) = (u64::MAX, None);
     for _ in 0..target.attempts.max(1) {
         let began = Instant::now();
-        stream = match TcpStream::connect_timeout(&address, ANSWER_WITHIN) {
+        stream = match TcpStream::connect_timeout(&address, RESPONSE_TIMEOUT) {
             Ok(stream) => Some(stream),
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => None,
             Err(_) => return Connection::Blocked,
@@ -54,9 +54,9 @@ fn connect_to(address: SocketAddr, target: &Target) -> Connection {
     }
     match stream {
         Some(stream) if target.reads_status => {
-            Connection::Accepted { took_us, answer: read_page(stream) }
+            Connection::Accepted { took_us, response: read_page(stream) }
         }
-        Some(_) => Connection::Accepted { took_us, answer: String::new() },
+        Some(_) => Connection::Accepted { took_us, response: String::new() },
         None => Connection::Refused { took_us },
     }
 }
@@ -64,7 +64,7 @@ fn connect_to(address: SocketAddr, target: &Target) -> Connection {
 /// Requests `/status` and returns whatever arrives before the timeout. Even a partial response
 /// shows which server is listening.
 fn read_page(mut stream: TcpStream) -> String {
-    let deadline = Instant::now() + ANSWER_WITHIN;
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
     let (mut page, mut length) = (vec![0; PAGE_BYTES_MAX], 0);
     let _ = stream.write_all(REQUEST);
     // A zero timeout is an error, which ends the loop at the deadline.

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::agent::link::{self, Answer, Order, Report, Running};
+use crate::agent::link::{self, AgentResponse, Order, Report, Running};
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, is_same_file};
 use crate::layout;
@@ -28,7 +28,7 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 pub(crate) type SendData<'a> = &'a mut (dyn FnMut(&[u8], u64) -> Result<()> + Send);
 
 /// Sends a request to the agent. Returns `None` if no agent is running.
-pub(crate) fn order(site: &Site, order: &Order) -> Result<Option<Answer>> {
+pub(crate) fn order(site: &Site, order: &Order) -> Result<Option<AgentResponse>> {
     match &site.node {
         Some(account) => link::send(&site.deploy.path, account.uid, order),
         None => Ok(None),
@@ -41,8 +41,8 @@ pub(crate) fn order(site: &Site, order: &Order) -> Result<Option<Answer>> {
 pub(crate) fn report(site: &Site, sent: &Order) -> Result<Option<Report>> {
     let poll = Poll::within(ABSENT_MAX, ASK_EVERY);
     loop {
-        if let Some(answer) = order(site, sent)? {
-            return Ok(Some(answer.report));
+        if let Some(response) = order(site, sent)? {
+            return Ok(Some(response.report));
         }
         let Some(pid) = user_of_data(site) else { return Ok(None) };
         if !poll.next_try_blocking() {
@@ -70,7 +70,7 @@ fn user_of_data(site: &Site) -> Option<u32> {
 }
 
 pub(crate) fn running(site: &Site) -> Result<Option<Running>> {
-    Ok(order(site, &Order::Report)?.and_then(|answer| answer.report.node))
+    Ok(order(site, &Order::Report)?.and_then(|response| response.report.node))
 }
 
 /// Returns a command for the installed binary of the running deployment, or of the confirmed one if

@@ -69,9 +69,9 @@ pub(crate) fn succeeded(command: &Command, output: Output) -> Result<String> {
     if output.status == 0 {
         return Ok(output.stdout);
     }
-    let said = if output.stderr.trim().is_empty() { &output.stdout } else { &output.stderr };
+    let result = if output.stderr.trim().is_empty() { &output.stdout } else { &output.stderr };
     let (name, status) = (command.get_program().display(), output.status);
-    fail(format!("{}\n{name} exited with status {status}", excerpt(said, 8)))
+    fail(format!("{}\n{name} exited with status {status}", excerpt(result, 8)))
 }
 
 /// Shortens a failed command's output to its first few lines and its last `count` lines. Some
@@ -145,9 +145,9 @@ fn collect(child: &mut Child, within: Duration) -> Result<Output> {
             });
         }
         if began.elapsed() > within {
-            let said = excerpt(&text(stderr), 4);
+            let output = excerpt(&text(stderr), 4);
             return fail(format!(
-                "the command took longer than {within:?}, so it was stopped\n{said}"
+                "the command took longer than {within:?}, so it was stopped\n{output}"
             ));
         }
         std::thread::sleep(pause);
@@ -183,8 +183,11 @@ mod tests {
     fn error_of_a_tool_has_the_first_and_the_last_lines_of_its_output() {
         let failure =
             tool(command("sh").args(["-c", "echo cause; seq 99; exit 2"]), "").unwrap_err();
-        let said = failure.to_string();
-        assert!(said.starts_with("cause\n1\n2\n...\n92\n") && said.contains("\n99\n"), "{said}");
-        assert!(excerpt(&said, 2).starts_with("cause\n1\n2\n...\n99\n"), "shortened twice");
+        let output = failure.to_string();
+        assert!(
+            output.starts_with("cause\n1\n2\n...\n92\n") && output.contains("\n99\n"),
+            "{output}"
+        );
+        assert!(excerpt(&output, 2).starts_with("cause\n1\n2\n...\n99\n"), "shortened twice");
     }
 }

@@ -32,7 +32,7 @@ pub const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 pub const PIECE_BYTES: usize = 256 << 10;
 
 pub trait Request: Into<AnyRequest> {
-    type Answer: Serialize + DeserializeOwned;
+    type Response: Serialize + DeserializeOwned;
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ macro_rules! requests {
 
         $(
             impl Request for $request {
-                type Answer = $answer;
+                type Response = $answer;
             }
 
             impl From<$request> for AnyRequest {

@@ -57,14 +57,14 @@ pub fn run(
         end_after(within);
         let payload_bytes = if let AnyRequest::Put(put) = &request { put.bytes } else { 0 };
         let mut payload = Payload { input: &mut input, within }.take(payload_bytes);
-        let answer = match &mut site {
-            Ok(site) => answer(site, request, &mut payload),
+        let response = match &mut site {
+            Ok(site) => reply(site, request, &mut payload),
             Err(failure) => Err(failure.clone()),
         };
         // Discard the rest of the payload, even if it was rejected, because the next request
         // follows it.
         io::copy(&mut payload, &mut io::sink()).cannot("read a file")?;
-        let frame = answer.unwrap_or_else(|failure| to_line(&Frame::<()>::Failed(failure)));
+        let frame = response.unwrap_or_else(|failure| to_line(&Frame::<()>::Failed(failure)));
         write_all(&[frame.as_bytes()])?;
     }
 }
@@ -110,7 +110,7 @@ impl Read for Payload<'_> {
 }
 
 /// Executes one request. Returns the final frame of the response, as a line.
-fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) -> Result<String> {
+fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) -> Result<String> {
     // These two requests may run with the login account's privileges, and access none of the node's
     // files.
     if !matches!(request, AnyRequest::Exec(Exec { as_node: false, .. }) | AnyRequest::Bootstrap(_))
@@ -205,7 +205,7 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
 
 /// Runs a request's handler. The compiler checks that the response has the type that `paxosctl`
 /// expects.
-fn done<R: Request>(request: R, work: impl FnOnce(R) -> Result<R::Answer>) -> Result<String> {
+fn done<R: Request>(request: R, work: impl FnOnce(R) -> Result<R::Response>) -> Result<String> {
     Ok(to_line(&Frame::Done(work(request)?)))
 }
 

@@ -127,15 +127,15 @@ pub(crate) fn confirm(
 ) -> Result<Option<FailedDeployment>> {
     let mut turn = Turn::take(site);
     turn.go_back_if_failed()?;
-    // The agent starts nothing while `answer` is alive, so it cannot roll back between this check
+    // The agent starts nothing while `response` is alive, so it cannot roll back between this check
     // and the write.
-    let answer = node::order(site, &Order::AwaitConfirmation)?;
-    let report = answer.as_ref().map(|answer| &answer.report);
+    let response = node::order(site, &Order::AwaitConfirmation)?;
+    let report = response.as_ref().map(|response| &response.report);
     let node = report.and_then(|report| report.node.as_ref());
     let is_allowed = State::read(&site.deploy)?.allowed_unconfirmed.as_ref() == Some(unconfirmed);
     if is_allowed && node.is_some_and(|node| node.unconfirmed.as_ref() == Some(unconfirmed)) {
         State::change(&site.deploy, |state| state.confirm(unconfirmed))?;
-        drop(answer);
+        drop(response);
         turn.keep()?;
         return Ok(None);
     }
@@ -162,7 +162,7 @@ pub(crate) fn undo(
     unconfirmed: &UnconfirmedDeployment,
 ) -> Result<Option<FailedDeployment>> {
     let mut turn = Turn::take(site);
-    let answer = report(site, &Order::Undo(unconfirmed.clone()));
+    let response = report(site, &Order::Undo(unconfirmed.clone()));
     // The agent is unconfirmed too, so restore the confirmed agent.
     if turn.is_open(unconfirmed) {
         turn.go_back_if_failed()?;
@@ -170,7 +170,7 @@ pub(crate) fn undo(
     }
     let failed = match turn.failure_of(unconfirmed) {
         None => {
-            answer?.and_then(|report| report.failed).filter(|it| it.unconfirmed == *unconfirmed)
+            response?.and_then(|report| report.failed).filter(|it| it.unconfirmed == *unconfirmed)
         }
         failed => failed,
     };

@@ -88,8 +88,8 @@ pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
 async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
     let poll = Poll::within(within, BETWEEN_READINGS);
     let Some(before) = read(member).await? else { return Ok(None) };
-    let answer = admin::request(member, &Request::Scrub).await?.ok();
-    let Some(awaited_count) = answer.and_then(|it| it["finished_count"].as_u64()) else {
+    let response = admin::request(member, &Request::Scrub).await?.ok();
+    let Some(awaited_count) = response.and_then(|it| it["finished_count"].as_u64()) else {
         return Ok(None);
     };
     let mut latest = before;

@@ -72,9 +72,9 @@ pub async fn check_own_config(member: &Member, facts: &Facts) -> Result<()> {
     if output.status == 0 {
         return Ok(());
     }
-    let said = if output.stdout.is_empty() { output.stderr } else { output.stdout };
+    let details = if output.stdout.is_empty() { output.stderr } else { output.stdout };
     Err(Error::new(Kind::Guard, format!("Alertmanager cannot start with {path}"))
-        .because(format!("{:.400}", hide_secrets_of_urls(&harmless_text(said.trim()))))
+        .because(format!("{:.400}", hide_secrets_of_urls(&harmless_text(details.trim()))))
         .hint("fix this file, or `alertmanager_config` in the inventory"))
 }
 

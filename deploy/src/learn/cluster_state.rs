@@ -93,7 +93,7 @@ pub async fn page_through_ssh(member: &Member) -> Result<String, Failure> {
     match read_page(member).await.map_err(|error| Failure::Silent(reason(&error)))? {
         Page::Text(page) => Ok(page),
         Page::Stopped => Err(Failure::Stopped("no node is running on this host".to_owned())),
-        Page::Loading(said) => Err(Failure::Loading(harmless_text(said.trim()))),
+        Page::Loading(output) => Err(Failure::Loading(harmless_text(output.trim()))),
         Page::Silent => Err(Failure::Frozen("the node is running but not responding".to_owned())),
     }
 }
@@ -347,10 +347,14 @@ mod tests {
             let reports: BTreeMap<u32, NodeReport> = (1..).zip(reports).collect();
             let concluded = no_leader(reports.values().filter_map(NodeReport::status), "back up");
             let error = explain(concluded, &reports, &unasked);
-            let said = format!("{error:?}");
-            assert_eq!(error.kind, expected, "{said}");
-            assert_eq!(said.contains("paxosctl start"), expected == Kind::Unavailable, "{said}");
-            assert_eq!(said.matches("Permission denied").count(), unasked.len(), "{said}");
+            let output = format!("{error:?}");
+            assert_eq!(error.kind, expected, "{output}");
+            assert_eq!(
+                output.contains("paxosctl start"),
+                expected == Kind::Unavailable,
+                "{output}"
+            );
+            assert_eq!(output.matches("Permission denied").count(), unasked.len(), "{output}");
         }
     }
 }

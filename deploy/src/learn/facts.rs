@@ -338,7 +338,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         supervisor: survey.supervisor,
         data: match survey.data.content {
             Data::NotNow { why } => Data::NotNow { why: harmless_text(&why) },
-            Data::Broken { said } => Data::Broken { said: harmless_text(&said) },
+            Data::Broken { output } => Data::Broken { output: harmless_text(&output) },
             other => other,
         },
         is_data_dir_missing: survey.data.is_missing,
@@ -389,8 +389,8 @@ fn validate(survey: Survey) -> Result<Facts, String> {
 /// Infers the startup error from the output of other node commands, for when `paxos-node diagnose`
 /// is not available.
 fn start_error_without_diagnosis(facts: &Facts) -> Option<StartError> {
-    if let Data::Broken { said } = &facts.data {
-        return Some(StartError::new(node_texts::reason_in(said), said));
+    if let Data::Broken { output } = &facts.data {
+        return Some(StartError::new(node_texts::reason_in(output), output));
     }
     facts.crashes.as_ref()?.rejection.as_ref().map(node_texts::from_rejection)
 }
@@ -459,8 +459,8 @@ mod tests {
 
     #[test]
     fn permission_error_of_release_0_3_is_no_corruption() {
-        let said = "error: cannot open /d/identity\n  caused by: Permission denied (os error 13)";
-        let facts = with("/data/content", json!({ "broken": { "said": said } })).unwrap();
+        let output = "error: cannot open /d/identity\n  caused by: Permission denied (os error 13)";
+        let facts = with("/data/content", json!({ "broken": { "said": output } })).unwrap();
         assert_eq!(facts.start_error_reason(), Some(Reason::Permissions));
     }
 

@@ -17,7 +17,7 @@ use crate::reach::ssh::excerpt;
 
 /// Timeout for a response. It exceeds the node's own timeout of ten seconds, so that the node can
 /// still report its error.
-pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a rejected request is retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time to wait for a leader. An election usually takes less than a second.
@@ -27,7 +27,7 @@ const EXIT_REJECTED: i32 = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
-    pub said: String,
+    pub message: String,
     /// True if the node would reject a retry as well.
     pub is_final: bool,
 }
@@ -38,9 +38,9 @@ impl Rejection {
         if output.status == 0 {
             return None;
         }
-        let said = excerpt(&output.stderr, 8).replace('\n', " ");
-        let said = said.strip_prefix("error: ").unwrap_or(&said).to_owned();
-        Some(Rejection { said, is_final: output.status == EXIT_REJECTED })
+        let message = excerpt(&output.stderr, 8).replace('\n', " ");
+        let message = message.strip_prefix("error: ").unwrap_or(&message).to_owned();
+        Some(Rejection { message, is_final: output.status == EXIT_REJECTED })
     }
 }
 
@@ -57,14 +57,14 @@ pub async fn request(member: &Member, request: &Request) -> Result<Result<Value,
         );
         return Err(member.session.error(Kind::Guard, &doing).because(cause));
     }
-    let request = AskNode { arguments: request.arguments(), seconds: ANSWER_WITHIN.as_secs() };
+    let request = AskNode { arguments: request.arguments(), seconds: RESPONSE_TIMEOUT.as_secs() };
     let output = member.ask(&doing, request).await?;
     if let Some(rejection) = Rejection::of(&output) {
         return Ok(Err(rejection));
     }
     // `Member::parse` would truncate the member list, which is a single long string.
-    let answer = serde_json::from_str(&output.stdout).map(Ok);
-    answer.map_err(|cause| member.session.error(Kind::Remote, &doing).because(cause))
+    let response = serde_json::from_str(&output.stdout).map(Ok);
+    response.map_err(|cause| member.session.error(Kind::Remote, &doing).because(cause))
 }
 
 /// Waits until there is a leader, and returns its host and status.
@@ -106,7 +106,7 @@ pub async fn change(
             return Err(leader
                 .session
                 .error(Kind::Guard, doing)
-                .because(format!("the leader rejected this change: {}", rejection.said))
+                .because(format!("the leader rejected this change: {}", rejection.message))
                 .hint("`paxosctl status -o wide` shows the current state"));
         }
         if first_accepted.is_some_and(|at| at.elapsed() > shown_within) {
@@ -135,9 +135,9 @@ pub async fn change(
 pub async fn members(leader: &Member) -> Result<Members> {
     let doing = "read the membership from the leader";
     let error = || leader.session.error(Kind::Remote, doing);
-    let answer = request(leader, &Request::ExportMembers).await?;
-    let answer = answer.map_err(|rejection| error().because(rejection.said))?;
-    let text = answer["members_toml"].as_str().unwrap_or_default();
+    let response = request(leader, &Request::ExportMembers).await?;
+    let response = response.map_err(|rejection| error().because(rejection.message))?;
+    let text = response["members_toml"].as_str().unwrap_or_default();
     // Sanitize the error, because it quotes parts of the response and the host may be compromised.
     let members = Members::parse_later(text, "members.toml");
     members.map_err(|problems| error().because(harmless_text(&problems.to_string())))
@@ -177,22 +177,22 @@ pub async fn transfer_leadership(
         }
         let transfer = Request::Transfer { to: to.map(|to| to.to_string()) };
         let rejection = match request(&leader, &transfer).await? {
-            Ok(answer) => {
-                let new_leader = answer["leader"].as_u64().and_then(|id| id.try_into().ok());
+            Ok(response) => {
+                let new_leader = response["leader"].as_u64().and_then(|id| id.try_into().ok());
                 if to.is_none_or(|to| new_leader == Some(to)) {
                     let to = new_leader.map(|id| status.configuration.name_of(id));
-                    let took_ms = answer["took_us"].as_u64().map(|us| us.div_ceil(1_000));
+                    let took_ms = response["took_us"].as_u64().map(|us| us.div_ceil(1_000));
                     return Ok(Transfer { from, to: to.unwrap_or_default(), took_ms });
                 }
                 Rejection {
-                    said: "the requested node did not become the leader".into(),
+                    message: "the requested node did not become the leader".into(),
                     is_final: false,
                 }
             }
             Err(rejection) => rejection,
         };
         if rejection.is_final || !poll.next_try().await {
-            let error = leader.session.error(Kind::Guard, doing).because(rejection.said);
+            let error = leader.session.error(Kind::Guard, doing).because(rejection.message);
             return Err(
                 error.hint("the leader is unchanged; `paxosctl status -o wide` shows the members")
             );

@@ -134,9 +134,10 @@ async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
     let poll = Poll::within(READY_WITHIN, PAUSE);
     loop {
         // Query the admin socket, because the status endpoint may be out of date.
-        let answer = admin::request(leader, &Request::Status).await?;
-        let answer = answer.map_err(|rejection| error(Kind::Remote).because(rejection.said))?;
-        let status: NodeStatus = leader.parse(doing, &answer.to_string())?;
+        let response = admin::request(leader, &Request::Status).await?;
+        let response =
+            response.map_err(|rejection| error(Kind::Remote).because(rejection.message))?;
+        let status: NodeStatus = leader.parse(doing, &response.to_string())?;
         if status.leader == Some(status.id) && status.is_ready_to_serve {
             return Ok(status.first_unchosen);
         }
@@ -163,21 +164,21 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
         let (percent, why_unfinished) = match admin::request(source, &Request::Snapshot { below })
             .await?
         {
-            Ok(answer) => {
-                let snapshot_end = answer["below"].as_u64().unwrap_or(0);
+            Ok(response) => {
+                let snapshot_end = response["below"].as_u64().unwrap_or(0);
                 if snapshot_end >= below {
                     return Ok(snapshot_end);
                 }
-                let percent = answer["percent"].as_u64().unwrap_or(0);
+                let percent = response["percent"].as_u64().unwrap_or(0);
                 progress.tick(name, format!("write a snapshot {percent} %"));
                 (percent, "the node has not finished the snapshot; its disk may be full".to_owned())
             }
             Err(rejection) if rejection.is_final => {
                 return Err(error()
-                    .because(rejection.said)
+                    .because(rejection.message)
                     .hint("`paxosctl logs` shows the node's log file"));
             }
-            Err(rejection) => (0, rejection.said),
+            Err(rejection) => (0, rejection.message),
         };
         if last_percent != Some(percent) && began.elapsed() < WRITTEN_WITHIN {
             progressed_at = Instant::now();

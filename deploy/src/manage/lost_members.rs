@@ -83,16 +83,16 @@ impl PreviousCluster {
     }
 
     /// Identifies the sender of an HTTP response to a `/status` request.
-    fn recognise(&self, answer: &str) -> Listener {
+    fn recognise(&self, response: &str) -> Listener {
         let mut headers = [httparse::EMPTY_HEADER; 100];
         let mut head = httparse::Response::new(&mut headers);
-        let parsed = head.parse(answer.as_bytes());
+        let parsed = head.parse(response.as_bytes());
         // A node serves `/status` with this content type.
         let is_json = head.headers.iter().any(|it| it.value.starts_with(b"application/json"));
         match (parsed, head.code) {
             (Err(httparse::Error::Version), _) => Listener::Other,
             (Ok(Complete(length)), Some(200)) if is_json => {
-                match serde_json::from_str(&answer[length..]) {
+                match serde_json::from_str(&response[length..]) {
                     Ok(status) if self.is_outside_member(&status) => Listener::Member,
                     Ok(_) => Listener::Other,
                     Err(_) => Listener::Unknown,
@@ -123,7 +123,7 @@ struct Report {
     address: String,
     /// The response from `/status`, or an empty string for non-HTTP ports. `None` if the connection
     /// was refused, meaning that nothing is listening at the address.
-    answer: Option<String>,
+    response: Option<String>,
 }
 
 /// Returns the previous members whose data is not on any host in the inventory. The member list
@@ -265,10 +265,10 @@ fn judge<'a>(
         }
         let mut found_down_count = 0;
         for reports in by_machine.into_values() {
-            let accepted = reports.iter().find(|report| report.answer.is_some());
+            let accepted = reports.iter().find(|report| report.response.is_some());
             let page = reports.iter().find(|report| report.address == member.http);
             let page =
-                page.and_then(|page| Some((*page, previous.recognise(page.answer.as_ref()?))));
+                page.and_then(|page| Some((*page, previous.recognise(page.response.as_ref()?))));
             match (page, accepted) {
                 (Some((report, Listener::Member)), _) => {
                     return Err((&member.name, report, Listener::Member));
@@ -295,12 +295,12 @@ fn judge<'a>(
 /// Returns a report for each target that accepted or refused the connection from the machine `by`.
 fn to_reports(by: &str, targets: &[Target], connections: &[Connection]) -> Vec<Report> {
     let report = |(target, connection): (&Target, &Connection)| {
-        let answer = match connection {
-            Connection::Accepted { answer, .. } => Some(answer.clone()),
+        let response = match connection {
+            Connection::Accepted { response, .. } => Some(response.clone()),
             Connection::Refused { .. } => None,
             Connection::Blocked => return None,
         };
-        Some(Report { by: by.to_owned(), address: target.address.clone(), answer })
+        Some(Report { by: by.to_owned(), address: target.address.clone(), response })
     };
     targets.iter().zip(connections).filter_map(report).collect()
 }
@@ -334,9 +334,13 @@ mod tests {
         format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\n\r\n{status}")
     }
 
-    /// `answer` is `None` for a refused connection.
-    fn report(by: &str, address: &str, answer: Option<&str>) -> Report {
-        Report { by: by.to_owned(), address: address.to_owned(), answer: answer.map(str::to_owned) }
+    /// `response` is `None` for a refused connection.
+    fn report(by: &str, address: &str, response: Option<&str>) -> Report {
+        Report {
+            by: by.to_owned(),
+            address: address.to_owned(),
+            response: response.map(str::to_owned),
+        }
     }
 
     #[tokio::test]
@@ -374,7 +378,7 @@ mod tests {
     /// `restore`.
     #[test]
     fn other_processes_are_not_mistaken_for_members() {
-        let recognised = |answer: &str| previous().recognise(answer);
+        let recognised = |response: &str| previous().recognise(response);
         assert_eq!(recognised(&page(&status("c0", 1))), Listener::Member);
         assert_eq!(recognised(&page(&status("d1", 1))), Listener::Other);
         // This node runs on a host in the inventory, so it is not the lost member.
@@ -411,14 +415,14 @@ mod tests {
         let open = TcpListener::bind("127.0.0.1:0").unwrap();
         let (open_at, closed) = (open.local_addr().unwrap().to_string(), "127.0.0.1:1".to_owned());
         let page = format!("HTTP/1.1 404 Not Found {}", "long ".repeat(1_000));
-        let answer = page.clone();
+        let response = page.clone();
         std::thread::spawn(move || {
             for stream in open.incoming() {
                 let mut stream = stream.unwrap();
                 let mut request = [0; 24];
                 stream.read_exact(&mut request).unwrap();
                 assert_eq!(&request, b"GET /status HTTP/1.0\r\n\r\n");
-                stream.write_all(answer.as_bytes()).unwrap();
+                stream.write_all(response.as_bytes()).unwrap();
             }
         });
         let targets = [(open_at, true), (closed, false)].map(|(address, reads_status)| Target {
@@ -427,8 +431,8 @@ mod tests {
             reads_status,
         });
         let reports = to_reports("n1", &targets, &connect_from_here(targets.to_vec()).await);
-        let answers = Vec::from_iter(reports.into_iter().map(|report| report.answer));
-        assert_eq!(answers, [Some(page), None]);
+        let responses = Vec::from_iter(reports.into_iter().map(|report| report.response));
+        assert_eq!(responses, [Some(page), None]);
         assert_eq!(to_reports("n1", &targets, &[Connection::Blocked]), []);
     }
 }

@@ -86,7 +86,7 @@ impl<N: Node> Nodes<N> {
         };
         match self.agree(&doing, attempt).await {
             Ok(Verdict::Done) => Ok(()),
-            Ok(Verdict::Rejected(said)) => Err(Error::usage(doing).because(said)),
+            Ok(Verdict::Rejected(message)) => Err(Error::usage(doing).because(message)),
             Ok(Verdict::Conflict) => Err(Error::new(Kind::Outdated, doing)
                 .because("another operator changed this user concurrently")
                 .hint("`paxosctl user list` shows the users")),
@@ -107,35 +107,35 @@ impl<N: Node> Nodes<N> {
         };
         let mut asking: FuturesUnordered<_> =
             (0..self.all.len()).map(|index| ask_after(Duration::ZERO, index)).collect();
-        let mut answers = BTreeMap::<usize, Result<T>>::new();
-        while let Some((index, answer)) = asking.next().await {
-            answers.remove(&index);
-            let is_worth_retry = match &answer {
+        let mut responses = BTreeMap::<usize, Result<T>>::new();
+        while let Some((index, response)) = asking.next().await {
+            responses.remove(&index);
+            let is_worth_retry = match &response {
                 Ok(value) => {
-                    let agreeing = answers.values().flatten().filter(|other| *other == value);
+                    let agreeing = responses.values().flatten().filter(|other| *other == value);
                     if agreeing.count() + 1 >= self.witnesses() {
-                        return answer;
+                        return response;
                     }
                     true
                 }
                 Err(error) => error.kind == Kind::Unavailable,
             };
-            answers.insert(index, answer);
+            responses.insert(index, response);
             let has_enough_nodes = asking.len() + 1 >= self.witnesses();
             if is_worth_retry && has_enough_nodes && began.elapsed() < self.retry_timeout {
                 asking.push(ask_after(BETWEEN_ATTEMPTS, index));
             }
         }
-        Err(self.no_agreement(doing, answers.into_values().map(Result::err).collect()))
+        Err(self.no_agreement(doing, responses.into_values().map(Result::err).collect()))
     }
 
     /// Returns the error for too few matching responses, with one cause per node. `errors` holds
     /// each node's last error, or `None` if the node responded.
     fn no_agreement(&self, doing: &str, errors: Vec<Option<Error>>) -> Error {
-        let answered = errors.iter().filter(|error| error.is_none()).count();
+        let responded = errors.iter().filter(|error| error.is_none()).count();
         let is_of_ssh = |error: &&Error| error.kind == Kind::Ssh;
         let unreached = errors.iter().flatten().filter(is_of_ssh).count();
-        let mut error = match answered {
+        let mut error = match responded {
             0 if unreached == errors.len() => {
                 let with_hints = errors.iter().flatten().find(|error| !error.hints.is_empty());
                 let hints = with_hints.map(|error| error.hints.clone()).unwrap_or_default();
@@ -170,17 +170,17 @@ async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
     if let Some(verdict) = judge(change, &before) {
         return Ok(verdict);
     }
-    let answer = request(node, change.request(before.revision)).await?;
+    let response = request(node, change.request(before.revision)).await?;
     // A rejection is inconclusive, because the same change may have been applied through another
     // node first.
-    let after = match &answer {
+    let after = match &response {
         Ok(after) => after.list.clone(),
         Err(_) => list(node).await?,
     };
-    match (judge(change, &after), answer) {
+    match (judge(change, &after), response) {
         (Some(verdict), _) => Ok(verdict),
-        (None, Err(Rejection { said, is_final: true })) => Ok(Verdict::Rejected(said)),
-        (None, Err(Rejection { said, .. })) => Err(Error::new(Kind::Unavailable, said)),
+        (None, Err(Rejection { message, is_final: true })) => Ok(Verdict::Rejected(message)),
+        (None, Err(Rejection { message, .. })) => Err(Error::new(Kind::Unavailable, message)),
         (None, Ok(_)) => {
             Err(Error::new(Kind::Unavailable, "the node's user list does not reflect the change"))
         }
@@ -202,8 +202,8 @@ async fn list(node: &impl Node) -> Result<UserList> {
 }
 
 async fn users_at(node: &impl Node) -> Result<UsersAtNode> {
-    let answer = request(node, Request::ListUsers).await?;
-    answer.map_err(|rejection| Error::new(Kind::Unavailable, rejection.said))
+    let response = request(node, Request::ListUsers).await?;
+    response.map_err(|rejection| Error::new(Kind::Unavailable, rejection.message))
 }
 
 /// Sends a user management request. Returns `Ok(Err(rejection))` if the node rejects it.

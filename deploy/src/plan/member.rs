@@ -414,7 +414,7 @@ impl<'a> MembershipPlanner<'a> {
             (Data::Blank | Data::Identity(_), _) => return Ok(()),
             (Data::Unread { files }, _) => (unknown_files(*files, host), move_data_away(host)),
             (Data::NotNow { why }, _) => (why.clone(), TRY_LATER.to_owned()),
-            (Data::Broken { said }, _) => (said.clone(), OTHER_DIR_HINT.to_owned()),
+            (Data::Broken { output }, _) => (output.clone(), OTHER_DIR_HINT.to_owned()),
         };
         Err(self.error(Kind::Guard, name, cause).hint(hint))
     }

@@ -34,7 +34,7 @@ impl fmt::Display for ClusterSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let lease = self.lease_ms.map(|lease_ms| format!("leases of {lease_ms} ms"));
         let drift = self.drift_percent.map(|percent| format!("clock drift of {percent} %"));
-        let said: Vec<String> = [lease, drift].into_iter().flatten().collect();
-        f.write_str(&said.join(", "))
+        let parts: Vec<String> = [lease, drift].into_iter().flatten().collect();
+        f.write_str(&parts.join(", "))
     }
 }

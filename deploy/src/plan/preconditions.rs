@@ -139,8 +139,8 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
                 ),
             ),
             Some(Data::Unread { files }) => (unknown_files(*files, host), move_data_away(host)),
-            Some(Data::Broken { said }) => (
-                said.clone(),
+            Some(Data::Broken { output }) => (
+                output.clone(),
                 format!(
                     "nothing was changed. If the node is running, `paxosctl check -n {name}` makes \
                      it repair its files. If it is down, it repairs them during \

@@ -261,7 +261,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
             }
             Data::Unread { files } => (unknown_files(*files, host), move_data_away(host)),
             Data::NotNow { why } => (why.clone(), IF_LOST.to_owned()),
-            Data::Broken { said } => (said.clone(), IF_LOST.to_owned()),
+            Data::Broken { output } => (output.clone(), IF_LOST.to_owned()),
         };
         let mut error = cannot_recover(&unreadable);
         if let Some(failure) = StartFailure::of(host, found)
@@ -314,7 +314,7 @@ fn holds_data(host: &Host, found: &Facts) -> Error {
     let what = match &found.data {
         Data::Unread { files } => unknown_files(*files, host),
         Data::NotNow { why } => why.clone(),
-        Data::Broken { said } => format!("{data_dir} holds data: {said}"),
+        Data::Broken { output } => format!("{data_dir} holds data: {output}"),
         Data::Blank => "this host already belongs to a cluster".to_owned(),
         Data::Identity(Identity { id, cluster_uuid, .. }) => {
             format!("{data_dir} holds the data of node {id} of cluster {cluster_uuid}")

@@ -170,7 +170,7 @@ fn check_data_dir(host: &Host, facts: &Facts) -> Result<()> {
     let cause = match &facts.data {
         Data::Blank => return Ok(()),
         Data::Identity(identity) if identity.id == Host::NO_ID => return Ok(()),
-        Data::NotNow { why } | Data::Broken { said: why } => why,
+        Data::NotNow { why } | Data::Broken { output: why } => why,
         Data::Identity(_) | Data::Unread { .. } => {
             "this directory contains another application's files"
         }

@@ -237,8 +237,8 @@ fn steps_if_running(
     let restarts = !because.is_empty();
     if lacks_access_settings(facts, access) {
         // An unresponsive node cannot reload, but it reads the file when it restarts.
-        let answers = facts.status.is_some() || facts.service_status.is_some();
-        steps.push(Step::WriteAccess { reloads: answers || !restarts });
+        let is_responding = facts.status.is_some() || facts.service_status.is_some();
+        steps.push(Step::WriteAccess { reloads: is_responding || !restarts });
     }
     // An interrupted run may have left the node's deployment unconfirmed.
     if facts.supervisor.unconfirmed.is_some() && is_deployed(facts, Some(process), deployment) {

@@ -21,7 +21,7 @@ pub struct Member {
 
 impl Member {
     /// Sends a request to the host. `doing` describes the action for error messages.
-    pub async fn ask<R: Request>(&self, doing: &str, request: R) -> Result<R::Answer> {
+    pub async fn ask<R: Request>(&self, doing: &str, request: R) -> Result<R::Response> {
         self.session.ask(doing, request).await
     }
 
@@ -46,10 +46,10 @@ impl Member {
         self.ask(&format!("write {}", file.name()), WriteFile { file, text }).await
     }
 
-    pub(crate) fn parse<T: DeserializeOwned>(&self, doing: &str, said: &str) -> Result<T> {
+    pub(crate) fn parse<T: DeserializeOwned>(&self, doing: &str, json: &str) -> Result<T> {
         // Sanitize serde's error, because it quotes text from the host in backticks.
         let cause = |error: serde_json::Error| harmless_text(&error.to_string());
-        parse_harmless(said)
+        parse_harmless(json)
             .map_err(|it| self.session.error(Kind::Remote, doing).because(cause(it)))
     }
 }

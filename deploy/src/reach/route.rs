@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::reach::ssh::{Destination, direct_address};
 
-const ANSWER_WITHIN: Duration = Duration::from_millis(1_500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// `advertise` is tried only if the public address has not accepted a connection within this time.
 const HEAD_START: Duration = Duration::from_millis(400);
 
@@ -58,7 +58,7 @@ enum Way {
 
 /// The outcome of a connection attempt, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Answer {
+enum ConnectOutcome {
     Accepted,
     Refused,
     Silent,
@@ -113,7 +113,8 @@ async fn public_address(inventory: &Inventory, host: &Host, port: Port) -> Optio
     if name.eq_ignore_ascii_case(&host.advertise) {
         return None;
     }
-    let found = timeout(ANSWER_WITHIN, lookup_host((name, port.number(host)))).await.ok()?.ok()?;
+    let found =
+        timeout(CONNECT_TIMEOUT, lookup_host((name, port.number(host)))).await.ok()?.ok()?;
     // A loopback address means that ssh uses a forwarded port. The other ports at that address
     // belong to this machine.
     let remote = found.filter(|address| !address.ip().is_loopback());
@@ -130,8 +131,8 @@ async fn keep_public(pairs: Vec<(String, String)>) -> BTreeMap<String, String> {
     // others.
     let best_way = tried.iter().min().map_or(Way::Public, |(_, way)| *way);
     let mut kept = BTreeMap::new();
-    for ((advertised, public), (answer, way)) in pairs.into_iter().zip(tried) {
-        let way = if answer == Answer::Accepted { way } else { best_way };
+    for ((advertised, public), (outcome, way)) in pairs.into_iter().zip(tried) {
+        let way = if outcome == ConnectOutcome::Accepted { way } else { best_way };
         if way == Way::Public {
             kept.insert(advertised, public);
         }
@@ -140,7 +141,7 @@ async fn keep_public(pairs: Vec<(String, String)>) -> BTreeMap<String, String> {
 }
 
 /// Returns the route that accepts a connection first, or else the one with the better outcome.
-async fn try_both(advertised: &str, public: &str) -> (Answer, Way) {
+async fn try_both(advertised: &str, public: &str) -> (ConnectOutcome, Way) {
     let try_after = async |delay, address: &str, way| {
         sleep(delay).await;
         (connect(address).await, way)
@@ -148,16 +149,16 @@ async fn try_both(advertised: &str, public: &str) -> (Answer, Way) {
     let public = std::pin::pin!(try_after(Duration::ZERO, public, Way::Public));
     let advertised = std::pin::pin!(try_after(HEAD_START, advertised, Way::Advertised));
     match futures_util::future::select(public, advertised).await.into_inner() {
-        (first @ (Answer::Accepted, _), _) => first,
+        (first @ (ConnectOutcome::Accepted, _), _) => first,
         (first, second) => first.min(second.await),
     }
 }
 
-async fn connect(address: &str) -> Answer {
-    match timeout(ANSWER_WITHIN, TcpStream::connect(address)).await {
-        Ok(Ok(_)) => Answer::Accepted,
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Answer::Refused,
-        _ => Answer::Silent,
+async fn connect(address: &str) -> ConnectOutcome {
+    match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+        Ok(Ok(_)) => ConnectOutcome::Accepted,
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => ConnectOutcome::Refused,
+        _ => ConnectOutcome::Silent,
     }
 }
 

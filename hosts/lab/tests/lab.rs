@@ -60,8 +60,8 @@ fn ssh(lab: &Lab, host: &str, command: &str) -> Output {
 
 fn ssh_output(lab: &Lab, host: &str, command: &str) -> String {
     let output = ssh(lab, host, command);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{host}: {command}: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{host}: {command}: {stderr}");
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 

@@ -373,7 +373,7 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
         (_, Ok(reading)) if findings::unreliable(&reading.status).is_some() => return None,
         (State::Down, _) => Hint::down(name, reason),
         (_, Err(Failure::Frozen(_))) => frozen_hint(name).into(),
-        (State::NoAnswer, _) => Hint::from(message!(
+        (State::NoResponse, _) => Hint::from(message!(
             "{name} did not respond in time ({reason}): `paxosctl status --timeout 60s` waits \
              longer. If the node is frozen, ",
             Verb::Restart.on(name),

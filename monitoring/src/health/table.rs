@@ -118,7 +118,7 @@ impl Row {
             State::Loading => "loading",
             State::Crashing => "CRASHING",
             State::Unreadable => "unreadable",
-            State::NoAnswer => "no response",
+            State::NoResponse => "no response",
             State::Unreachable => "unreachable",
             State::Down => "DOWN",
             State::Unexpected => "UNEXPECTED",

@@ -243,10 +243,10 @@ impl<'a> View<'a> {
                     Failure::Loading(_) => State::Loading,
                     Failure::Crashing(_) => State::Crashing,
                     Failure::Stopped(_) => State::Down,
-                    Failure::Frozen(_) => State::NoAnswer,
+                    Failure::Frozen(_) => State::NoResponse,
                     Failure::Forbidden(_) | Failure::NoLogin(_) => State::Unreadable,
                     _ if link.is_some() => State::Unreadable,
-                    Failure::Silent(_) => State::NoAnswer,
+                    Failure::Silent(_) => State::NoResponse,
                     Failure::Unreachable(_) => State::Unreachable,
                     Failure::ConnectionRefused(_) => State::Down,
                 };

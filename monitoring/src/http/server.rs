@@ -51,20 +51,20 @@ impl Request {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     pub content_type: &'static str,
     pub body: String,
 }
 
-impl Answer {
-    pub fn plain(status: u16, body: impl Into<String>) -> Answer {
-        Answer { status, content_type: "text/plain; charset=utf-8", body: body.into() }
+impl HttpResponse {
+    pub fn plain(status: u16, body: impl Into<String>) -> HttpResponse {
+        HttpResponse { status, content_type: "text/plain; charset=utf-8", body: body.into() }
     }
 
-    pub fn html(body: &str) -> Answer {
+    pub fn html(body: &str) -> HttpResponse {
         let body = body.to_owned();
-        Answer { status: 200, content_type: "text/html; charset=utf-8", body }
+        HttpResponse { status: 200, content_type: "text/html; charset=utf-8", body }
     }
 
     fn into_response(self, headers: &[(&str, String)]) -> hyper::http::Result<Response<String>> {
@@ -85,20 +85,20 @@ impl Answer {
 
 /// Responds to one request, provided that its headers arrive within `header_timeout`. `headers` are
 /// added to the response. The caller then closes the connection.
-pub async fn serve<F: Future<Output = Answer>>(
+pub async fn serve<F: Future<Output = HttpResponse>>(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     header_timeout: Duration,
     headers: &[(&str, String)],
-    answer: impl Fn(Request) -> F,
+    response: impl Fn(Request) -> F,
 ) -> io::Result<()> {
-    let answer_is_ready = Notify::new();
+    let response_is_ready = Notify::new();
     let respond = |request| async {
-        let answer = match Request::of(request) {
-            Some(request) => answer(request).await,
-            None => Answer::plain(400, "invalid Host or Origin header\n"),
+        let response = match Request::of(request) {
+            Some(request) => response(request).await,
+            None => HttpResponse::plain(400, "invalid Host or Origin header\n"),
         };
-        answer_is_ready.notify_one();
-        answer.into_response(headers)
+        response_is_ready.notify_one();
+        response.into_response(headers)
     };
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -108,7 +108,7 @@ pub async fn serve<F: Future<Output = Answer>>(
         .half_close(true)
         .serve_connection(TokioIo::new(stream), service_fn(respond));
     let send_timeout = async {
-        answer_is_ready.notified().await;
+        response_is_ready.notified().await;
         tokio::time::sleep(SEND_WITHIN).await;
     };
     tokio::select! {
@@ -130,8 +130,8 @@ mod tests {
 
     const HEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
-    async fn echo(request: Request) -> Answer {
-        Answer::plain(
+    async fn echo(request: Request) -> HttpResponse {
+        HttpResponse::plain(
             200,
             format!("<{} {} {}>", request.path, request.query, request.hosts.join(",")),
         )
@@ -139,7 +139,7 @@ mod tests {
 
     /// Sends `requests` to the server and shuts down the sending side. Returns everything that the
     /// server sent back.
-    async fn answers(requests: &str) -> String {
+    async fn responses(requests: &str) -> String {
         let (mut client, mut stream) = duplex(1 << 20);
         client.write_all(requests.as_bytes()).await.unwrap();
         client.shutdown().await.unwrap();
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_first_request_of_a_connection_is_answered() {
+    async fn only_the_first_request_on_a_connection_gets_a_response() {
         for (first, page) in [
             (
                 "GET /a?b=c HTTP/1.1\r\nHost: N1\r\nOrigin: http://N2:80\r\n\r\n",
@@ -163,7 +163,7 @@ mod tests {
             ("POST /d HTTP/1.1\r\nContent-Length: 3\r\n\r\nabc", "</d  >"),
             ("POST /e HTTP/1.1\r\nContent-Length: 999999\r\n\r\n", "</e  >"),
         ] {
-            let text = answers(&format!("{first}GET /second HTTP/1.1\r\n\r\n")).await;
+            let text = responses(&format!("{first}GET /second HTTP/1.1\r\n\r\n")).await;
             let (_, body) = text.split_once("\r\n\r\n").unwrap();
             assert_eq!(body, if first.starts_with("HEAD") { "" } else { page }, "{text}");
             assert!(text.contains(&format!("\r\ncontent-length: {}\r\n", page.len())), "{text}");
@@ -180,10 +180,10 @@ mod tests {
             ("GET / HTTP/1.1\r\nno header\r\n\r\n".to_owned(), 400),
             (format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(HEADER_BYTES_MAX)), 431),
         ] {
-            let text = answers(&request).await;
+            let text = responses(&request).await;
             assert!(text.starts_with(&format!("HTTP/1.1 {code} ")), "{request:?}: {text}");
         }
-        assert_eq!(answers("GET / HTTP/1.1\r\nHost").await, "");
+        assert_eq!(responses("GET / HTTP/1.1\r\nHost").await, "");
     }
 
     #[tokio::test(start_paused = true)]

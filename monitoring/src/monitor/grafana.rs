@@ -50,7 +50,7 @@ const BINARIES: &[&str] = &["/usr/share/grafana/bin/grafana", "grafana", "/usr/s
 
 /// A Unix socket path is limited to 107 bytes.
 const SOCKET_DIR_BYTES_MAX: usize = 107 - "/plugin4294967295".len();
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const MESSAGE_CHARS_MAX: usize = 200;
 
 /// The directories of a Grafana installation.
@@ -144,9 +144,9 @@ pub fn command(dir: &Path, settings: &ComponentSettings) -> CommandLine {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     #[error("Grafana is not responding: {0}")]
-    NoAnswer(String),
-    #[error("Grafana cannot load the dashboard {uid}: {answer}")]
-    Dashboard { uid: &'static str, answer: String },
+    NoResponse(String),
+    #[error("Grafana cannot load the dashboard {uid}: {response}")]
+    Dashboard { uid: &'static str, response: String },
     #[error(
         "Grafana did not load its Prometheus plugin, so its dashboards are empty; reinstall \
          Grafana, make its plugins-bundled directory readable by all accounts, and restart the \
@@ -175,7 +175,7 @@ async fn check_dashboard(address: SocketAddr, uid: &'static str) -> Result<(), F
     if code == 200 && body["dashboard"]["uid"] == uid {
         return Ok(());
     }
-    Err(Failure::Dashboard { uid, answer: describe(code, &body) })
+    Err(Failure::Dashboard { uid, response: describe(code, &body) })
 }
 
 /// Makes Grafana send a query to Prometheus.
@@ -193,9 +193,9 @@ async fn check_data_source(address: SocketAddr) -> Result<(), Failure> {
 
 /// Returns the status code and the body. A body that is not JSON becomes `null`.
 async fn ask(address: SocketAddr, path: &str) -> Result<(u16, Value), Failure> {
-    let answer = http::get(&monitor::local(address).to_string(), path, ANSWER_WITHIN).await;
-    let answer = answer.map_err(|error| Failure::NoAnswer(error.to_string()))?;
-    Ok((answer.code, serde_json::from_str(&answer.text).unwrap_or_default()))
+    let response = http::get(&monitor::local(address).to_string(), path, RESPONSE_TIMEOUT).await;
+    let response = response.map_err(|error| Failure::NoResponse(error.to_string()))?;
+    Ok((response.code, serde_json::from_str(&response.text).unwrap_or_default()))
 }
 
 fn describe(code: u16, body: &Value) -> String {

@@ -68,7 +68,7 @@ impl Metrics {
             self.exposition.gauge(&metric).set(value as f64);
         }
         for (metric, count) in
-            [(table::COMMANDS, stats.answered_count), (table::SHARED_COMMANDS, stats.shared_count)]
+            [(table::COMMANDS, stats.reply_count), (table::SHARED_COMMANDS, stats.shared_count)]
         {
             let counter = self.exposition.counter(&metric);
             counter.inc_by(count - counter.get());

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gateway_core::Socket;
 
-const UNANSWERED_MAX: usize = 128;
+const CONNECTING_MAX: usize = 128;
 
 /// The upstream connections that have not received anything yet, grouped by urgency and
 /// `host:port`.
@@ -18,7 +18,7 @@ pub(crate) struct NewLinks(BTreeMap<(Reverse<bool>, String), Links>);
 #[derive(Default)]
 struct Links {
     waiting: BTreeSet<Socket>,
-    unanswered: BTreeSet<Socket>,
+    connecting: BTreeSet<Socket>,
 }
 
 impl NewLinks {
@@ -29,10 +29,10 @@ impl NewLinks {
     /// Returns the oldest upstream connection that may connect now. Urgent ones come first.
     pub(crate) fn take_next(&mut self) -> Option<(Socket, String)> {
         for ((_, address), links) in &mut self.0 {
-            if links.unanswered.len() < UNANSWERED_MAX
+            if links.connecting.len() < CONNECTING_MAX
                 && let Some(socket) = links.waiting.pop_first()
             {
-                links.unanswered.insert(socket);
+                links.connecting.insert(socket);
                 return Some((socket, address.clone()));
             }
         }
@@ -41,10 +41,10 @@ impl NewLinks {
 
     /// Call this when a socket receives input or is closed.
     pub(crate) fn forget(&mut self, socket: Socket) {
-        self.0.retain(|_, Links { waiting, unanswered }| {
+        self.0.retain(|_, Links { waiting, connecting }| {
             waiting.remove(&socket);
-            unanswered.remove(&socket);
-            !waiting.is_empty() || !unanswered.is_empty()
+            connecting.remove(&socket);
+            !waiting.is_empty() || !connecting.is_empty()
         });
     }
 }
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_wait_only_for_the_unanswered_links_of_their_own_node() {
+    fn connection_attempts_are_limited_per_node() {
         let mut links = NewLinks::default();
         for number in 0..200 {
             links.add(Socket(number), "frozen".to_owned(), false);

@@ -18,7 +18,7 @@ const LINK_IDLE: Duration = Duration::from_secs(10);
 const CLIENT_IDLE: Duration = Duration::from_secs(60);
 /// A connection is considered dead after this many unacknowledged retransmissions or probes. On a
 /// LAN, the retransmissions take three seconds.
-const UNANSWERED_PACKETS_MAX: u8 = 4;
+const UNACKED_PACKETS_MAX: u8 = 4;
 /// The length of the kernel's `tcp_info`, up to the end of `tcpi_total_retrans`.
 const TCP_INFO_BYTES: usize = 104;
 
@@ -54,7 +54,7 @@ fn configure(socket: &Socket, idle: Duration) -> io::Result<()> {
 /// replace this check, because it also aborts a connection whose node has merely paused reading.
 pub(crate) fn loses_all_packets(stream: &impl AsRawFd) -> bool {
     let [_, _, retransmissions, probes, ..] = tcp_info(stream);
-    retransmissions.max(probes) >= UNANSWERED_PACKETS_MAX
+    retransmissions.max(probes) >= UNACKED_PACKETS_MAX
 }
 
 pub(crate) fn is_connecting(stream: &impl AsRawFd) -> bool {

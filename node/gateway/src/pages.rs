@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use monitoring::http::server::{self, Answer, Request};
+use monitoring::http::server::{self, HttpResponse, Request};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -31,7 +31,7 @@ impl Pages {
     /// for a path.
     pub fn serve(
         listener: std::net::TcpListener,
-        page: impl Fn(&str) -> Answer + Send + Sync + 'static,
+        page: impl Fn(&str) -> HttpResponse + Send + Sync + 'static,
     ) -> io::Result<Pages> {
         tracing::info!("serving HTTP endpoints at {}", listener.local_addr()?);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -43,7 +43,10 @@ impl Pages {
     }
 }
 
-async fn serve(listener: std::net::TcpListener, page: Arc<dyn Fn(&str) -> Answer + Send + Sync>) {
+async fn serve(
+    listener: std::net::TcpListener,
+    page: Arc<dyn Fn(&str) -> HttpResponse + Send + Sync>,
+) {
     let listener = TcpListener::from_std(listener).expect("the listener is non-blocking");
     let mut tasks: VecDeque<JoinHandle<io::Result<()>>> = VecDeque::new();
     loop {
@@ -60,31 +63,35 @@ async fn serve(listener: std::net::TcpListener, page: Arc<dyn Fn(&str) -> Answer
         }
         let page = Arc::clone(&page);
         tasks.push_back(tokio::spawn(async move {
-            let answer = |request: Request| {
+            let respond = |request: Request| {
                 std::future::ready(match request.method.as_str() {
                     "GET" | "HEAD" => page(&request.path),
-                    _ => Answer::plain(405, "these endpoints are read-only: use GET or HEAD\n"),
+                    _ => {
+                        HttpResponse::plain(405, "these endpoints are read-only: use GET or HEAD\n")
+                    }
                 })
             };
-            server::serve(&mut stream, HEADER_TIMEOUT, &[], answer).await
+            server::serve(&mut stream, HEADER_TIMEOUT, &[], respond).await
         }));
     }
 }
 
-pub(crate) fn answer(path: &str, metrics: &Metrics) -> Answer {
+pub(crate) fn respond(path: &str, metrics: &Metrics) -> HttpResponse {
     let health = metrics.health();
     match path {
-        "/metrics" => {
-            Answer { status: 200, content_type: prometheus::TEXT_FORMAT, body: metrics.page() }
-        }
-        "/healthz" | "/readyz" if health.has_stalled() => {
-            Answer::plain(503, "the gateway's event loop has stalled\n")
-        }
-        "/healthz" => Answer::plain(200, "ok\n"),
-        "/readyz" => match health.readiness {
-            Ok(()) => Answer::plain(200, "ready\n"),
-            Err(why) => Answer::plain(503, format!("not ready: {why}\n")),
+        "/metrics" => HttpResponse {
+            status: 200,
+            content_type: prometheus::TEXT_FORMAT,
+            body: metrics.page(),
         },
-        _ => Answer::plain(404, "no such endpoint; use /metrics, /readyz or /healthz\n"),
+        "/healthz" | "/readyz" if health.has_stalled() => {
+            HttpResponse::plain(503, "the gateway's event loop has stalled\n")
+        }
+        "/healthz" => HttpResponse::plain(200, "ok\n"),
+        "/readyz" => match health.readiness {
+            Ok(()) => HttpResponse::plain(200, "ready\n"),
+            Err(why) => HttpResponse::plain(503, format!("not ready: {why}\n")),
+        },
+        _ => HttpResponse::plain(404, "no such endpoint; use /metrics, /readyz or /healthz\n"),
     }
 }

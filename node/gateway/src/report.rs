@@ -29,7 +29,7 @@ pub(crate) struct Report {
     nodes: BTreeMap<String, Node>,
     summary: Option<Summary>,
     /// Whether the last log line about readiness said "ready".
-    has_said_ready: bool,
+    has_logged_ready: bool,
     has_served: bool,
     unready_ticks: u64,
     misconfigured_ticks: u64,
@@ -70,7 +70,7 @@ impl Report {
             phase: Phase::Starting,
             nodes: BTreeMap::new(),
             summary: None,
-            has_said_ready: false,
+            has_logged_ready: false,
             has_served: false,
             unready_ticks: 0,
             misconfigured_ticks: 0,
@@ -226,16 +226,16 @@ impl Report {
 
     fn log_readiness(&mut self, gateway: &Gateway) {
         if gateway.is_ready() {
-            if !self.has_said_ready {
+            if !self.has_logged_ready {
                 info!("ready: serving cluster {:?}", gateway.cluster_name().unwrap_or_default());
             }
-            self.has_said_ready = true;
+            self.has_logged_ready = true;
             self.unready_ticks = 0;
             return;
         }
         self.unready_ticks += 1;
         if self.unready_ticks % REMINDER_TICKS == ELECTION_TICKS {
-            self.has_said_ready = false;
+            self.has_logged_ready = false;
             let nodes = gateway.conditions().map(|(address, it)| format!("{address} {it}"));
             warn!(
                 "no node can serve ({}); retrying. Run `paxosctl status`, and check that these are \

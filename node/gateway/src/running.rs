@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{self, Sender};
 use std::thread::{self, JoinHandle};
 
-use monitoring::http::server::Answer;
+use monitoring::http::server::HttpResponse;
 
 use crate::event_loop::{EventLoop, Order};
 use crate::listener::Listener;
@@ -71,7 +71,7 @@ pub fn start_at(
     if let Some(http) = options.http {
         let metrics = Arc::clone(&metrics);
         let served = os::listen(http)
-            .and_then(|port| Pages::serve(port, move |path| pages::answer(path, &metrics)));
+            .and_then(|port| Pages::serve(port, move |path| pages::respond(path, &metrics)));
         pages = Some(served.map_err(|error| StartError::Http(http, error))?);
     }
     if !address.ip().to_canonical().is_loopback() {
@@ -113,9 +113,9 @@ impl Running {
 
     /// Returns the handler for the gateway's HTTP endpoints, for a caller that serves them
     /// alongside its own.
-    pub fn pages(&self) -> impl Fn(&str) -> Answer + use<> {
+    pub fn pages(&self) -> impl Fn(&str) -> HttpResponse + use<> {
         let metrics = Arc::clone(&self.metrics);
-        move |path| pages::answer(path, &metrics)
+        move |path| pages::respond(path, &metrics)
     }
 
     pub fn update(&self, update: Update) {

@@ -5,7 +5,7 @@
 
 #![allow(clippy::print_stdout)]
 
-use lua::{Answer, Budget, Host, Input, Kind, Protocol, Script, Stop};
+use lua::{Budget, CommandReply, Host, Input, Kind, Protocol, Script, Stop};
 
 const STEPS: u64 = 10_000_000;
 const LOCK_SCRIPT: &str =
@@ -18,7 +18,7 @@ struct Stopwatch {
 }
 
 impl Host for Stopwatch {
-    fn call(&mut self, command: &[&[u8]], _: Protocol) -> Result<Answer<'_>, Stop> {
+    fn call(&mut self, command: &[&[u8]], _: Protocol) -> Result<CommandReply<'_>, Stop> {
         let reply: &[u8] = match command[0] {
             b"lrange" => &self.list,
             b"get" => b"$5\r\ntoken\r\n",
@@ -28,7 +28,7 @@ impl Host for Stopwatch {
             }
             _ => b":1\r\n",
         };
-        Ok(Answer { reply, steps: 0 })
+        Ok(CommandReply { reply, steps: 0 })
     }
 
     fn allows(&mut self, _: &[&[u8]]) -> Result<(Option<bool>, u64), Stop> {

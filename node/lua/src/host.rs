@@ -46,7 +46,7 @@ impl Cancel {
 }
 
 /// The result of a command called by a script.
-pub struct Answer<'a> {
+pub struct CommandReply<'a> {
     /// One complete RESP reply.
     pub reply: &'a [u8],
     /// The cost of the command. Must be identical on all nodes.
@@ -57,7 +57,7 @@ pub struct Answer<'a> {
 /// doing so.
 pub trait Host {
     /// Executes `redis.call`. `command` is not empty. An `Err` aborts the script.
-    fn call(&mut self, command: &[&[u8]], protocol: Protocol) -> Result<Answer<'_>, Stop>;
+    fn call(&mut self, command: &[&[u8]], protocol: Protocol) -> Result<CommandReply<'_>, Stop>;
 
     /// Implements `redis.acl_check_cmd`. Returns whether the command is allowed (`None` if it is
     /// unknown), and the cost of the check in steps.

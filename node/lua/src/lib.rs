@@ -40,7 +40,7 @@ mod script;
 mod vm;
 
 pub use flags::Flags;
-pub use host::{Answer, Cancel, Host, Protocol, Stop};
+pub use host::{Cancel, CommandReply, Host, Protocol, Stop};
 pub use images::IMAGES_BYTES_MAX;
 pub use library::{INVALID_NAME, is_valid_name, sha1_hex};
 pub use script::{CompileError, Function, Input, Kind, LoadError, Outcome, Script};

@@ -56,7 +56,7 @@ pub struct Trimmed(
 );
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum PrepareAnswer {
+pub(crate) enum PrepareReply {
     /// `raised` is true if the promise is new and must be written to the journal.
     Promise { raised: bool },
     /// The acceptor has promised a higher ballot.
@@ -67,7 +67,7 @@ pub(crate) enum PrepareAnswer {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum AcceptAnswer {
+pub(crate) enum AcceptReply {
     /// The acceptor accepted the entry, which must now be written to the journal.
     Taken,
     /// The acceptor has already accepted this value under this ballot, or knows that it is chosen.
@@ -147,14 +147,14 @@ impl Acceptor {
         from_slot: Slot,
         first_unchosen: Slot,
         limits: Limits,
-    ) -> PrepareAnswer {
+    ) -> PrepareReply {
         if rule!(PromiseNeverGoesBack, ballot < self.promised) {
-            return PrepareAnswer::Reject;
+            return PrepareReply::Reject;
         }
         // The acceptor no longer knows what it accepted in trimmed slots. The candidate would
         // assume that they are empty, and could overwrite a chosen value (PITFALLS 61, 100).
         if rule!(NoPromiseForTrimmedSlots, from_slot < self.first_kept) {
-            return PrepareAnswer::Behind;
+            return PrepareReply::Behind;
         }
         // The candidate may be missing a million entries, and reporting them all would block the
         // event loop for a second. Make it catch up on the chosen entries first. The limit is twice
@@ -162,9 +162,9 @@ impl Acceptor {
         let lacks_bytes =
             self.memory_from(from_slot).saturating_sub(self.memory_from(first_unchosen));
         if lacks_bytes > 2 * limits.window_bytes as u64 {
-            return PrepareAnswer::Behind;
+            return PrepareReply::Behind;
         }
-        PrepareAnswer::Promise { raised: self.raise(ballot) }
+        PrepareReply::Promise { raised: self.raise(ballot) }
     }
 
     /// Returns the entries at or above `from_slot`, for a Promise. They are split into chunks of
@@ -213,25 +213,25 @@ impl Acceptor {
     }
 
     /// Handles an Accept and decides on the reply (phase 2b).
-    pub(crate) fn accept(&mut self, ballot: Ballot, slot: Slot, value: &Value) -> AcceptAnswer {
+    pub(crate) fn accept(&mut self, ballot: Ballot, slot: Slot, value: &Value) -> AcceptReply {
         let promised = rule!(
             PromiseCoversUnseenSlots,
             self.promised,
             instead_of = self.entry(slot).map_or(Ballot::ZERO, |_| self.promised)
         );
         if ballot < promised {
-            return AcceptAnswer::Reject;
+            return AcceptReply::Reject;
         }
         if rule!(NoAcceptForTrimmedSlots, slot < self.first_kept) {
-            return AcceptAnswer::Behind;
+            return AcceptReply::Behind;
         }
         match self.entries.get(&slot) {
             Some(Entry { accepted: Accepted::Chosen, value: chosen }) => {
                 if chosen != value {
-                    return AcceptAnswer::ChosenOtherwise(chosen.clone());
+                    return AcceptReply::ChosenOtherwise(chosen.clone());
                 }
                 self.raise(ballot);
-                return AcceptAnswer::Held;
+                return AcceptReply::Held;
             }
             Some(Entry { accepted: Accepted::Under(held), value: held_value })
                 if rule!(
@@ -244,7 +244,7 @@ impl Acceptor {
                     held_value == value,
                     "ballot {ballot} has two different values for slot {slot}"
                 );
-                return AcceptAnswer::Held;
+                return AcceptReply::Held;
             }
             _ => {}
         }
@@ -252,7 +252,7 @@ impl Acceptor {
         let is_chosen = self.chosen_below.0 == ballot && slot < self.chosen_below.1;
         let accepted = if is_chosen { Accepted::Chosen } else { Accepted::Under(ballot) };
         self.insert(slot, Entry { accepted, value: value.clone() });
-        AcceptAnswer::Taken
+        AcceptReply::Taken
     }
 
     /// Handles a leader's report that all slots below `below` are chosen. Marks only the entries

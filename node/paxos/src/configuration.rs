@@ -193,7 +193,7 @@ pub enum ChangeRejection {
          can accept writes, but a quorum needs {needed}; unavailable: {}",
         .missing.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
     )]
-    CouldNotAnswer { able: usize, needed: usize, missing: Vec<NodeId> },
+    NoQuorum { able: usize, needed: usize, missing: Vec<NodeId> },
     #[error("these settings are already in effect")]
     NothingToChange,
     #[error("{0} already has these addresses")]
@@ -245,7 +245,7 @@ impl ChangeRejection {
                 | ChangeRejection::Unreachable(_)
                 | ChangeRejection::NotCaughtUp { .. }
                 | ChangeRejection::CannotDo { newest: None, .. }
-                | ChangeRejection::CouldNotAnswer { .. }
+                | ChangeRejection::NoQuorum { .. }
         )
     }
 }

@@ -228,7 +228,7 @@ impl Election {
                 let can_choose = heartbeat.quorum_connected;
                 if self.followed.is_none_or(|followed| ballot >= followed.ballot) {
                     self.follow(Followed { node: from, ballot, heard_us: now_us, can_choose });
-                    self.heartbeats.answer_leader(now_us, self.settings.timing.heartbeat_us);
+                    self.heartbeats.align_with_leader(now_us, self.settings.timing.heartbeat_us);
                 }
             }
             None => self.followed = self.followed.filter(|followed| followed.node != from),

@@ -94,7 +94,7 @@ pub enum Note {
     /// This acceptor rejected a message for `ballot`.
     Rejected { ballot: Ballot, promised: Ballot },
     /// This acceptor rejected a message from node `to`, which has to catch up first.
-    AnsweredBehind { to: NodeId },
+    RepliedBehind { to: NodeId },
     /// This node marked `count` accepted entries as chosen, based on the leader's report.
     MarkedChosen { count: u64 },
     /// `slot` was chosen. `phase2_us` is the time since the first Accept for this slot.

@@ -185,7 +185,7 @@ impl Replica {
             if replica.election.heartbeat_is_due(now.mono_us, is_undisturbed) {
                 replica.send_heartbeats();
             }
-            replica.resend_unanswered();
+            replica.resend_unacknowledged();
             replica.deliver_chosen();
             replica.resend_read_requests();
             replica.ask_for_missing();

@@ -73,7 +73,7 @@ rules::names! {
     FullLeaderTransfersLeadership,
     BetterConnectedNodeLeads,
     TimersEndWithBallot,
-    NewQuorumCanAnswer,
+    NewQuorumIsAvailable,
     PromotedLearnerIsCaughtUp,
     NewQuorumIsCaughtUp,
     IdsAreNeverReused,

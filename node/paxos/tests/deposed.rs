@@ -86,8 +86,8 @@ fn outlives(end: fn(&mut Cluster), lease_ms: u64) -> Option<String> {
     }
     cluster.outbox.clear();
     alone(&mut cluster, LATER_MS);
-    let said = std::mem::take(&mut cluster.outbox);
-    let late = said.iter().find(|envelope| speaks_for(&envelope.message, old));
+    let sent = std::mem::take(&mut cluster.outbox);
+    let late = sent.iter().find(|envelope| speaks_for(&envelope.message, old));
     if let Some(Envelope { to, message, .. }) = late {
         return Some(format!("n1 sent {to} a message under its old ballot: {message:?}"));
     }

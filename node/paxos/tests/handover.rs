@@ -143,8 +143,8 @@ impl Desk {
         self.run(300);
         let (first, _) = *self.cluster.leaders().first().expect("a leader has been elected by now");
         if first != FROM {
-            let answer = self.cluster.hand_over(first, Some(FROM));
-            assert_eq!(answer, Some(Ok(FROM)));
+            let result = self.cluster.hand_over(first, Some(FROM));
+            assert_eq!(result, Some(Ok(FROM)));
             self.run(200);
         }
         assert!(self.cluster.leaders().iter().all(|(node, _)| *node == FROM));
@@ -155,8 +155,8 @@ impl Desk {
         self.begun = self.cluster.checker.begun_count();
         self.sent = Some(Vec::new());
         self.cluster.propose(FROM, "x");
-        let answer = self.cluster.hand_over(FROM, Some(TO));
-        assert!(matches!(answer, Some(Ok(TO))), "{answer:?}");
+        let result = self.cluster.hand_over(FROM, Some(TO));
+        assert!(matches!(result, Some(Ok(TO))), "{result:?}");
     }
 
     /// Checks the cluster after the transfer. Returns an error message if something is wrong.

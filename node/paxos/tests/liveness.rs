@@ -241,8 +241,8 @@ fn nodes_start_no_ballots_if_no_node_can_lead() {
             "cluster nodes=3 {options}\nrun 100ms\ncut 1>2 2>3 3>1\nrun 3000ms\n---\n\n\
              run {QUIET_MS}ms\nstatus\n---\n\nheal\nrun 2000ms\nstatus\n---\n\n"
         );
-        let answers = played(&script).expect("no violation");
-        let (meanwhile, healed) = (answers[1].join("\n"), answers[2].join("\n"));
+        let outputs = played(&script).expect("no violation");
+        let (meanwhile, healed) = (outputs[1].join("\n"), outputs[2].join("\n"));
         let busy = [" prepares ", " leads ", " stops "].iter().any(|word| meanwhile.contains(word));
         assert!(!busy, "{meanwhile}");
         assert!(healed.contains(" leads "), "{healed}");
@@ -326,22 +326,22 @@ fn outcome(scenario: &Scenario, rule: Rule) -> Result<(String, usize), String> {
         "cluster {cluster} {options} leader={first}\nrun 100ms\n---\n\n{begins}\n\
          run {settles_ms}ms\n---\n\nrun {QUIET_MS}ms\n---\n\nstatus\n---\n\n"
     );
-    let answers = played(&script)?;
+    let outputs = played(&script)?;
     let count =
         |lines: &[String], word: &str| lines.iter().filter(|line| line.contains(word)).count();
-    let ballots = count(&answers[1], " prepares ");
+    let ballots = count(&outputs[1], " prepares ");
     if ballots > ballots_max {
         return Err(format!(
             "{ballots} ballots, expected at most {ballots_max}:\n{}",
-            answers[1].join("\n")
+            outputs[1].join("\n")
         ));
     }
     for word in [" prepares ", " leads ", " stops "] {
-        if count(&answers[2], word) > 0 {
-            return Err(format!("leadership is not stable:\n{}", answers[2].join("\n")));
+        if count(&outputs[2], word) > 0 {
+            return Err(format!("leadership is not stable:\n{}", outputs[2].join("\n")));
         }
     }
-    let leaders: Vec<&str> = answers[3]
+    let leaders: Vec<&str> = outputs[3]
         .iter()
         // Ignore a paused leader: it does not know yet that it was deposed.
         .filter(|line| line.contains(" leads "))
@@ -360,14 +360,14 @@ fn outcome(scenario: &Scenario, rule: Rule) -> Result<(String, usize), String> {
     // The leader must also be able to get an entry chosen.
     let place = leader.trim_start_matches('n');
     script.push_str(&format!("propose {place} z\nrun 1000ms\n---\n\n"));
-    let answers = played(&script)?;
-    let applied = answers[4]
+    let outputs = played(&script)?;
+    let applied = outputs[4]
         .iter()
         .any(|line| line.starts_with(&format!("{leader} applies")) && line.ends_with(":z"));
     if !applied {
         return Err(format!(
             "{leader} leads, but no new entry was chosen:\n{}",
-            answers[4].join("\n")
+            outputs[4].join("\n")
         ));
     }
     Ok((leader.to_owned(), ballots))
@@ -376,6 +376,6 @@ fn outcome(scenario: &Scenario, rule: Rule) -> Result<(String, usize), String> {
 fn played(script: &str) -> Result<Vec<Vec<String>>, String> {
     match play(&parse(script), None) {
         (_, Some(violation)) => Err(violation),
-        (blocks, None) => Ok(blocks.into_iter().map(|block| block.answer).collect()),
+        (blocks, None) => Ok(blocks.into_iter().map(|block| block.output).collect()),
     }
 }

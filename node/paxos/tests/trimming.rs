@@ -195,7 +195,7 @@ fn candidate_that_lacks_much_of_the_log_catches_up_first() {
         cluster.crash(leader, 0);
         cluster.take_over(BEHIND);
         cluster.run(3_000, 5, &[]);
-        assert_eq!(cluster.coverage.of(Rare::AnsweredBehind) > 0, count == 10, "{name}");
+        assert_eq!(cluster.coverage.of(Rare::RepliedBehind) > 0, count == 10, "{name}");
         let [(leader, _)] = cluster.leaders()[..] else { panic!("{name}: no leader") };
         cluster.propose(leader, "more").expect("the node is running").expect("the node is leader");
         cluster.run(100, 5, &[]);

@@ -6,7 +6,7 @@ use redis_client::Command;
 use redis_client::resp::Reply;
 
 use crate::encodings;
-use crate::history::{Action, Answer};
+use crate::history::{Action, Response};
 
 /// Returns the command for an action. Panics for [`Action::All`], which is not a single command.
 pub fn command(key: &Bytes, action: &Action) -> Command {
@@ -29,23 +29,23 @@ pub fn command(key: &Bytes, action: &Action) -> Command {
 }
 
 /// Translates `reply` into the response to `action`. Returns `None` for an impossible reply.
-pub fn answer(key: &[u8], action: &Action, reply: &Reply) -> Option<Answer> {
+pub fn response(key: &[u8], action: &Action, reply: &Reply) -> Option<Response> {
     if let Some(encoding) = encodings::of(key) {
-        return encoding.answer(action, reply);
+        return encoding.response(action, reply);
     }
     match (action, reply) {
         (Action::Set(_) | Action::SetIfEq(..), Reply::Simple(ok)) if ok == "OK" => {
-            Some(Answer::Stored)
+            Some(Response::Stored)
         }
-        (Action::Get, Reply::Bulk(value)) => Some(Answer::Value(Some(value.clone()))),
-        (Action::Get | Action::SetIfEq(..), Reply::Nil) => Some(Answer::Value(None)),
+        (Action::Get, Reply::Bulk(value)) => Some(Response::Value(Some(value.clone()))),
+        (Action::Get | Action::SetIfEq(..), Reply::Nil) => Some(Response::Value(None)),
         (Action::Del | Action::Incr | Action::Append(_), Reply::Integer(number)) => {
-            Some(Answer::Number(*number))
+            Some(Response::Number(*number))
         }
         (Action::All(actions), Reply::Array(replies)) if actions.len() == replies.len() => {
             let each = actions.iter().zip(replies);
-            let answers = each.map(|((key, action), reply)| answer(key, action, reply));
-            answers.collect::<Option<Vec<Answer>>>().map(Answer::All)
+            let responses = each.map(|((key, action), reply)| response(key, action, reply));
+            responses.collect::<Option<Vec<Response>>>().map(Response::All)
         }
         _ => None,
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use redis_client::Command;
 use redis_client::resp::Reply;
 
-use crate::history::{Action, Answer};
+use crate::history::{Action, Response};
 
 /// A command's arguments. `$key`, `$value` and `$expected` are placeholders for the action's
 /// arguments.
@@ -139,19 +139,19 @@ impl Encoding {
     }
 
     /// Returns `None` for an impossible reply.
-    pub(crate) fn answer(&self, action: &Action, reply: &Reply) -> Option<Answer> {
+    pub(crate) fn response(&self, action: &Action, reply: &Reply) -> Option<Response> {
         match (&self.commands, action, last_part(reply)) {
-            (_, Action::Get | Action::SetIfEq(..), Reply::Nil) => Some(Answer::Value(None)),
-            (Commands::Counter { .. }, Action::Incr, last) => count(last).map(Answer::Number),
+            (_, Action::Get | Action::SetIfEq(..), Reply::Nil) => Some(Response::Value(None)),
+            (Commands::Counter { .. }, Action::Incr, last) => count(last).map(Response::Number),
             (Commands::Counter { .. }, Action::Get, last) => {
                 let count = count(last)?;
-                Some(Answer::Value((count != 0).then(|| count.to_string().into())))
+                Some(Response::Value((count != 0).then(|| count.to_string().into())))
             }
-            (_, Action::Get, Reply::Bulk(value)) => Some(Answer::Value(Some(value.clone()))),
+            (_, Action::Get, Reply::Bulk(value)) => Some(Response::Value(Some(value.clone()))),
             (_, Action::Set(_) | Action::SetIfEq(..), Reply::Integer(_) | Reply::Bulk(_)) => {
-                Some(Answer::Stored)
+                Some(Response::Stored)
             }
-            (_, Action::Del, Reply::Integer(count)) => Some(Answer::Number(*count)),
+            (_, Action::Del, Reply::Integer(count)) => Some(Response::Number(*count)),
             _ => None,
         }
     }

@@ -18,19 +18,19 @@ pub enum Action {
 
 /// The server's response to an [`Action`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     Stored,
     Value(Option<Bytes>),
     Number(i64),
     /// One response for each action of a transaction, in order.
-    All(Vec<Answer>),
+    All(Vec<Response>),
 }
 
 /// The result of an operation as the client sees it. The variants correspond to Jepsen's `:ok`,
 /// `:fail` and `:info`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    Ok(Answer),
+    Ok(Response),
     /// The operation will never be executed.
     Failed,
     /// The operation may take effect at any time after its invocation, or never.

@@ -204,9 +204,9 @@ fn check_counter(increments: &Increments, value: Option<&[u8]>) -> Option<Findin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Answer;
+    use crate::history::Response;
 
-    const OK: Outcome = Outcome::Ok(Answer::Stored);
+    const OK: Outcome = Outcome::Ok(Response::Stored);
     const SET: Action = Action::Set(Bytes::new());
     const APPEND: Action = Action::Append(Bytes::new());
 

@@ -250,8 +250,8 @@ impl Worker {
         returned_ns: u64,
     ) {
         let (outcome, error) = match result {
-            CommandResult::Done(reply) => match commands::answer(&key, &action, &reply) {
-                Some(answer) => (Outcome::Ok(answer), String::new()),
+            CommandResult::Done(reply) => match commands::response(&key, &action, &reply) {
+                Some(response) => (Outcome::Ok(response), String::new()),
                 // An impossible reply does not show whether the command was executed.
                 None => (Outcome::Unknown, "UNEXPECTED".into()),
             },

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use crate::commands;
 use crate::disconnect;
 use crate::encodings::{self, COUNTERS, Encoding, REGISTERS};
-use crate::history::{Action, Answer, History, Operation, Outcome};
+use crate::history::{Action, History, Operation, Outcome, Response};
 use crate::routes::{IncidentKind, Route, Routes};
 use crate::transactions;
 use crate::variety::Variety;
@@ -304,7 +304,7 @@ impl Worker {
             }
             CommandResult::Rejected(_) | CommandResult::Unknown(_) => return false,
         };
-        let checked = lock(&self.shared.variety).answered(&request, &reply);
+        let checked = lock(&self.shared.variety).record_reply(&request, &reply);
         lock(&self.shared.strange).extend(checked.err());
         true
     }
@@ -469,7 +469,7 @@ impl Worker {
             CommandResult::Rejected(word) if word != ABORTED && is_caused_by_fault(word) => {
                 (IncidentKind::Error, word.as_str())
             }
-            _ => return self.shared.routes.note_answer(self.route),
+            _ => return self.shared.routes.record_reply(self.route),
         };
         self.shared.routes.record_incident(self.route, incident_kind, word, invoked_ns);
     }
@@ -486,8 +486,8 @@ impl Worker {
                 Outcome::Unknown
             }
             CommandResult::Unknown(_) => Outcome::Unknown,
-            CommandResult::Done(reply) => match commands::answer(&key, &action, &reply) {
-                Some(answer) => Outcome::Ok(answer),
+            CommandResult::Done(reply) => match commands::response(&key, &action, &reply) {
+                Some(response) => Outcome::Ok(response),
                 None => {
                     let strange = format!("{action:?} on {key:?} got the reply {reply:?}");
                     lock(&self.shared.strange).push(strange);
@@ -496,11 +496,11 @@ impl Worker {
             },
         };
         match (&action, &outcome) {
-            (Action::Get, Outcome::Ok(Answer::Value(Some(value)))) => {
+            (Action::Get, Outcome::Ok(Response::Value(Some(value)))) => {
                 self.seen.insert(key.clone(), value.clone());
             }
             (Action::Get, _) => {}
-            (Action::Set(value) | Action::SetIfEq(_, value), Outcome::Ok(Answer::Stored)) => {
+            (Action::Set(value) | Action::SetIfEq(_, value), Outcome::Ok(Response::Stored)) => {
                 self.seen.insert(key.clone(), value.clone());
                 self.shared.writes_ok.fetch_add(1, SeqCst);
             }

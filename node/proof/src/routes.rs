@@ -80,7 +80,7 @@ impl fmt::Display for Incident {
 /// Totals for all clients on one route.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
-    pub answered_count: usize,
+    pub reply_count: usize,
     /// The incidents outside any excused period, oldest first.
     pub incidents: Vec<Incident>,
     pub excused_count: usize,
@@ -102,7 +102,7 @@ pub struct Routes {
 
 #[derive(Debug, Default)]
 struct Notes {
-    answered_counts: [usize; 2],
+    reply_counts: [usize; 2],
     incidents: [Vec<Incident>; 2],
     excused_ns: Vec<Range<u64>>,
 }
@@ -122,8 +122,8 @@ impl Routes {
         self.clock.now_ns()
     }
 
-    pub(crate) fn note_answer(&self, route: Route) {
-        self.notes().answered_counts[route as usize] += 1;
+    pub(crate) fn record_reply(&self, route: Route) {
+        self.notes().reply_counts[route as usize] += 1;
     }
 
     /// `since_ns` is the start of [`Incident::time_ns`].
@@ -146,8 +146,8 @@ impl Routes {
 
     pub fn tally(&self, route: Route) -> Tally {
         let notes = self.notes();
-        let answered_count = notes.answered_counts[route as usize];
-        let mut tally = Tally { answered_count, ..Tally::default() };
+        let reply_count = notes.reply_counts[route as usize];
+        let mut tally = Tally { reply_count, ..Tally::default() };
         for incident in &notes.incidents[route as usize] {
             let Range { start, end } = incident.time_ns;
             match notes.excused_ns.iter().any(|it| it.start <= end && start < it.end) {
@@ -160,14 +160,14 @@ impl Routes {
 
     /// Checks that no single fault was visible to the clients behind the gateway.
     pub fn verdict(&self) -> Verdict {
-        let Tally { answered_count, incidents, .. } = self.tally(Route::Gateway);
+        let Tally { reply_count, incidents, .. } = self.tally(Route::Gateway);
         match incidents.first() {
             Some(first) => Verdict::Violated(format!(
                 "a single fault was visible to clients behind the gateway, first at {:.3?}: \
                  {first}",
                 Duration::from_nanos(first.time_ns.end)
             )),
-            None if answered_count == 0 => {
+            None if reply_count == 0 => {
                 Verdict::Unknown("no client behind the gateway got a reply".to_owned())
             }
             None => Verdict::Holds,
@@ -187,9 +187,9 @@ mod tests {
     fn gateway_incident_is_a_violation_unless_it_overlaps_an_excused_period() {
         let target = Target::open(Vec::new());
         let routes = Routes::new(target.clone(), target, Stats::new(0));
-        routes.note_answer(Route::Direct);
+        routes.record_reply(Route::Direct);
         assert!(matches!(routes.verdict(), Verdict::Unknown(_)));
-        routes.note_answer(Route::Gateway);
+        routes.record_reply(Route::Gateway);
         routes.record_incident(Route::Direct, IncidentKind::Error, "CONNECT", 0);
         assert_eq!(routes.verdict(), Verdict::Holds);
 

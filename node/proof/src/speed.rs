@@ -95,7 +95,7 @@ impl From<Duration> for Length {
 #[derive(Clone, Debug, Default)]
 pub struct Measured {
     /// Number of completed requests, including the warm-up.
-    pub answered: u64,
+    pub completed: u64,
     /// Replies per second during the measured phase.
     pub per_second: f64,
     /// Number of replies in each full second of the measured phase.

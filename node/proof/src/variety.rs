@@ -110,7 +110,7 @@ impl Variety {
 
     /// Records the reply to a request, or to its `EXEC`. Do not pass cluster-level rejections such
     /// as `CLUSTERDOWN`. Returns an error if a correct server would never send this reply.
-    pub fn answered(&mut self, request: &Sample, reply: &Reply) -> Result<(), String> {
+    pub fn record_reply(&mut self, request: &Sample, reply: &Reply) -> Result<(), String> {
         let row = &ROWS[request.row];
         let replies = match reply {
             Reply::Array(replies) if request.commands.len() > 1 => &replies[..],
@@ -178,19 +178,21 @@ mod tests {
     fn unexpected_errors_and_unexpected_successes_are_reported() {
         let mut variety = Variety::default();
         let error = |text: &str| Reply::Error(text.to_owned());
-        assert!(variety.answered(&request("EVALSHA"), &error("NOSCRIPT No matching")).is_err());
+        assert!(variety.record_reply(&request("EVALSHA"), &error("NOSCRIPT No matching")).is_err());
         let in_transaction = Reply::Array(vec![Reply::Integer(1), error("ERR syntax error")]);
-        assert!(variety.answered(&request("SELECT"), &in_transaction).is_err());
-        assert!(variety.answered(&request("EVAL $script 1 @list $value"), &Reply::Nil).is_err());
+        assert!(variety.record_reply(&request("SELECT"), &in_transaction).is_err());
+        assert!(
+            variety.record_reply(&request("EVAL $script 1 @list $value"), &Reply::Nil).is_err()
+        );
     }
 
     #[test]
     fn only_replies_that_show_an_effect_count() {
         let mut variety = Variety::default();
-        variety.answered(&request("SPOP"), &Reply::Array(Vec::new())).unwrap();
-        variety.answered(&request("XREADGROUP"), &Reply::Error("NOGROUP".to_owned())).unwrap();
+        variety.record_reply(&request("SPOP"), &Reply::Array(Vec::new())).unwrap();
+        variety.record_reply(&request("XREADGROUP"), &Reply::Error("NOGROUP".to_owned())).unwrap();
         assert_eq!(variety.missing().len(), ROWS.len());
-        variety.answered(&request("SPOP"), &Reply::Array(vec![Reply::Integer(1)])).unwrap();
+        variety.record_reply(&request("SPOP"), &Reply::Array(vec![Reply::Integer(1)])).unwrap();
         assert_eq!(variety.missing().len(), ROWS.len() - 1);
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::check::{self, Limits, Verdict};
 use crate::commands;
-use crate::history::{Action, Answer, History, Operation, Outcome};
+use crate::history::{Action, History, Operation, Outcome, Response};
 use crate::ledger::Audit;
 use crate::load::Finished;
 
@@ -73,7 +73,7 @@ pub async fn read_back(
         action: Action::Get,
         invoked_ns,
         returned_ns,
-        outcome: Outcome::Ok(Answer::Value(value)),
+        outcome: Outcome::Ok(Response::Value(value)),
     }));
     let unreadable = keys.len() - values.len();
     (values, unreadable)
@@ -96,12 +96,12 @@ async fn read(
         let commands: Vec<Command> = keys.iter().map(get).collect();
         let left = missing.len();
         for (key, result) in keys.into_iter().zip(client.run(&commands).await) {
-            let answer = match result {
-                CommandResult::Done(reply) => commands::answer(&key, &Action::Get, &reply),
+            let response = match result {
+                CommandResult::Done(reply) => commands::response(&key, &Action::Get, &reply),
                 _ => None,
             };
-            match answer {
-                Some(Answer::Value(value)) => drop(values.insert(key, value)),
+            match response {
+                Some(Response::Value(value)) => drop(values.insert(key, value)),
                 _ if Instant::now() < deadline => missing.push(key),
                 _ => {}
             }

@@ -163,14 +163,14 @@ async fn encodings_behave_like_the_model_and_show_a_doubled_or_late_write() {
             for (time, action) in (0..).zip(&actions) {
                 let result = client.run(&[commands::command(&key, action)]).await.remove(0);
                 let CommandResult::Done(reply) = result else { panic!("{key:?}: {result:?}") };
-                let answer = commands::answer(&key, action, &reply).expect("a possible reply");
+                let response = commands::response(&key, action, &reply).expect("a possible reply");
                 history.operations.push(Operation {
                     client: 0,
                     key: key.clone(),
                     action: action.clone(),
                     invoked_ns: 2 * time,
                     returned_ns: 2 * time + 1,
-                    outcome: Outcome::Ok(answer),
+                    outcome: Outcome::Ok(response),
                 });
             }
             assert_eq!(final_verdict(&redis, history.clone()).await, Verdict::Holds, "{key:?}");

@@ -33,7 +33,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, ensure};
 use api::service::{Access, GatewaySettings, Settings, Sibling, SiblingState, Status};
 use gateway::{Options, Pages, Running, StartError, Update};
-use monitoring::http::server::Answer;
+use monitoring::http::server::HttpResponse;
 use tokio::sync::watch;
 
 use self::siblings::{DataDir, Offer, Ports, Report};
@@ -195,14 +195,14 @@ impl GatewayService {
 impl Service for GatewayService {
     const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-    fn pages(&self) -> Box<dyn Fn(&str) -> Answer + Send + Sync> {
+    fn pages(&self) -> Box<dyn Fn(&str) -> HttpResponse + Send + Sync> {
         let (pages, totals) = (self.running.pages(), self.totals.subscribe());
         Box::new(move |path| {
-            let mut answer = pages(path);
+            let mut response = pages(path);
             if path == "/metrics" {
-                answer.body = totals.borrow().add_to(&answer.body);
+                response.body = totals.borrow().add_to(&response.body);
             }
-            answer
+            response
         })
     }
 

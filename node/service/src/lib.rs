@@ -27,7 +27,7 @@ const IDENTITY_FILE: &str = "identity";
 /// A gateway or monitor has no key, and no member has its id.
 const IDENTITY: &str = r#"{"id":0,"cluster_uuid":"","incarnation":"","public_key":""}"#;
 const LOG_DAYS: usize = 7;
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct Runner {
     settings: Settings,
@@ -118,7 +118,7 @@ impl Runner {
             Ok(())
         };
         let late = "the process did not load its new settings; see its log for the reason";
-        block_on(async { tokio::time::timeout(ANSWER_WITHIN, wait).await.context(late)? })
+        block_on(async { tokio::time::timeout(RESPONSE_TIMEOUT, wait).await.context(late)? })
     }
 
     /// Sends a test alert from a running monitor. Returns the delivery result for each receiver, as
@@ -144,7 +144,8 @@ impl Runner {
 
     async fn read_status(&self) -> Result<Status> {
         let Settings { cluster, name, http, .. } = &self.settings;
-        let page = http::get(&monitor::local(*http).to_string(), "/status", ANSWER_WITHIN).await?;
+        let page =
+            http::get(&monitor::local(*http).to_string(), "/status", RESPONSE_TIMEOUT).await?;
         match Status::parse(&page.text) {
             Some(status) if status.cluster == *cluster && status.name == *name => Ok(status),
             _ => bail!("another process is listening on {http}"),

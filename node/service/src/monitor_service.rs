@@ -21,7 +21,7 @@ use anyhow::{Context, Result};
 use api::service::{Access, MonitorSettings, ScrapeTarget, Settings, Status};
 use futures_util::future::join_all;
 use monitoring::exposition::Exposition;
-use monitoring::http::{self, server::Answer};
+use monitoring::http::{self, server::HttpResponse};
 use monitoring::metrics::monitor::{GATEWAY_HOST_UP, TABLE};
 use monitoring::monitor;
 use monitoring::monitor::grafana;
@@ -34,7 +34,7 @@ use self::samples::Samples;
 use crate::service::Service;
 
 const UNREAD_NAMES_MAX: usize = 8;
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time allowed for Prometheus to start. It then gets two more scrape intervals to produce its
 /// first results.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
@@ -170,7 +170,7 @@ impl MonitorService {
             let gauge = self.metrics.gauge_with(&GATEWAY_HOST_UP, &[&target.node]);
             let is_read = samples.read_targets.contains(&target.address);
             let address = target.address.clone();
-            async move { gauge.set(f64::from(is_read || host_answers(&address).await)) }
+            async move { gauge.set(f64::from(is_read || is_host_reachable(&address).await)) }
         };
         let probes = join_all(access.gateways.iter().map(probe));
         self.host_probes.run(async { _ = probes.await });
@@ -180,11 +180,11 @@ impl MonitorService {
 impl Service for MonitorService {
     const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-    fn pages(&self) -> Box<dyn Fn(&str) -> Answer + Send + Sync> {
+    fn pages(&self) -> Box<dyn Fn(&str) -> HttpResponse + Send + Sync> {
         let metrics = self.metrics.clone();
         Box::new(move |path| match path {
-            "/metrics" => Answer::plain(200, metrics.text()),
-            _ => Answer::plain(404, "no such endpoint; use /status or /metrics\n"),
+            "/metrics" => HttpResponse::plain(200, metrics.text()),
+            _ => HttpResponse::plain(404, "no such endpoint; use /status or /metrics\n"),
         })
     }
 
@@ -231,12 +231,12 @@ impl Service for MonitorService {
 
 /// Fetches `path` from one of the monitor's components. Returns `None` unless the status is 200.
 async fn read_local(listen: SocketAddr, path: &str) -> Option<String> {
-    let page = http::get(&monitor::local(listen).to_string(), path, ANSWER_WITHIN).await.ok()?;
+    let page = http::get(&monitor::local(listen).to_string(), path, RESPONSE_TIMEOUT).await.ok()?;
     (page.code == 200).then_some(page.text)
 }
 
-async fn host_answers(address: &str) -> bool {
-    match tokio::time::timeout(ANSWER_WITHIN, TcpStream::connect(address)).await {
+async fn is_host_reachable(address: &str) -> bool {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Ok(_)) => true,
         Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
         Err(_) => false,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use api::service::{Access, Settings, Status};
 use gateway::Pages;
-use monitoring::http::server::Answer;
+use monitoring::http::server::HttpResponse;
 use monitoring::logging::LogLimiter;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -19,7 +19,7 @@ pub(crate) trait Service {
     const LOOK_EVERY: Duration;
 
     /// Returns the handler for all endpoints other than `/status`.
-    fn pages(&self) -> Box<dyn Fn(&str) -> Answer + Send + Sync>;
+    fn pages(&self) -> Box<dyn Fn(&str) -> HttpResponse + Send + Sync>;
     fn follow(&mut self, access: &Access) -> Result<()>;
     /// Returns the status fields that are specific to this kind of service, or `None` if the
     /// service has stopped.
@@ -72,7 +72,9 @@ pub(crate) async fn run<S: Service>(
     let (publish, published) = watch::channel(None);
     let other_pages = Arc::new(service.pages());
     let page = move |path: &str| match (path, published.borrow().clone()) {
-        ("/status", Some(body)) => Answer { status: 200, content_type: "application/json", body },
+        ("/status", Some(body)) => {
+            HttpResponse { status: 200, content_type: "application/json", body }
+        }
         _ => other_pages(path),
     };
     let serve = |port| Pages::serve(port, page.clone());

@@ -66,9 +66,9 @@ impl Sender {
             ),
             Some(_) => return Ok(()),
         };
-        let said = self.excerpt_without_secrets(&output);
-        let colon = if said.is_empty() { "" } else { ": " };
-        Err(kind.because(format!("{executable} {what}{colon}{said}")))
+        let excerpt = self.excerpt_without_secrets(&output);
+        let colon = if excerpt.is_empty() { "" } else { ": " };
+        Err(kind.because(format!("{executable} {what}{colon}{excerpt}")))
     }
 
     /// Returns the child process and a pipe that carries its stdout and stderr.

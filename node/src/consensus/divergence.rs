@@ -463,17 +463,17 @@ mod tests {
     }
 
     #[test]
-    fn peer_behind_the_confirmed_slot_is_compared_and_gets_one_answer() {
+    fn peer_behind_the_confirmed_slot_is_compared_and_gets_one_reply() {
         let mut divergence = disputed();
         divergence.hear(NodeId(3), vec![(Slot(80), 1)]);
         divergence.judge(ME, &THREE);
         divergence.take_untold();
         divergence.forget(NodeId(2));
-        for answer in [&[(Slot(71), 1)][..], &[]] {
+        for reply in [&[(Slot(71), 1)][..], &[]] {
             divergence.hear(NodeId(2), vec![(Slot(71), 2)]);
             divergence.judge(ME, &THREE);
             assert!(divergence.contradicts(NodeId(2)));
-            assert_eq!(divergence.take_untold(), answer);
+            assert_eq!(divergence.take_untold(), reply);
         }
     }
 

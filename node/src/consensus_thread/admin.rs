@@ -36,7 +36,7 @@ use tokio::sync::mpsc;
 use super::ConsensusThread;
 use crate::client_tls::ClientTls;
 use crate::disk::ADMIN_SOCKET;
-use crate::exchange::UsersAnswer;
+use crate::exchange::UsersReply;
 use crate::mailboxes::Order;
 use crate::os::{clock, sockets};
 use crate::settings;
@@ -137,9 +137,9 @@ pub fn call(data_dir: &Path, words: &[String], timeout: Duration) -> Result<Valu
             "{shown} closed the connection without a reply, probably because the node is stopping"
         );
     }
-    let answer: Result<Value, Rejection> = serde_json::from_str(&line)
+    let response: Result<Value, Rejection> = serde_json::from_str(&line)
         .with_context(|| format!("cannot parse the reply from the node at {shown}"))?;
-    Ok(answer?)
+    Ok(response?)
 }
 
 /// Asks the node to scrub and repair its files now, after another process failed to read one. A
@@ -154,11 +154,11 @@ async fn accept(listener: Arc<UnixListener>, requests: mpsc::Sender<AdminRequest
         let failure = "cannot accept a connection on the admin socket";
         let (stream, _) = sockets::accept(|| listener.accept(), failure).await;
         // Ignore errors: the client disconnected, or is not reading the reply.
-        let _ = answer(stream, &requests).await;
+        let _ = response(stream, &requests).await;
     }
 }
 
-async fn answer(mut stream: UnixStream, requests: &mpsc::Sender<AdminRequest>) -> io::Result<()> {
+async fn response(mut stream: UnixStream, requests: &mpsc::Sender<AdminRequest>) -> io::Result<()> {
     let (read, mut write) = stream.split();
     let mut line = String::new();
     let mut read = tokio::io::BufReader::new(read.take(LINE_LEN_MAX));
@@ -189,9 +189,9 @@ pub async fn submit(request: Request, requests: &mpsc::Sender<AdminRequest>) -> 
 
 impl ConsensusThread {
     pub(super) fn administer(&mut self, AdminRequest { request, reply }: AdminRequest) {
-        if let Some(answer) = self.execute(clock::now(), request, &reply).transpose() {
+        if let Some(response) = self.execute(clock::now(), request, &reply).transpose() {
             // Ignore errors: they only mean that the admin client disconnected.
-            let _ = reply.send(answer);
+            let _ = reply.send(response);
         }
     }
 
@@ -284,7 +284,7 @@ impl ConsensusThread {
 /// Wraps a user management request for the data thread, which replicates it through the log and
 /// then replies.
 fn users_order(request: UsersRequest, reply: Reply) -> Order {
-    let answer = UsersAnswer::new(move |outcome| {
+    let response = UsersReply::new(move |outcome| {
         // Ignore errors: they only mean that the admin client disconnected.
         let _ = reply.send(match outcome {
             Ok((users, counts)) => Ok(json!(users_at_node(users, &counts))),
@@ -292,7 +292,7 @@ fn users_order(request: UsersRequest, reply: Reply) -> Order {
             Err(UsersError::Invalid(why)) => Err(anyhow!(why)),
         });
     });
-    Order::Users(request, answer)
+    Order::Users(request, response)
 }
 
 /// Validates a change to a user.

@@ -9,7 +9,7 @@ use super::ConsensusThread;
 use super::admin::{Reply, try_again};
 
 /// The administrator gets a reply within this time, even if the outcome is not known yet.
-const ANSWER_US_MAX: u64 = 5_000_000;
+const REPLY_TIMEOUT_US: u64 = 5_000_000;
 
 #[derive(Debug)]
 pub(super) struct RequestedTransfer {
@@ -31,13 +31,13 @@ impl ConsensusThread {
         Ok(())
     }
 
-    /// After `ANSWER_US_MAX`, tells the administrator that the transfer has not succeeded yet. Call
-    /// this on every tick.
+    /// After `REPLY_TIMEOUT_US`, tells the administrator that the transfer has not succeeded yet.
+    /// Call this on every tick.
     pub(super) fn tick_requested_transfer(&mut self, now: Now) {
         let Some(transfer) = &self.requested_transfer else { return };
-        if now.mono_us.saturating_sub(transfer.begun_us) > ANSWER_US_MAX {
+        if now.mono_us.saturating_sub(transfer.begun_us) > REPLY_TIMEOUT_US {
             let text = "no node has taken over yet: check again shortly which node is the leader";
-            self.answer_transfer(Err(try_again(text)));
+            self.reply_to_transfer(Err(try_again(text)));
         }
     }
 
@@ -98,11 +98,13 @@ impl ConsensusThread {
         match *note {
             Note::Following { leader: Some(leader), .. } if leader != self.setup.identity.id => {
                 let (id, name) = (leader.0, self.name_of(leader));
-                self.answer_transfer(Ok(json!({ "leader": id, "name": name, "took_us": took_us })));
+                self.reply_to_transfer(Ok(
+                    json!({ "leader": id, "name": name, "took_us": took_us }),
+                ));
             }
             Note::HandoverGivenUp { to } => {
                 let (name, took_ms) = (self.name_of(to), took_us / 1_000);
-                self.answer_transfer(Err(try_again(format!(
+                self.reply_to_transfer(Err(try_again(format!(
                     "{name} did not take over within {took_ms} ms: this node is still the leader"
                 ))));
             }
@@ -110,9 +112,9 @@ impl ConsensusThread {
         }
     }
 
-    fn answer_transfer(&mut self, answer: Result<Value>) {
+    fn reply_to_transfer(&mut self, result: Result<Value>) {
         if let Some(transfer) = self.requested_transfer.take() {
-            let _ = transfer.reply.send(answer);
+            let _ = transfer.reply.send(result);
         }
     }
 }

@@ -49,7 +49,7 @@ pub struct Membership {
     /// changes it. The rest are forgotten once this node is a member and has a leader.
     pub introduced: BTreeMap<NodeId, Member>,
     /// Number of the last configuration whose differences from `node.toml` were logged.
-    said_of: Option<u32>,
+    logged_for: Option<u32>,
     /// The store version at the first slot. A new member may replay the log from there.
     first_store_version: u32,
 }
@@ -155,7 +155,7 @@ impl ConsensusThread {
         }
         for (id, verdict) in self.consensus.take_outcomes() {
             let Some(reply) = self.membership.waiting.remove(&id) else { continue };
-            let answer = match verdict {
+            let result = match verdict {
                 ProposalOutcome::Chosen { number, slot } => {
                     Ok(json!({ "configuration": number, "slot": slot.0.to_string() }))
                 }
@@ -166,7 +166,7 @@ impl ConsensusThread {
                     "the outcome is unknown: check it with `paxosctl status -o wide`",
                 )),
             };
-            let _ = reply.send(answer);
+            let _ = reply.send(result);
         }
     }
 
@@ -205,7 +205,7 @@ impl ConsensusThread {
         let number = self.consensus.configuration().number;
         let is_known = self.consensus.replica.happy_with(now).is_some()
             || self.setup.latest_status.started.elapsed() >= CONFIGURATION_KNOWN_AFTER;
-        if !is_known || self.membership.said_of.replace(number) == Some(number) {
+        if !is_known || self.membership.logged_for.replace(number) == Some(number) {
             return;
         }
         for what in self.file_differs() {

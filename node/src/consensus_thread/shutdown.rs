@@ -26,7 +26,7 @@ const LEAVE_US_MAX: u64 = 2_000_000;
 /// Timeout for closing all client connections and confirming the final state.
 const CLOSES_US_MAX: u64 = 1_000_000;
 /// A removed node waits this long before exiting, so that its last replies are sent.
-const ANSWERS_LEAVE: Duration = Duration::from_millis(50);
+const REPLY_GRACE_PERIOD: Duration = Duration::from_millis(50);
 
 /// The reason for fencing a node that detects [`Consensus::runs_twice`]. It is written to the data
 /// directory.
@@ -250,7 +250,7 @@ impl ConsensusThread {
         if let Some(unsupported) = self.consensus.unsupported_store_version() {
             bail!(unsupported);
         } else if let Some(number) = self.shutdown.removed_by {
-            tokio::time::sleep(ANSWERS_LEAVE).await;
+            tokio::time::sleep(REPLY_GRACE_PERIOD).await;
             lockout::mark_removed(data_dir, number)
                 .context("cannot record on disk that this node was removed")?;
             tracing::warn!(

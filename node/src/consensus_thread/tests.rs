@@ -159,9 +159,9 @@ impl Alone {
 /// Sends a request, and returns the first bytes of the reply.
 pub(crate) async fn ask(stream: &mut TcpStream, request: &str) -> String {
     stream.write_all(request.as_bytes()).await.expect("the connection is open");
-    let mut answer = [0; 4 << 10];
-    let count = stream.read(&mut answer).await.expect("the connection is open");
-    String::from_utf8_lossy(&answer[..count]).into_owned()
+    let mut reply = [0; 4 << 10];
+    let count = stream.read(&mut reply).await.expect("the connection is open");
+    String::from_utf8_lossy(&reply[..count]).into_owned()
 }
 
 fn with_timeout(test: impl Future<Output = ()>) {
@@ -199,8 +199,8 @@ fn failed_sync_stops_the_node_without_a_reply() {
         let ended = ended.await.expect("no panic");
         let failure = format!("{:#}", ended.expect_err("the node must fail"));
         assert!(failure.starts_with("the disk failed") && failure.contains("sync"), "{failure}");
-        let answer = tokio::time::timeout(Duration::from_millis(100), ask(&mut client, "")).await;
-        assert!(answer.is_err(), "the client was told that the write is durable");
+        let reply = tokio::time::timeout(Duration::from_millis(100), ask(&mut client, "")).await;
+        assert!(reply.is_err(), "the client was told that the write is durable");
     });
 }
 

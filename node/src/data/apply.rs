@@ -8,7 +8,7 @@ use rand::RngCore;
 use rules::rule;
 use store::activity::CallLog;
 use store::apply::{Applied, EntryFacts, LogCommand, Origin, Output, PREFETCHED, Run};
-use store::commands::{Answered, Transaction};
+use store::commands::{LocalReply, Transaction};
 use store::resp::gateway::{ChunkId, Frame};
 use store::resp::{Command, Reply, ReplyWriter};
 use store::{Applying, Joined, Limit, LoginId, Reading, Settled, TooManySessions};
@@ -61,9 +61,9 @@ impl Current {
         self.request.as_ref().map(|request| &request.kind)
     }
 
-    fn answered(&self) -> &[Answered] {
+    fn precomputed(&self) -> &[LocalReply] {
         match self.kind() {
-            Some(RequestKind::Exec(exec)) => &exec.queue.answered,
+            Some(RequestKind::Exec(exec)) => &exec.queue.precomputed,
             _ => &[],
         }
     }
@@ -174,7 +174,7 @@ impl Data {
             let output = Output {
                 reply: &mut self.reply,
                 reply_bytes_max: room_bytes.max(kept_bytes),
-                answered: current.answered(),
+                local_replies: current.precomputed(),
                 log: &log,
             };
             let applied = run.step(&mut self.store, output);
@@ -199,13 +199,13 @@ impl Data {
                     && self.blocking.sleeps_after(&mut self.clients, &self.store, id, &self.reply);
                 match sleeps {
                     true => self.choose_recording(),
-                    false => self.answer_from_log(current, Op::Write, log),
+                    false => self.reply_from_log(current, Op::Write, log),
                 }
                 self.pass_on_changes(current.client_id());
             }
             Applied::Read => {
                 self.counts.reads_served += u64::from(current.request.is_some());
-                self.answer_from_log(current, Op::Read, log);
+                self.reply_from_log(current, Op::Read, log);
             }
             Applied::Transaction { command, cost, queued_count } => {
                 let replies = current.chunk.as_mut().expect("only a chunk has further commands");
@@ -221,7 +221,7 @@ impl Data {
             Applied::Selected(db) => {
                 current.origin.sender.db = db;
                 self.clients.table.update(id.client_id, |client| client.connection.db = db);
-                self.answer_from_log(current, Op::Local, log);
+                self.reply_from_log(current, Op::Local, log);
             }
             Applied::EmptyAttempt(pop) => {
                 self.note_write(current, pop);
@@ -261,7 +261,7 @@ impl Data {
             }
             Applied::SessionOpened(Ok(())) => self.clients.complete_with_end(id),
             Applied::SessionOpened(Err(error)) => self.reject_session(current, error),
-            Applied::Settled(chunk, settled) => self.answer_settle(id, chunk, settled),
+            Applied::Settled(chunk, settled) => self.reply_to_settle(id, chunk, settled),
         }
     }
 
@@ -308,7 +308,7 @@ impl Data {
     }
 
     /// Counts a log command, and sends the current reply if its client is connected to this node.
-    fn answer_from_log(&mut self, current: &mut Current, op: Op, mut log: CallLog) {
+    fn reply_from_log(&mut self, current: &mut Current, op: Op, mut log: CallLog) {
         let (id, read_keys) = (current.id(), rule!(ReadInWriteIsTracked, log.take_read_keys()));
         // As for direct clients, only the originating node counts a read or a `SELECT`.
         if current.request.is_some() || matches!(op, Op::Write) {
@@ -374,7 +374,7 @@ impl Data {
         self.clients.complete(id, &Reply::error(error.to_string()));
     }
 
-    fn answer_settle(&mut self, id: RequestId, chunk: ChunkId, settled: Settled) {
+    fn reply_to_settle(&mut self, id: RequestId, chunk: ChunkId, settled: Settled) {
         let client = self.clients.table.get_mut(id.client_id);
         let indexes = client.and_then(|it| it.settled_indexes.take()).unwrap_or(0..usize::MAX);
         match (settled, self.reply_cache.get(chunk, indexes, &self.clients.table.memory)) {

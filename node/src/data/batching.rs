@@ -10,7 +10,7 @@ use paxos::Now;
 
 use self::long_writes::LongWrite;
 use super::clients::{ClientId, Exec, OwnedCommand, RequestId, Resume};
-use crate::exchange::{ToConsensus, UsersAnswer};
+use crate::exchange::{ToConsensus, UsersReply};
 use crate::log::batch::{BatchBuilder, Mode};
 
 /// A batch is full once applying it takes this many [steps](store::STEP_BYTES), about one
@@ -50,7 +50,7 @@ pub(super) enum RequestKind {
     Exec(Box<Exec>),
     Update(Update),
     /// An operator's request (`users.rs`).
-    Users(UsersAnswer),
+    Users(UsersReply),
 }
 
 /// A change to this node's subscriber counts (`messages.rs`).

@@ -119,7 +119,7 @@ impl Blocking {
         call: Call<'_>,
         timeout_ms: u64,
     ) -> Option<RequestId> {
-        self.forget_answered_waiters(clients);
+        self.remove_completed_waiters(clients);
         let (spec, db) = (call.spec, clients.table.selected_db(client_id));
         let key_count = BlockingCall { spec, db, command: call.command }.keys().count();
         if is_too_large(key_count, call.command) {
@@ -128,7 +128,7 @@ impl Blocking {
                 "ERR a command that waits can have at most {KEYS_MAX} keys, {WORDS_MAX} arguments \
                  and {BYTES_MAX} bytes"
             );
-            clients.answer(client_id, Op::Invalid, &Reply::error(error));
+            clients.reply_immediately(client_id, Op::Invalid, &Reply::error(error));
             return None;
         }
         let bytes = 2 * request_bytes(call.command) + key_count * PLACE_BYTES;
@@ -340,7 +340,7 @@ impl Blocking {
         store: Option<&Store>,
         write_us: u64,
     ) -> bool {
-        self.forget_answered_waiters(clients);
+        self.remove_completed_waiters(clients);
         while let Some(key) = self.alarms.take_due(clients.table.now_us) {
             self.touched_keys.entry(key).or_default();
         }
@@ -367,8 +367,8 @@ impl Blocking {
         has_woken
     }
 
-    pub(super) fn forget_answered_waiters(&mut self, clients: &mut Clients) {
-        for id in clients.take_answered_alone() {
+    pub(super) fn remove_completed_waiters(&mut self, clients: &mut Clients) {
+        for id in clients.take_completed_exclusive() {
             self.forget_waiter(id);
         }
     }
@@ -405,7 +405,7 @@ impl Blocking {
         clients.executed(id, log);
         clients.set_blocked(request, false);
         clients.complete(request, reply);
-        self.forget_answered_waiters(clients);
+        self.remove_completed_waiters(clients);
     }
 
     /// Closes the connections of all sleeping commands. All client libraries then reconnect,

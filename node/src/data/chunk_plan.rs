@@ -60,9 +60,9 @@ impl Data {
         let (logged, further) = self.choose_blocks(client, mode, offered, first.bytes);
         let kind = client.chunk_kind(id.sequence);
         let head = ChunkHead { id: chunk.id, kind, is_muted: !client.wants_reply(id.sequence) };
-        let answered = first.transaction.map_or(&[][..], |queue| &queue.answered[..]);
-        let answered = rule!(ChunkCarriesAnsweredReplies, answered);
-        ChunkPlan { head: head.command(answered, mode.protocol, &logged), further }
+        let precomputed = first.transaction.map_or(&[][..], |queue| &queue.precomputed[..]);
+        let precomputed = rule!(ChunkCarriesPrecomputedReplies, precomputed);
+        ChunkPlan { head: head.command(precomputed, mode.protocol, &logged), further }
     }
 
     /// Plans a chunk that consists only of further commands. Returns `None` if none of them can be

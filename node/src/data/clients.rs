@@ -194,8 +194,8 @@ pub struct Clients {
     /// Connections with held requests, in retry order. A connection stays here until its next
     /// retry, even if its requests were rejected.
     holding: VecDeque<ClientId>,
-    /// See [`Clients::take_answered_alone`].
-    answered_alone: Vec<ClientId>,
+    /// See [`Clients::take_completed_exclusive`].
+    completed_exclusive: Vec<ClientId>,
 }
 
 impl Clients {
@@ -244,7 +244,7 @@ impl Clients {
     }
 
     /// Adds a request that already has its reply. Replies are sent in request order.
-    pub fn answer(&mut self, client_id: ClientId, op: Op, reply: &Reply) {
+    pub fn reply_immediately(&mut self, client_id: ClientId, op: Op, reply: &Reply) {
         if let Some(id) = self.add_request(client_id, op, 0) {
             self.complete(id, reply);
         }
@@ -291,8 +291,8 @@ impl Clients {
 
     fn finish(&mut self, id: RequestId, code: Code, complete: impl FnOnce(&mut Client)) {
         if let Some(client) = self.table.get(id.client_id) {
-            let &Pending { op, arrived_us, .. } = client.unanswered(id.sequence);
-            self.statistics.count_answer(op, code, self.table.now_us.saturating_sub(arrived_us));
+            let &Pending { op, arrived_us, .. } = client.pending_request(id.sequence);
+            self.statistics.count_reply(op, code, self.table.now_us.saturating_sub(arrived_us));
         }
         self.finish_uncounted(id, complete);
     }
@@ -305,7 +305,7 @@ impl Clients {
             client.alone.take_if(|alone| *alone == id.sequence).is_some()
         });
         if was_alone == Some(true) {
-            self.answered_alone.push(id.client_id);
+            self.completed_exclusive.push(id.client_id);
         }
     }
 
@@ -320,8 +320,8 @@ impl Clients {
 
     /// Returns the connections whose exclusive request ([`Clients::await_alone`]) has completed
     /// since the last call.
-    pub(super) fn take_answered_alone(&mut self) -> Vec<ClientId> {
-        std::mem::take(&mut self.answered_alone)
+    pub(super) fn take_completed_exclusive(&mut self) -> Vec<ClientId> {
+        std::mem::take(&mut self.completed_exclusive)
     }
 
     /// Marks a request as sleeping or awake. Time spent asleep counts neither as latency nor as
@@ -399,14 +399,14 @@ impl Clients {
         let is_open =
             |id: &RequestId| self.table.get(id.client_id).is_some_and(|client| !client.closing);
         let mut stored = Vec::from_iter(stored.filter(is_open));
-        let mut unanswered = Vec::new();
+        let mut pending = Vec::new();
         for (client_id, client) in self.table.iter().filter(|(_, client)| !client.closing) {
-            for sequence in client.replies.unanswered_in(stages) {
-                unanswered.push(RequestId { client_id, sequence });
+            for sequence in client.replies.pending_in(stages) {
+                pending.push(RequestId { client_id, sequence });
             }
         }
         stored.sort_unstable();
-        unanswered.sort_unstable();
-        assert_eq!(stored, unanswered, "the stored requests differ from those in {stages:?}");
+        pending.sort_unstable();
+        assert_eq!(stored, pending, "the stored requests differ from those in {stages:?}");
     }
 }

@@ -170,13 +170,13 @@ impl Data {
         }
         let steps = steps + reply.len_bytes() / STEP_REPLY_BYTES;
         let mut reply = std::mem::take(&mut self.reply);
-        self.answer_read(read, self.first_unapplied, log, &mut reply);
+        self.reply_to_read(read, self.first_unapplied, log, &mut reply);
         self.reply = reply;
         Ok(steps)
     }
 
     /// Replies to a read that saw the slots below `below`.
-    pub(super) fn answer_read(
+    pub(super) fn reply_to_read(
         &mut self,
         read: &WaitingRead,
         below: Slot,

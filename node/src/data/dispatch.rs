@@ -174,7 +174,7 @@ impl Data {
                 let reply = match exec.has_failed_watch() {
                     true => Reply::NullArray,
                     false => {
-                        Reply::Array(exec.queue.answered.drain(..).map(|it| it.reply).collect())
+                        Reply::Array(exec.queue.precomputed.drain(..).map(|it| it.reply).collect())
                     }
                 };
                 clients.count_transaction_without_log(id.client_id);

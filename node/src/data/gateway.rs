@@ -54,7 +54,7 @@ impl Data {
             }
             Request::Status { with_commands, .. } => {
                 let status = self.status(with_commands);
-                self.clients.answer_heartbeat(id, status);
+                self.clients.reply_to_heartbeat(id, status);
             }
             Request::Link { cluster_uuid, kind, .. } if client.is_new() => {
                 if rule!(LinkNamesItsCluster, cluster_uuid != self.profile.cluster_uuid) {

@@ -44,7 +44,7 @@ impl Data {
         self.collect_watches(held);
         let (client, hold_us) =
             (self.clients.table.get(held.id.client_id)?, self.behaviour.hold_ms * 1_000);
-        let arrived_us = client.unanswered(held.id.sequence).arrived_us;
+        let arrived_us = client.pending_request(held.id.sequence).arrived_us;
         // No hold reason has an earlier deadline.
         if now.mono_us < arrived_us + hold_us {
             return None;
@@ -128,7 +128,9 @@ impl Data {
             RequestKind::Update(update) => {
                 self.messages.give_up_update(&mut self.clients.table, &update)
             }
-            RequestKind::Users(answer) => answer.send(Err(UsersError::TryAgain(UNKNOWN.into()))),
+            RequestKind::Users(responder) => {
+                responder.send(Err(UsersError::TryAgain(UNKNOWN.into())))
+            }
             RequestKind::Write
             | RequestKind::Blocks
             | RequestKind::MixedChunk(_)

@@ -100,7 +100,7 @@ impl Data {
                 let read =
                     reads.pop_front().expect("a long read stays first in its connection's queue");
                 match reply {
-                    Ok(mut reply) => self.answer_read(&read, below, *log, &mut reply),
+                    Ok(mut reply) => self.reply_to_read(&read, below, *log, &mut reply),
                     Err(_) => reads.push_front(WaitingRead { retry_after: Some(below), ..read }),
                 }
                 self.reads.confirmed.put_back(reads, Wait::Turn);

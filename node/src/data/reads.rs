@@ -147,7 +147,7 @@ impl PendingReads {
         let is_overdue = |read: &WaitingRead| {
             now.mono_us >= read.accepted_us + resend_us
                 && clients.get(read.id.client_id).is_none_or(|client| {
-                    now.mono_us >= client.unanswered(read.id.sequence).arrived_us + hold_us
+                    now.mono_us >= client.pending_request(read.id.sequence).arrived_us + hold_us
                 })
         };
         let oldest_round = self.in_rounds.values().filter(|it| !it.is_empty()).take(1).flatten();

@@ -106,7 +106,7 @@ impl Data {
             return (!self.queue_command(id, call)).then_some(spec);
         } else if let Err(reply) = commands::validate(spec, command) {
             self.clients.statistics.activity.add_rejected(spec.name);
-            self.clients.answer(id, Op::Invalid, &reply);
+            self.clients.reply_immediately(id, Op::Invalid, &reply);
         } else if let Some(timeout_ms) = BlockingCall::timeout_ms(spec, command) {
             let request = self.blocking.add_request(&mut self.clients, id, call, timeout_ms)?;
             self.begin_command(request, call);
@@ -133,7 +133,7 @@ impl Data {
 
     /// Sends the reply to a command that [`Data::command`] left to the caller. Inside `MULTI`, the
     /// reply is queued and returned by `EXEC`.
-    pub fn answered(&mut self, now: Now, id: ClientId, spec: &'static Spec, reply: Reply) {
+    pub fn send_local_reply(&mut self, now: Now, id: ClientId, spec: &'static Spec, reply: Reply) {
         self.clients.set_time(now);
         if self.clients.table.get(id).is_some_and(|client| client.connection.is_monitor) {
             self.monitors.add(id, &mut self.clients.statistics.activity);
@@ -146,9 +146,9 @@ impl Data {
                 self.messages.unsubscribe_all(&mut self.clients.table, id);
                 self.discard(id, reply);
             }
-            ConnectionEffect::Closes => self.clients.answer(id, Op::Local, &reply),
-            _ if self.queue_of(id).is_some() => self.queue_answered(id, reply),
-            _ => self.clients.answer(id, Op::Local, &reply),
+            ConnectionEffect::Closes => self.clients.reply_immediately(id, Op::Local, &reply),
+            _ if self.queue_of(id).is_some() => self.queue_precomputed(id, reply),
+            _ => self.clients.reply_immediately(id, Op::Local, &reply),
         }
     }
 }

@@ -19,7 +19,7 @@ impl Data {
         if let Some(queue) = self.queue_of(id) {
             queue.rejected = true;
         }
-        self.clients.answer(id, Op::Invalid, reply);
+        self.clients.reply_immediately(id, Op::Invalid, reply);
     }
 
     /// Sends an error for an invalid or forbidden command. If the command is `EXEC`, this also
@@ -61,7 +61,7 @@ impl Data {
             (Step::Watch, true) => "ERR WATCH inside MULTI is not allowed",
             (Step::Multi, false) => {
                 *queue = Some(Queue::default());
-                return self.clients.answer(id, Op::Local, &Reply::OK);
+                return self.clients.reply_immediately(id, Op::Local, &Reply::OK);
             }
             (Step::Exec, true) => {
                 let queue = queue.take().unwrap_or_default();
@@ -85,13 +85,13 @@ impl Data {
             }
             // Inside `MULTI`, `UNWATCH` has no effect, because `EXEC` checks the watched keys
             // before it executes the queued commands.
-            (Step::Unwatch, true) => return self.queue_answered(id, Reply::OK),
+            (Step::Unwatch, true) => return self.queue_precomputed(id, Reply::OK),
             (Step::Unwatch, false) => {
                 self.clients.executed_at_once(id, call);
                 return self.discard(id, Reply::OK);
             }
         };
-        self.clients.answer(id, Op::Invalid, &Reply::error(error));
+        self.clients.reply_immediately(id, Op::Invalid, &Reply::error(error));
     }
 
     /// Queues or rejects a command inside `MULTI`. Returns false if the command must be executed
@@ -114,8 +114,8 @@ impl Data {
         true
     }
 
-    pub(super) fn queue_answered(&mut self, id: ClientId, reply: Reply) {
-        self.queue(id, |queue, bytes_max| queue.push_answered(reply, bytes_max));
+    pub(super) fn queue_precomputed(&mut self, id: ClientId, reply: Reply) {
+        self.queue(id, |queue, bytes_max| queue.push_precomputed(reply, bytes_max));
     }
 
     /// Calls `push` with this client's queue and its maximum size in bytes. Replies with `QUEUED`,
@@ -124,7 +124,7 @@ impl Data {
         let bytes_max = self.command_bytes_max();
         let Some(queue) = self.queue_of(id) else { return };
         if push(queue, total_bytes_max(bytes_max)) {
-            self.clients.answer(id, Op::Local, &QUEUED);
+            self.clients.reply_immediately(id, Op::Local, &QUEUED);
         } else {
             self.clients.statistics.count_rejection(Limit::Size);
             let reply = Reply::error(format!("ERR the transaction is {}", longer_than(bytes_max)));

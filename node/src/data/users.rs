@@ -20,7 +20,7 @@ use store::{LoginId, Users, UsersError, UsersRequest, commands};
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind, own_steps};
 use super::clients::{Client, ClientId, NOBODY, RequestId};
-use crate::exchange::UsersAnswer;
+use crate::exchange::UsersReply;
 use crate::log::batch::Mode;
 
 /// A deferred command whose barrier has completed. Pass it to [`Data::resume`] before reading from
@@ -39,14 +39,18 @@ impl Data {
 
     /// Adds an operator's user management request to the open batch. The request does not count as
     /// new data, so it works even when disks are full.
-    pub fn request_users(&mut self, request: &UsersRequest, answer: UsersAnswer) {
+    pub fn request_users(&mut self, request: &UsersRequest, responder: UsersReply) {
         if let Some(why) = self.consensus_status.service.why_not() {
-            return answer.send(Err(UsersError::TryAgain(why.to_lowercase())));
+            return responder.send(Err(UsersError::TryAgain(why.to_lowercase())));
         }
         let command = request.command();
         let encoded = command.as_command().encoded();
         self.batches.add_command(Mode::default(), &[encoded], false);
-        self.batches.add_request(NOBODY, RequestKind::Users(answer), own_steps(0, encoded.len()));
+        self.batches.add_request(
+            NOBODY,
+            RequestKind::Users(responder),
+            own_steps(0, encoded.len()),
+        );
     }
 
     /// Call this when the store has applied an operator's request. `request` is `None` if it was
@@ -57,8 +61,8 @@ impl Data {
         request: Option<BatchedRequest>,
     ) {
         self.adopt_users();
-        if let Some(BatchedRequest { kind: RequestKind::Users(answer), .. }) = request {
-            answer.send(outcome.map(|()| (&*self.users, self.connections_by_login())));
+        if let Some(BatchedRequest { kind: RequestKind::Users(responder), .. }) = request {
+            responder.send(outcome.map(|()| (&*self.users, self.connections_by_login())));
         }
     }
 

@@ -459,12 +459,12 @@ impl DataThread {
     fn command(&mut self, now: Now, id: ClientId, command: Command<'_>) {
         self.connections.commands += 1;
         if let Some(spec) = self.data.command(now, id, command) {
-            self.answer(now, id, spec, command);
+            self.execute_locally(now, id, spec, command);
         }
     }
 
     /// Executes a command that does not need the store.
-    pub(super) fn answer(
+    pub(super) fn execute_locally(
         &mut self,
         now: Now,
         id: ClientId,
@@ -476,7 +476,7 @@ impl DataThread {
         let mut activity = std::mem::take(&mut self.data.clients.statistics.activity);
         let view = NodeView { thread: self, client_id: id, now };
         let mut context = CommandContext::new(&mut connection, &view, &mut activity);
-        let reply: Reply = commands::answer(spec, &mut context, command);
+        let reply: Reply = commands::execute_local(spec, &mut context, command);
         let CommandContext { killed, unblocked, has_failed_login, .. } = context;
         if has_failed_login {
             self.data.counts.failed_logins += 1;
@@ -495,7 +495,7 @@ impl DataThread {
                 self.connections.set_unauthenticated(id, is_unauthenticated);
             }
         }
-        self.data.answered(now, id, spec, reply);
+        self.data.send_local_reply(now, id, spec, reply);
         if closes || killed.contains(&id.0) {
             self.data.clients.table.dismiss_after_replies(id);
         }

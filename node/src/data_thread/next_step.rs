@@ -93,7 +93,7 @@ mod tests {
 
     fn with_unread_replies(is_open: bool) -> (Clients, ClientId) {
         let (mut clients, id) = connected(is_open);
-        clients.answer(id, Op::Read, &Reply::bulk(vec![0; OUT_BYTES_PAUSE]));
+        clients.reply_immediately(id, Op::Read, &Reply::bulk(vec![0; OUT_BYTES_PAUSE]));
         (clients, id)
     }
 

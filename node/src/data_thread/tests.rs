@@ -63,7 +63,7 @@ fn busy_event_loop_reads_requests_between_two_iterations() {
 /// The node is told to stop while its sockets still hold unread requests. It must reply to them,
 /// and then close the connections without a reset, which would drop the replies.
 #[test]
-fn stopping_node_answers_requests_that_have_arrived() {
+fn stopping_node_replies_to_requests_already_received() {
     live(&FaultyDisk::new(1), async |alone, ended| {
         let address = alone.listen().await;
         let connect = || std::net::TcpStream::connect(address).expect("the node is listening");

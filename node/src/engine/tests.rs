@@ -365,8 +365,8 @@ fn oversized_transaction_is_rejected() {
     node.ask(client, &[b"SET", b"k", &vec![b'v'; most]]);
     node.ask(client, &[b"EXEC"]);
     node.turn();
-    let said = node.read_text(client);
-    assert!(said.contains("-EXECABORT Transaction discarded because of: the transaction, together with its watched keys, is longer"), "{said}");
+    let replies = node.read_text(client);
+    assert!(replies.contains("-EXECABORT Transaction discarded because of: the transaction, together with its watched keys, is longer"), "{replies}");
     node.ask(client, &[b"EXISTS", b"k"]);
     node.turn();
     assert_eq!(node.read(client), b":0\r\n");
@@ -379,7 +379,7 @@ fn full_disk_rejects_only_transactions_that_add_data() {
     let (mut node, client) = TestNode::single();
     node.engine.set_can_accept(true, true);
     node.turn();
-    for (command, answer) in [
+    for (command, expected) in [
         (&[&b"DEL"[..], b"k"][..], "*1\r\n:0"),
         (&[b"SET", b"k", b"v"], "-EXECABORT"),
         (&[b"SET", b"k", b"v", b"NONSENSE"], "-EXECABORT"),
@@ -389,9 +389,9 @@ fn full_disk_rejects_only_transactions_that_add_data() {
         node.ask(client, command);
         node.ask(client, &[b"EXEC"]);
         node.turn();
-        let said = node.read_text(client);
-        let said = said.strip_prefix("+OK\r\n+QUEUED\r\n").unwrap_or(&said);
-        assert!(said.starts_with(answer), "{command:?}: {said}");
+        let replies = node.read_text(client);
+        let replies = replies.strip_prefix("+OK\r\n+QUEUED\r\n").unwrap_or(&replies);
+        assert!(replies.starts_with(expected), "{command:?}: {replies}");
     }
 }
 

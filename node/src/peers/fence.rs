@@ -57,12 +57,12 @@ impl Fence {
     /// Returns how much longer this process may have to wait for replies. Until this returns
     /// `None`, the process must exchange only handshakes.
     pub fn wait_us(&self, now_us: u64) -> Option<u64> {
-        let lacks_answer = rule!(
+        let is_reply_missing = rule!(
             AllWitnessesAreAsked,
             self.silent().next().is_some(),
             instead_of = 2 * self.welcomed_by.len() < self.asked.len()
         );
-        let waits = lacks_answer && self.reason.is_none() && now_us < self.deadline_us;
+        let waits = is_reply_missing && self.reason.is_none() && now_us < self.deadline_us;
         waits.then(|| self.deadline_us - now_us)
     }
 

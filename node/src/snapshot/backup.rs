@@ -318,14 +318,14 @@ mod tests {
         let dir = tempfile::tempdir().expect("temporary directory");
         let path = backup(dir.path(), 300);
         let good = fs::read(&path).expect("read");
-        let said = |bytes: &[u8]| {
+        let error_for = |bytes: &[u8]| {
             fs::write(&path, bytes).expect("write");
             let error = check(&path).expect_err("the backup must be rejected");
             assert!(matches!(error.downcast_ref(), Some(SnapshotError::Corrupt { .. })), "{error}");
             error.to_string()
         };
         for length in [0, 5, good.len() / 2, good.len() - 1] {
-            let text = said(&good[..length]);
+            let text = error_for(&good[..length]);
             assert!(
                 text.contains("unexpected end of file") || text.contains("frame length"),
                 "{text}"
@@ -333,9 +333,9 @@ mod tests {
         }
         let mut corrupt = good.clone();
         corrupt[good.len() / 2] ^= 1;
-        assert!(said(&corrupt).contains("bad checksum"));
-        said(b"#!/bin/sh\necho this is something else\n");
-        said(&[&good[..], b"x"].concat());
+        assert!(error_for(&corrupt).contains("bad checksum"));
+        error_for(b"#!/bin/sh\necho this is something else\n");
+        error_for(&[&good[..], b"x"].concat());
     }
 
     /// While a backup command is reading an old snapshot, the node must not reuse that file's disk

@@ -238,8 +238,8 @@ fn sender_reads_only_a_limited_part_at_once() {
     let read_ahead_bytes = disk.counts().read_ahead_bytes;
     let fetch = TransferMessage::Fetch { file, offset: 0, length: u64::MAX };
     snapshots.received(now, B, fetch, &engine.replica, outbox);
-    let (_, answer) = outbox.0.take().pop().expect("a reply");
-    let TransferMessage::Part { bytes, .. } = answer else { panic!("the reply is not a part") };
+    let (_, reply) = outbox.0.take().pop().expect("a reply");
+    let TransferMessage::Part { bytes, .. } = reply else { panic!("the reply is not a part") };
     assert_eq!(bytes.len() as u64, PART_BYTES_MAX);
     assert_eq!(disk.counts().read_ahead_bytes - read_ahead_bytes, PART_BYTES_MAX);
 }

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use api::status::Member;
 use config::validate::Cidr;
 use monitoring::graphs::Recorder;
-use monitoring::http::server::{self, Answer, HEADER_BYTES_MAX, Request, SEND_WITHIN};
+use monitoring::http::server::{self, HEADER_BYTES_MAX, HttpResponse, Request, SEND_WITHIN};
 use monitoring::timeline::History;
 use tokio::net::TcpListener;
 
@@ -112,9 +112,9 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
         sockets::limit_unauthenticated(&stream);
         let pages = Arc::clone(&pages);
         tokio::spawn(place.keep(async move {
-            let answer = |request| pages.answer(from.ip(), request);
+            let respond = |request| pages.respond(from.ip(), request);
             // An error here affects only this connection, so ignore it.
-            if server::serve(&mut stream, header_timeout, &pages::PROTECTION, answer).await.is_ok()
+            if server::serve(&mut stream, header_timeout, &pages::PROTECTION, respond).await.is_ok()
             {
                 sockets::say_goodbye(&stream, SEND_WITHIN, HEADER_BYTES_MAX).await;
             }
@@ -172,9 +172,9 @@ impl Pages {
         is_address || name == "localhost" || known.any(|known| known.eq_ignore_ascii_case(name))
     }
 
-    async fn answer(self: &Arc<Self>, from: IpAddr, request: Request) -> Answer {
+    async fn respond(self: &Arc<Self>, from: IpAddr, request: Request) -> HttpResponse {
         if !["GET", "HEAD"].contains(&request.method.as_str()) {
-            return Answer::plain(405, "these endpoints are read-only: use GET or HEAD\n");
+            return HttpResponse::plain(405, "these endpoints are read-only: use GET or HEAD\n");
         }
         let path = request.path.as_str();
         if ["/metrics", "/status", "/cluster", "/history"].contains(&path)
@@ -183,31 +183,31 @@ impl Pages {
             // Prometheus would treat a node that responds with an error as down, whereas it ignores
             // a comment.
             if path == "/metrics" && request.query == "refusal=comment" {
-                return Answer::plain(200, format!("# {access_error}"));
+                return HttpResponse::plain(200, format!("# {access_error}"));
             }
-            return Answer::plain(403, access_error);
+            return HttpResponse::plain(403, access_error);
         }
         match path {
-            "/" => Answer::html(&pages::CLUSTER),
-            "/runbook" => Answer::html(&pages::RUNBOOK),
+            "/" => HttpResponse::html(&pages::CLUSTER),
+            "/runbook" => HttpResponse::html(&pages::RUNBOOK),
             "/healthz" => self.healthz(),
             "/readyz" => self.readyz(),
             "/metrics" => {
                 let status = self.own_status().ok();
                 let body = self.latest_status.metrics.page(status.as_ref());
-                Answer { status: 200, content_type: prometheus::TEXT_FORMAT, body }
+                HttpResponse { status: 200, content_type: prometheus::TEXT_FORMAT, body }
             }
             "/status" => self.status(),
             "/history" => {
                 let body =
                     serde_json::to_string(&self.own_points()).expect("numbers serialize to JSON");
-                Answer { status: 200, content_type: "application/json", body }
+                HttpResponse { status: 200, content_type: "application/json", body }
             }
             "/cluster" => match self.overview().await {
-                Err(reason) => Answer::plain(503, reason + "\n"),
-                Ok(body) => Answer { status: 200, content_type: "application/json", body },
+                Err(reason) => HttpResponse::plain(503, reason + "\n"),
+                Ok(body) => HttpResponse { status: 200, content_type: "application/json", body },
             },
-            _ => Answer::plain(404, format!("not found; available endpoints:\n{PAGES}")),
+            _ => HttpResponse::plain(404, format!("not found; available endpoints:\n{PAGES}")),
         }
     }
 
@@ -232,28 +232,30 @@ impl Pages {
         ))
     }
 
-    fn healthz(&self) -> Answer {
+    fn healthz(&self) -> HttpResponse {
         match (self.latest_status.check_age(), self.latest_status.published()) {
-            (Err(reason), _) => Answer::plain(503, reason + "\n"),
-            (Ok(()), None) => Answer::plain(200, format!("ok: {}\n", self.latest_status.loading())),
-            (Ok(()), Some(_)) => Answer::plain(200, "ok\n"),
+            (Err(reason), _) => HttpResponse::plain(503, reason + "\n"),
+            (Ok(()), None) => {
+                HttpResponse::plain(200, format!("ok: {}\n", self.latest_status.loading()))
+            }
+            (Ok(()), Some(_)) => HttpResponse::plain(200, "ok\n"),
         }
     }
 
-    fn readyz(&self) -> Answer {
+    fn readyz(&self) -> HttpResponse {
         match self.latest_status.check_service() {
-            Ok(()) => Answer::plain(200, "ready\n"),
-            Err(reason) => Answer::plain(503, format!("not ready: {reason}\n")),
+            Ok(()) => HttpResponse::plain(200, "ready\n"),
+            Err(reason) => HttpResponse::plain(503, format!("not ready: {reason}\n")),
         }
     }
 
-    fn status(&self) -> Answer {
+    fn status(&self) -> HttpResponse {
         match self.own_status() {
-            Err(loading) => Answer::plain(503, format!("no status yet: {loading}\n")),
+            Err(loading) => HttpResponse::plain(503, format!("no status yet: {loading}\n")),
             Ok(status) => {
                 let json = serde_json::to_string_pretty(&status);
                 let body = json.expect("a status serializes to JSON") + "\n";
-                Answer { status: 200, content_type: "application/json", body }
+                HttpResponse { status: 200, content_type: "application/json", body }
             }
         }
     }
@@ -351,8 +353,8 @@ mod tests {
 
     /// Sends a request and returns the response's status code and body.
     fn ask(pages: &Arc<Pages>, from: &str, method: &str, path: &str) -> (u16, String) {
-        let answer = block_on(pages.answer(from.parse().unwrap(), request(method, path, &[])));
-        (answer.status, answer.body)
+        let respond = block_on(pages.respond(from.parse().unwrap(), request(method, path, &[])));
+        (respond.status, respond.body)
     }
 
     fn ready() -> NodeStatus {
@@ -426,8 +428,8 @@ mod tests {
         let pages = pages(&[]);
         let ask_as = |hosts: &[&str], path: &str| {
             let request = request("GET", path, hosts);
-            let answer = block_on(pages.answer("127.0.0.1".parse().unwrap(), request));
-            (answer.status, answer.body)
+            let respond = block_on(pages.respond("127.0.0.1".parse().unwrap(), request));
+            (respond.status, respond.body)
         };
         assert_eq!(ask_as(&["n1.example:7381"], "/metrics").0, 200, "during loading");
         let member = Member {
@@ -522,21 +524,22 @@ mod tests {
         let pages = pages(&[]);
         pages.latest_status.store(ready());
         tokio::time::advance(Duration::from_millis(2_001)).await;
-        let answer = pages.answer(OUTSIDER.parse().unwrap(), request("GET", "/healthz", &[])).await;
-        assert_eq!(answer, Answer::plain(503, "the event loop has not run for 2001 ms\n"));
+        let respond =
+            pages.respond(OUTSIDER.parse().unwrap(), request("GET", "/healthz", &[])).await;
+        assert_eq!(respond, HttpResponse::plain(503, "the event loop has not run for 2001 ms\n"));
     }
 
     #[tokio::test(start_paused = true)]
     async fn loading_node_is_healthy_but_not_ready() {
         let pages = pages(&[]);
-        let get = |path| pages.answer(Ipv4Addr::LOCALHOST.into(), request("GET", path, &[]));
+        let get = |path| pages.respond(Ipv4Addr::LOCALHOST.into(), request("GET", path, &[]));
         pages.latest_status.metrics.loading_records.inc_by(7);
         tokio::time::advance(Duration::from_secs(3)).await;
         assert_eq!(get("/healthz").await.status, 200);
         let text = "not ready: loading for 3 s, 7 records (0 MiB) read\n";
-        assert_eq!(get("/readyz").await, Answer::plain(503, text));
+        assert_eq!(get("/readyz").await, HttpResponse::plain(503, text));
         assert_eq!(get("/status").await.status, 503);
-        let Answer { status, body: page, .. } = get("/metrics").await;
+        let HttpResponse { status, body: page, .. } = get("/metrics").await;
         assert_eq!(status, 200);
         assert!(page.contains("\npaxos_loading 1\n"), "{page}");
         assert!(page.contains("\npaxos_loading_records_total 7\n"), "{page}");

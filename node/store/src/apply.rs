@@ -15,7 +15,7 @@ pub use log_command::{ChunkHead, ChunkKind, DryRun, LogCommand, LoggedChunk, Ses
 use rules::rule;
 
 use crate::activity::CallLog;
-use crate::commands::{self, Answered, BlockingCall, ConnectionEffect, Cost, Transaction};
+use crate::commands::{self, BlockingCall, ConnectionEffect, Cost, LocalReply, Transaction};
 use crate::resp::gateway::ChunkId;
 use crate::resp::{Args, Command, Protocol, ReplyWriter};
 use crate::state::{
@@ -57,7 +57,7 @@ pub struct Output<'a> {
     pub reply_bytes_max: usize,
     /// For a direct client's transaction: the replies that were computed without the store, as for
     /// `PING`.
-    pub answered: &'a [Answered],
+    pub local_replies: &'a [LocalReply],
     pub log: &'a CallLog,
 }
 
@@ -261,7 +261,13 @@ impl<'a> Run<'a> {
     fn write(&self, store: &mut Store, command: Command<'_>, output: &mut Output<'_>) -> Cost {
         let Origin { applying, sender, protocol, .. } = self.origin;
         output.reply.restart(protocol, output.reply_bytes_max);
-        store.apply_command(applying, (sender, command), output.answered, output.log, output.reply)
+        store.apply_command(
+            applying,
+            (sender, command),
+            output.local_replies,
+            output.log,
+            output.reply,
+        )
     }
 
     /// Returns `None` if the write is postponed. The log must not contain a later write from the
@@ -278,7 +284,7 @@ impl<'a> Run<'a> {
             return Some(self.write(store, command, output));
         }
         let Origin { applying, sender, protocol, .. } = self.origin;
-        let Output { reply, reply_bytes_max, answered, log } = output;
+        let Output { reply, reply_bytes_max, local_replies, log } = output;
         reply.restart(protocol, *reply_bytes_max);
         let earned = |dry_run: DryRun| {
             rule!(
@@ -292,7 +298,8 @@ impl<'a> Run<'a> {
             .saturating_add(dry_run.map_or(0, earned));
         let drawn = store.begin_command(applying);
         let seed = dry_run.map_or(drawn, |dry_run| dry_run.seed);
-        let cost = store.apply_or_postpone(seed, (sender, command), steps, answered, log, reply);
+        let cost =
+            store.apply_or_postpone(seed, (sender, command), steps, local_replies, log, reply);
         self.postponed_seed = cost.is_none().then_some(seed);
         cost
     }
@@ -305,7 +312,7 @@ impl<'a> Run<'a> {
     fn begin_chunk(
         &mut self,
         store: &mut Store,
-        LoggedChunk { head, first, answered, further }: LoggedChunk<'a>,
+        LoggedChunk { head, first, local_replies, further }: LoggedChunk<'a>,
         output: Output<'_>,
     ) -> Applied<'a> {
         if !store.accepts_chunk(head.id) {
@@ -313,7 +320,7 @@ impl<'a> Run<'a> {
         }
         // Every node must be able to recognize a null reply, however little memory it has.
         let reply_bytes_max = output.reply_bytes_max.max(NULL_BYTES_MAX);
-        let mut output = Output { reply_bytes_max, answered: &answered, ..output };
+        let mut output = Output { reply_bytes_max, local_replies: &local_replies, ..output };
         let mut rest = RestOfChunk::new(further);
         let cost = match head.kind {
             ChunkKind::Blocks => {
@@ -388,7 +395,7 @@ impl<'a> Run<'a> {
             }
         }
         let Output { reply, reply_bytes_max, log, .. } = output;
-        let mut output = Output { reply: &mut *reply, reply_bytes_max, answered: &[], log };
+        let mut output = Output { reply: &mut *reply, reply_bytes_max, local_replies: &[], log };
         let applied = if spec.is_some_and(|spec| spec.is_write()) {
             let cost = self.write_or_postpone(store, command, None, &mut output)?;
             rest.write_steps += cost.steps;

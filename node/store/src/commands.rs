@@ -62,7 +62,7 @@ pub use entry_points::Cost;
 pub use pubsub::SubscriberUpdate;
 pub use scripting::forget_compiled_scripts;
 pub use sentinel::switch_master_texts;
-pub use transaction::{Answered, Transaction, Watch};
+pub use transaction::{LocalReply, Transaction, Watch};
 
 use crate::resp::{Command, Reply, ReplyWriter};
 use crate::spec::{Access, shown, wrong_number_of_arguments};
@@ -115,7 +115,7 @@ pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
 });
 
 /// Maximum number of arguments for a local command (one that does not access the store).
-const ANSWERED_ARGUMENTS_MAX: usize = 1_024;
+const LOCAL_ARGUMENTS_MAX: usize = 1_024;
 /// Maximum number of pattern-matching comparisons for a local command: about one millisecond of
 /// work.
 const PATTERN_STEPS: usize = 1 << 19;
@@ -172,9 +172,9 @@ pub fn check(command: Command<'_>) -> Result<&'static Spec, Reply> {
 /// Rejects a local command with too many arguments, because its reply can be a thousand times
 /// larger than the request, as with `COMMAND INFO client client …`.
 pub fn check_size(spec: &'static Spec, command: Command<'_>) -> Result<(), Reply> {
-    if command.len() > ANSWERED_ARGUMENTS_MAX && matches!(spec.handler, Handler::Answer(_)) {
+    if command.len() > LOCAL_ARGUMENTS_MAX && matches!(spec.handler, Handler::Local(_)) {
         return Err(Reply::error(format!(
-            "ERR too many arguments for '{}' command: at most {ANSWERED_ARGUMENTS_MAX} are allowed",
+            "ERR too many arguments for '{}' command: at most {LOCAL_ARGUMENTS_MAX} are allowed",
             spec.name
         )));
     }
@@ -210,7 +210,7 @@ pub fn validate(spec: &Spec, command: Command<'_>) -> Result<(), Reply> {
 }
 
 /// Executes a local command, which needs neither the store nor the log.
-pub fn answer(
+pub fn execute_local(
     spec: &'static Spec,
     context: &mut CommandContext<'_>,
     command: Command<'_>,
@@ -219,7 +219,7 @@ pub fn answer(
     let log = context.activity.call_log();
     let outcome =
         log.observe(spec.label(), (context.connection.db, command), || match spec.handler {
-            Handler::Answer(answer) => answer(context, argv),
+            Handler::Local(execute_local) => execute_local(context, argv),
             Handler::Help => Ok(help(argv)),
             _ => unreachable!("{} is not a local command", spec.name),
         });

@@ -26,7 +26,7 @@ use crate::state::{Consumption, Db, Outcome, View};
 type Write = fn(Args<'_>, Access<Db<'_>>, &mut ReplyWriter) -> Outcome;
 type Read = fn(Args<'_>, Access<View<'_>>, &mut ReplyWriter) -> Outcome;
 /// The second parameter holds the command name and its arguments.
-type Answer = fn(&mut CommandContext<'_>, &[&[u8]]) -> Result<Reply, Reply>;
+type Local = fn(&mut CommandContext<'_>, &[&[u8]]) -> Result<Reply, Reply>;
 /// Extracts the username and password from a command's arguments.
 type Credentials = fn(Args<'_>) -> Option<[&[u8]; 2]>;
 
@@ -38,7 +38,7 @@ pub enum Handler {
     /// linearizable.
     Read(Read),
     /// The client's node executes the command immediately, because it does not need the store.
-    Answer(Answer),
+    Local(Local),
     /// The client's node executes the command, because only that node knows the queued commands and
     /// the watched keys.
     Transaction(TransactionStep),
@@ -273,8 +273,8 @@ pub(crate) const fn read(name: Text, arity: i32, flags: Text, run: Read) -> Spec
     Spec::new(name, arity, flags, Handler::Read(run))
 }
 
-pub(crate) const fn answer(name: Text, arity: i32, flags: Text, run: Answer) -> Spec {
-    Spec::new(name, arity, flags, Handler::Answer(run))
+pub(crate) const fn local(name: Text, arity: i32, flags: Text, run: Local) -> Spec {
+    Spec::new(name, arity, flags, Handler::Local(run))
 }
 
 pub(crate) const fn container(name: Text, subcommands: &'static [Spec]) -> Spec {

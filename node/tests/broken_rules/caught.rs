@@ -19,7 +19,7 @@ macro_rules! caught_by {
 
 thread_local! {
     /// The message of this thread's last panic.
-    static SAID: RefCell<String> = const { RefCell::new(String::new()) };
+    static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 /// Breaks each rule in turn, and checks that its test fails. The test must also pass when no rule
@@ -38,28 +38,28 @@ where
     // are.
     let (hook, own) = (std::panic::take_hook(), std::thread::current().id());
     std::panic::set_hook(Box::new(move |stop| match std::thread::current().id() == own {
-        true => SAID.set(stop.to_string()),
+        true => LAST_PANIC.set(stop.to_string()),
         false => hook(stop),
     }));
     let fails = |rules: &[R], test: fn()| {
         break_rules(rules);
         let failed = catch_unwind(test).is_err();
         break_rules(&[]);
-        failed.then(|| SAID.take().split_whitespace().collect::<Vec<_>>().join(" "))
+        failed.then(|| LAST_PANIC.take().split_whitespace().collect::<Vec<_>>().join(" "))
     };
     let (mut alive, mut blamed) = (Vec::new(), Vec::new());
     let mut checked = BTreeSet::new();
     for (rule, name, test) in cases {
         match fails(&[*rule], *test) {
-            Some(said) => {
-                let said = said.split_once(": ").map_or(&said[..], |(_, said)| said);
-                let said: String = said.chars().take(110).collect();
-                eprintln!("mutant: {:36} {name}: {said}", format!("{rule:?}"));
+            Some(message) => {
+                let message = message.split_once(": ").map_or(&message[..], |(_, message)| message);
+                let message: String = message.chars().take(110).collect();
+                eprintln!("mutant: {:36} {name}: {message}", format!("{rule:?}"));
             }
             None => alive.push(rule),
         }
         if checked.insert(name) {
-            blamed.extend(fails(&[], *test).map(|said| (name, said)));
+            blamed.extend(fails(&[], *test).map(|message| (name, message)));
         }
     }
     drop(std::panic::take_hook());

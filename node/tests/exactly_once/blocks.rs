@@ -148,7 +148,7 @@ fn chunk_ends_before_a_block_without_rights() {
         let (mut cluster, leader, _) = with_user(&format!("{ALL} -{name}"));
         let link = Link::log_in(&mut cluster, leader);
         link.request(&mut cluster, &Request::Open(SESSION));
-        link.answer(&mut cluster);
+        link.await_reply(&mut cluster);
         let frames = link.ask_chunk(&mut cluster, 1, &format!("SET k v; {block}"));
         assert_eq!(frames, "[+OK] end", "{name}");
         assert_declined(&mut cluster, link, 2, block);
@@ -190,7 +190,7 @@ pub(crate) fn full_leader_executes_a_deleting_transaction_with_a_producer_behind
     }
     cluster.wait(100);
     cluster.lose(|_| false);
-    assert_eq!(link.answer(&mut cluster), "[*1 :0] end");
+    assert_eq!(link.await_reply(&mut cluster), "[*1 :0] end");
 }
 
 #[test]
@@ -205,5 +205,5 @@ fn shared_pop_is_declined_with_too_many_keys_or_behind_an_older_waiter() {
     assert_declined(&mut cluster, link, 1, &pop(1_000));
     assert_declined(&mut cluster, link, 2, "BLPOP awaited q 0");
     link.request(&mut cluster, &Request::Blocks(chunk(3, &pop(999))));
-    assert_eq!(link.answer(&mut cluster), "[*2 q a] end");
+    assert_eq!(link.await_reply(&mut cluster), "[*2 q a] end");
 }

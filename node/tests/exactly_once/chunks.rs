@@ -54,7 +54,7 @@ pub(crate) fn late_copy_of_a_settled_chunk_is_not_executed() {
     assert_eq!(settle(&mut cluster, leader, 1), "end");
     let link = Link::with_session(&mut cluster, leader);
     cluster.lose(|_| false);
-    let frames = late.answer(&mut cluster);
+    let frames = late.await_reply(&mut cluster);
     assert_eq!(link.ask_chunk(&mut cluster, 2, "INCR n"), "[:1] end");
     assert_eq!(frames, "end");
     cluster.assert_equal();
@@ -265,7 +265,7 @@ fn sessions_and_deletions_work_while_all_disks_are_full() {
     }
     cluster.wait(100);
     cluster.lose(|_| false);
-    assert_eq!(link.answer(&mut cluster), "[:1] end");
+    assert_eq!(link.await_reply(&mut cluster), "[:1] end");
 
     let link = Link::with_session(&mut cluster, link.place);
     assert!(link.ask_chunk(&mut cluster, 3, "SET k v; DEL b").starts_with("-OOM"));
@@ -306,7 +306,7 @@ fn requests_in_any_order_keep_the_invariants() {
             3 | 4 if has_room => link.send_chunk(&mut cluster, number, &some.join("; ")),
             5 | 6 if has_room => cluster.send(link.place, link.id, some[0]),
             7 if has_room => link.request(&mut cluster, &Request::Blocks(chunk)),
-            _ => executed_count += link.answer(&mut cluster).matches('[').count(),
+            _ => executed_count += link.await_reply(&mut cluster).matches('[').count(),
         }
         if cluster.is_closing(link.place, link.id) || random.random_ratio(1, 20) {
             cluster.nodes[link.place].data.close(link.id);
@@ -329,13 +329,13 @@ pub(crate) fn pop_that_finds_nothing_in_the_log_keeps_its_number() {
     assert!(cluster.lost.iter().any(|lost| lost.from == id_of(link.place)));
     tell(&mut cluster, leader, "LPOP q");
     cluster.lose(|_| false);
-    assert_eq!(link.answer(&mut cluster), "");
+    assert_eq!(link.await_reply(&mut cluster), "");
 
     // The follower lost the previous element, so it has priority for this one.
     let rival = blocked(&mut cluster, leader, "BLPOP q 0");
     tell(&mut cluster, leader, "RPUSH q b");
     cluster.wait(50);
-    assert_eq!(link.answer(&mut cluster), "[*2 q b] end");
+    assert_eq!(link.await_reply(&mut cluster), "[*2 q b] end");
     assert_eq!(settle(&mut cluster, leader, 1), "[*2 q b] end");
     assert_eq!(cluster.replies(leader, rival), "");
 }
@@ -348,7 +348,7 @@ fn waiter_with_a_void_number_leaves_the_job_to_the_next_one() {
     assert_eq!(settle(&mut cluster, leader, 1), "end");
     tell(&mut cluster, leader, "RPUSH q job");
     cluster.wait(50);
-    assert_eq!(stale.answer(&mut cluster), "end");
+    assert_eq!(stale.await_reply(&mut cluster), "end");
     assert_eq!(cluster.replies(stale.place, next), "*2 $q $job");
 }
 
@@ -366,7 +366,7 @@ fn blocked_reader_reports_its_ids_and_waits_only_for_the_rest_of_its_time() {
         let is_blocked = cluster.nodes[link.place].data.is_blocked(link.id);
         assert_eq!(is_blocked, waited_ms < 9_000);
         cluster.wait(200);
-        assert_eq!(link.answer(&mut cluster), format!("blocked {read} 5-1 {reply}").trim());
+        assert_eq!(link.await_reply(&mut cluster), format!("blocked {read} 5-1 {reply}").trim());
     }
 }
 

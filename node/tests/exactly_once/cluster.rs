@@ -21,7 +21,7 @@ use paxos::{
 };
 use store::{Loader, STORE_VERSION_NEWEST};
 
-use super::answering;
+use super::dispatch;
 
 const STEP_US: u64 = 5_000;
 /// Maximum number of steps to wait for a leader or a reply. No election takes longer.
@@ -369,7 +369,7 @@ impl Cluster {
         let written = effects.records.len();
         turn(&mut self.nodes[place], &mut effects);
         self.write(place, &effects.records[written..]);
-        answering::resume_deferred(&mut self.nodes[place].data, now);
+        dispatch::resume_deferred(&mut self.nodes[place].data, now);
         self.nodes[place].check_invariants();
         self.is_busy |= effects.more || !effects.records.is_empty();
         self.records[place].extend(effects.records);
@@ -467,7 +467,7 @@ impl Cluster {
         while let Some(line) = lines.next() {
             self.nodes[place].data.has_more_input = lines.peek().is_some();
             let command = CommandBuf::of(line.split(' '));
-            answering::send(&mut self.nodes[place].data, now, client, command.as_command());
+            dispatch::send(&mut self.nodes[place].data, now, client, command.as_command());
         }
     }
 

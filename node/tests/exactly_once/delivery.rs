@@ -47,7 +47,7 @@ pub(crate) fn pop_that_finds_nothing_in_the_log_sleeps_again() {
 }
 
 #[test]
-pub(crate) fn woken_reader_keeps_waiting_while_the_leader_does_not_answer_it() {
+pub(crate) fn woken_reader_keeps_waiting_while_the_leader_is_not_responding() {
     let behaviour = Behaviour { hold_ms: 1_000, ..Behaviour::default() };
     let (mut cluster, leader, follower) = with_follower(behaviour);
     let reader = blocked(&mut cluster, follower, "XREAD BLOCK 0 STREAMS s $");

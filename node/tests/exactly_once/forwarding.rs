@@ -40,7 +40,7 @@ pub(crate) fn writes_stay_in_order_if_only_the_second_batch_is_chosen() {
 
 /// The write is chosen, but the leader fails before any other node learns of it.
 #[test]
-fn write_that_the_failed_leader_has_executed_gets_its_answer() {
+fn write_executed_by_the_failed_leader_gets_its_reply() {
     let (mut cluster, old, follower) = Cluster::with_follower();
     let client = cluster.client(follower);
     cluster.lose(move |sent| {
@@ -140,7 +140,7 @@ pub(crate) fn write_is_rejected_once_its_node_can_no_longer_reach_the_leader() {
 /// A follower permanently loses its connection to the leader, but no other connection. It can still
 /// reach a majority, so its client must get its replies.
 #[test]
-fn write_gets_its_answer_if_its_node_reaches_a_majority_but_not_the_leader() {
+fn write_gets_its_reply_if_its_node_reaches_a_majority_but_not_the_leader() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let client = cluster.client(follower);
     let ends = [id_of(leader), id_of(follower)];

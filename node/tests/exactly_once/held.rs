@@ -39,13 +39,13 @@ pub(crate) fn leader_waits_for_lagging_stores() {
             (0..3).find(|place| !held.contains(place)).expect("at least one node is not stalled");
         let (client, ballot) = (cluster.client(writer), cluster.nodes[0].replica.leading());
         cluster.held.extend(held);
-        let is_answered = |_: &usize| {
+        let is_acknowledged = |_: &usize| {
             cluster.send(writer, client, &write);
             cluster.wait(20);
             cluster.replies(writer, client) == "+OK"
         };
-        let answered = (0..WRITES).take_while(is_answered).count();
-        assert_eq!(answered < 30, is_stopped, "{held:?}: {answered} writes");
+        let acknowledged = (0..WRITES).take_while(is_acknowledged).count();
+        assert_eq!(acknowledged < 30, is_stopped, "{held:?}: {acknowledged} writes");
         cluster.wait(2_000);
         cluster.held.clear();
         cluster.wait(200);

@@ -7,8 +7,8 @@ use store::UserChange;
 use store::resp::CommandBuf;
 use store::resp::gateway::{Frame, LinkKind, NAME, Request, Status, VERSION};
 
-use super::answering;
 use super::cluster::Cluster;
+use super::dispatch;
 use super::users::{ALL, change, password, unauthenticated_client, with_user};
 use super::waiting::tell;
 
@@ -49,7 +49,7 @@ impl Link {
     pub(super) fn request(self, cluster: &mut Cluster, request: &Request) {
         let command = CommandBuf::of([NAME, &borsh::to_vec(request).unwrap()]);
         let now = cluster.now(self.place);
-        answering::send(&mut cluster.nodes[self.place].data, now, self.id, command.as_command());
+        dispatch::send(&mut cluster.nodes[self.place].data, now, self.id, command.as_command());
     }
 
     pub(super) fn ask(self, cluster: &mut Cluster, lines: &str) -> String {

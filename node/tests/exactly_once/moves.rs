@@ -166,7 +166,7 @@ pub(crate) fn repeated_read_does_not_see_the_write_behind_it() {
 }
 
 #[test]
-pub(crate) fn partly_answered_pipeline_gets_each_reply_once() {
+pub(crate) fn pipeline_interrupted_between_replies_gets_each_reply_once() {
     let mut rig = Rig::new();
     rig.break_after(Way::FromNode, NUMBER_FRAME_BYTES);
     assert_eq!(rig.ask("INCR n; INCR n; INCR n"), ":1 :2 :3");

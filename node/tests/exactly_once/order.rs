@@ -90,7 +90,7 @@ pub(crate) fn batches_of_an_earlier_process_are_void_after_a_new_one() {
 /// A process's first batch reaches the leader only after the node has restarted. It has the same
 /// number as the new process's batch, but the new client must not receive its reply.
 #[test]
-fn restarted_node_does_not_answer_with_a_batch_of_its_earlier_process() {
+fn restarted_node_does_not_send_replies_from_a_batch_of_its_previous_process() {
     let (mut cluster, _, follower) = Cluster::with_follower();
     cluster.lose_forwards();
     for line in ["INCRBY n 10", "INCR n"] {

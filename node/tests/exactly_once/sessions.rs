@@ -31,7 +31,7 @@ pub(crate) fn user_with_all_sessions_is_rejected_and_others_still_write() {
 
     let greedy = Link::log_in(&mut cluster, leader);
     greedy.request(&mut cluster, &Request::Open(SessionId(1)));
-    assert!(greedy.answer(&mut cluster).contains("65536 sessions"));
+    assert!(greedy.await_reply(&mut cluster).contains("65536 sessions"));
     let other = Link::with_session(&mut cluster, leader);
     assert_eq!(other.ask_chunk(&mut cluster, 1, "INCR n"), "[:1] end");
     cluster.assert_equal();

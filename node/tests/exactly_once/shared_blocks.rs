@@ -11,9 +11,9 @@ use super::users::{ALL, addition, change, password};
 const POP: &str = "BLPOP q 0";
 
 /// Returns a break before the chunk, and one after each frame of a reply of this length.
-fn breaks(answer_bytes: usize) -> impl Iterator<Item = (Way, usize)> {
+fn breaks(reply_bytes: usize) -> impl Iterator<Item = (Way, usize)> {
     const FRAME_BYTES_MIN: usize = 9;
-    let places = (0..answer_bytes + FRAME_BYTES_MIN).step_by(FRAME_BYTES_MIN);
+    let places = (0..reply_bytes + FRAME_BYTES_MIN).step_by(FRAME_BYTES_MIN);
     places.map(|bytes| (Way::FromNode, bytes)).chain([(Way::ToNode, 0)])
 }
 

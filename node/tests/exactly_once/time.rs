@@ -337,9 +337,9 @@ fn expireat_follows_the_clocks_of_a_quorum() {
     let (new, client) = cluster.client_of_leader();
     let leaderless_ms = cluster.now(0).wall_ms - left_ms;
     assert!(leaderless_ms < 900, "{leaderless_ms} ms: too long to see the key");
-    let answers = cluster.ask(new, client, "PEXPIRETIME k; EXPIRE k 100 GT; PEXPIRETIME k");
+    let replies = cluster.ask(new, client, "PEXPIRETIME k; EXPIRE k 100 GT; PEXPIRETIME k");
     let later_ms = cluster.now(0).wall_ms + 100_000;
-    let (first, last) = answers.rsplit_once(' ').expect("three replies");
+    let (first, last) = replies.rsplit_once(' ').expect("three replies");
     assert_eq!(first, format!(":{at_ms} :1"), "the deadline is the one that was set");
     let last_ms: u64 = last.trim_start_matches(':').parse().expect("a timestamp");
     assert!(last_ms.abs_diff(later_ms) <= SOON_MS, "{last_ms} instead of {later_ms}");

@@ -4,7 +4,7 @@ use std::sync::mpsc;
 
 use config::Behaviour;
 use node::data::clients::ClientId;
-use node::exchange::UsersAnswer;
+use node::exchange::UsersReply;
 use store::commands::ConnectionState;
 use store::{Digest, UserChange, UsersError, UsersRequest};
 
@@ -31,12 +31,12 @@ fn try_change(
     name: &str,
     change: UserChange,
 ) -> Result<(), UsersError> {
-    let (data, (send, answered)) = (&mut cluster.nodes[place].data, mpsc::channel());
+    let (data, (send, receiver)) = (&mut cluster.nodes[place].data, mpsc::channel());
     let request =
         UsersRequest::Change { revision: data.users().revision(), name: name.to_owned(), change };
-    data.request_users(&request, UsersAnswer::new(move |it| send.send(it.map(drop)).unwrap()));
+    data.request_users(&request, UsersReply::new(move |it| send.send(it.map(drop)).unwrap()));
     for _ in 0..4_000 {
-        match answered.try_recv() {
+        match receiver.try_recv() {
             Ok(outcome) => return outcome,
             Err(_) => cluster.step(),
         }

@@ -402,10 +402,10 @@ fn push_between_the_check_and_the_wait_wakes_the_client() {
         cluster.step();
         tell(&mut cluster, leader, push);
         cluster.lose(|_| false);
-        let answers = std::mem::take(&mut cluster.lost);
-        assert!(!answers.is_empty(), "the check should still be pending");
-        for answer in answers {
-            cluster.deliver(answer);
+        let replies = std::mem::take(&mut cluster.lost);
+        assert!(!replies.is_empty(), "the check should still be pending");
+        for reply in replies {
+            cluster.deliver(reply);
         }
         cluster.wait(50);
         assert_eq!(cluster.replies(follower, worker), expected);

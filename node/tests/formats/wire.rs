@@ -14,7 +14,7 @@ use node::wire::{
 use paxos::{Heartbeat, Message, NodeId, Pace, Slot};
 use store::Limits;
 use store::apply::{ChunkHead, ChunkKind, SessionAction};
-use store::commands::Answered;
+use store::commands::LocalReply;
 use store::resp::Reply;
 use store::resp::gateway::{ChunkId, SessionId};
 
@@ -162,7 +162,7 @@ fn log_entries_keep_their_format() {
     }
     let chunk = ChunkHead { id, kind: ChunkKind::MaySleep, is_muted: false };
     let chunk =
-        chunk.command(&[Answered { position: 1, reply: Reply::OK }], mode.protocol, b"further");
+        chunk.command(&[LocalReply { position: 1, reply: Reply::OK }], mode.protocol, b"further");
     internal.push_encoded(mode, &[chunk.as_command().encoded()], false);
     let batches =
         [batch(2, &commands), batch(3, &commands[1..]), internal.finish(BatchName::default())];

@@ -305,9 +305,9 @@ fn leader_that_forgot_what_it_reported_is_rejected() {
         first.shutdown().await.expect("it is open");
         is_closed(&mut first).await;
         for hello in [next(Ballot::ZERO, 40), next(promised, 39)] {
-            let (_, answer) = dial(&one, hello).await;
-            let Frame::Rejected(rejection) = answer else {
-                panic!("{answer:?} instead of a rejection")
+            let (_, reply) = dial(&one, hello).await;
+            let Frame::Rejected(rejection) = reply else {
+                panic!("{reply:?} instead of a rejection")
             };
             assert_eq!(rejection.code, RejectionCode::OlderCopy, "{rejection}");
         }
@@ -356,7 +356,7 @@ fn node_reports_its_durable_state_to_its_peers() {
 /// rules as for incoming connections.
 #[test]
 #[ignore = "slow"]
-fn answering_node_is_checked_too() {
+fn outgoing_connection_verifies_the_peer_too() {
     run(async {
         type Lie = fn(&mut Hello);
         let lies: [(Lie, &str); 6] = [
@@ -474,9 +474,9 @@ fn connections_of_a_removed_member_are_no_events() {
         let mut end_one = one.start(&listed, PeerSecurity::Tls);
         end_two.until(LinkEvent::Connected(NodeId(1))).await;
         let question = Message::CatchUp { first_unchosen: Slot(1) };
-        let answer = Message::Chosen { first: Slot(1), values: Vec::new() };
+        let reply = Message::Chosen { first: Slot(1), values: Vec::new() };
         // These two messages use different lanes.
-        for message in [&question, &answer] {
+        for message in [&question, &reply] {
             while end_one.send(NodeId(2), message) != Sent::Queued {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }

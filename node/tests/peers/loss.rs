@@ -115,8 +115,8 @@ fn a_half_open_link_is_noticed() {
         .args(["--ignored", "--exact", "peers::loss::half_open_connection_is_detected"])
         .env("IN_OWN_NETWORK", "1")
         .output();
-    let said = String::from_utf8(output.expect("unshare runs").stdout).expect("text");
-    assert!(said.contains("test result: ok. 1 passed"), "in its own network namespace: {said}");
+    let result = String::from_utf8(output.expect("unshare runs").stdout).expect("text");
+    assert!(result.contains("test result: ok. 1 passed"), "in its own network namespace: {result}");
 }
 
 fn can_make_networks() -> Result<(), String> {

@@ -25,16 +25,12 @@ fn connections_of_unauthenticated_clients_are_closed() {
                 let mut unauthenticated_client =
                     TcpStream::connect(one.config.listen.peer).await.expect("dial");
                 let _ = unauthenticated_client.write_all(bytes).await;
-                let mut answer = Vec::new();
+                let mut reply = Vec::new();
                 let closed =
-                    tokio::time::timeout(TIMEOUT, unauthenticated_client.read_to_end(&mut answer));
+                    tokio::time::timeout(TIMEOUT, unauthenticated_client.read_to_end(&mut reply));
                 let _ =
                     closed.await.expect("the unauthenticated client's connection was not closed");
-                assert!(
-                    answer.len() < 1000,
-                    "an unauthenticated client got {} bytes",
-                    answer.len()
-                );
+                assert!(reply.len() < 1000, "an unauthenticated client got {} bytes", reply.len());
             }
             assert_eq!(end_two.send(NodeId(1), &Message::Ping), Sent::Queued);
             assert_eq!(end_one.until_message(NodeId(2)).await, Message::Ping);

@@ -93,12 +93,12 @@ impl Site {
     }
 
     /// Returns true if any node sends this reply to the request.
-    pub(crate) fn ask_all(&self, request: &str, answer: &str) -> bool {
-        (1..=3).any(|id| self.answers(id, request, answer))
+    pub(crate) fn ask_all(&self, request: &str, expected: &str) -> bool {
+        (1..=3).any(|id| self.replies_with(id, request, expected))
     }
 
     /// Returns true if node `id` sends this reply to the request.
-    pub(crate) fn answers(&self, id: u32, request: &str, answer: &str) -> bool {
+    pub(crate) fn replies_with(&self, id: u32, request: &str, expected: &str) -> bool {
         let asked = || -> std::io::Result<String> {
             let mut stream = TcpStream::connect(self.configs[id as usize - 1].listen.client)?;
             stream.set_read_timeout(Some(Duration::from_secs(2)))?;
@@ -107,7 +107,7 @@ impl Site {
             BufReader::new(stream).read_line(&mut line)?;
             Ok(line)
         };
-        asked().is_ok_and(|line| line.trim_end() == answer)
+        asked().is_ok_and(|line| line.trim_end() == expected)
     }
 
     /// Copies the data directory of a running node. The node is paused during the copy, so that no
@@ -199,9 +199,9 @@ pub(crate) fn node_command(config: &Path) -> Command {
     command
 }
 
-pub(crate) fn start(mut command: Command, said: PathBuf) -> Process {
-    command.stderr(std::fs::File::create(&said).unwrap());
-    Process { child: command.spawn().unwrap(), said }
+pub(crate) fn start(mut command: Command, stderr_log: PathBuf) -> Process {
+    command.stderr(std::fs::File::create(&stderr_log).unwrap());
+    Process { child: command.spawn().unwrap(), stderr_log }
 }
 
 /// Replaces a file that a starting node reads before and after its journal with a named pipe, so
@@ -215,13 +215,13 @@ pub(crate) fn hold_loading(config: &NodeConfig) -> PathBuf {
 /// A process that is killed at the end of its test.
 pub(crate) struct Process {
     child: Child,
-    said: PathBuf,
+    stderr_log: PathBuf,
 }
 
 impl Process {
     /// Returns what the process has written to stderr so far.
-    pub(crate) fn said(&self) -> String {
-        read(&self.said)
+    pub(crate) fn stderr_log(&self) -> String {
+        read(&self.stderr_log)
     }
 
     pub(crate) fn is_running(&mut self) -> bool {
@@ -251,7 +251,7 @@ impl Process {
             status = self.child.try_wait().unwrap();
             status.is_some()
         });
-        (status.and_then(|status| status.code()), read(&self.said))
+        (status.and_then(|status| status.code()), read(&self.stderr_log))
     }
 }
 

@@ -160,9 +160,9 @@ impl Ours {
         let session = self.node.data.clients.table.get_mut(self.id).expect("it is open");
         let activity = &mut store::activity::Activity::default();
         let mut context = CommandContext::new(&mut session.connection, &Alone, activity);
-        let reply = commands::answer(spec, &mut context, command);
+        let reply = commands::execute_local(spec, &mut context, command);
         self.close = spec.connection_effect == commands::ConnectionEffect::Closes;
-        self.node.data.answered(now, self.id, spec, reply);
+        self.node.data.send_local_reply(now, self.id, spec, reply);
     }
 
     /// Runs the node until every request has its reply. Returns the replies.

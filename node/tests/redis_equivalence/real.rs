@@ -111,13 +111,13 @@ impl Connection {
         // Ignore errors: the server may close the connection before it has read everything. The
         // test still checks its earlier replies.
         let _ = self.stream.write_all(bytes);
-        let mut answer = Vec::new();
+        let mut reply = Vec::new();
         let mut piece = [0; 4096];
         loop {
             match self.stream.read(&mut piece) {
-                Ok(0) => return answer,
-                Ok(count) => answer.extend_from_slice(&piece[..count]),
-                Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => return answer,
+                Ok(0) => return reply,
+                Ok(count) => reply.extend_from_slice(&piece[..count]),
+                Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => return reply,
                 Err(error) => panic!("redis-server did not close the connection: {error}"),
             }
         }

@@ -51,7 +51,7 @@ fn find(disk: &FaultyDisk, bytes: &[u8]) -> (String, u64) {
 
 impl Follower {
     /// Returns the node's replies to a message from n3.
-    fn answer(&mut self, message: Message) -> Vec<Message> {
+    fn replies_to(&mut self, message: Message) -> Vec<Message> {
         self.sent.clear();
         self.node.received(LATER, Envelope { from: NodeId(3), to: NodeId(2), message });
         self.turn();
@@ -81,11 +81,11 @@ impl Follower {
 
     fn assert_no_vote_in(&mut self, slot: u64) {
         for message in [prepare(50, slot), accept(51, slot, "other")] {
-            let answers = self.answer(message);
+            let replies = self.replies_to(message);
             let is_vote =
                 |it: &Message| matches!(it, Message::Promise { .. } | Message::Accepted { .. });
-            assert!(!answers.iter().any(is_vote), "the node voted in slot {slot}: {answers:?}");
-            assert!(answers.iter().any(|it| matches!(it, Message::Behind { .. })), "{answers:?}");
+            assert!(!replies.iter().any(is_vote), "the node voted in slot {slot}: {replies:?}");
+            assert!(replies.iter().any(|it| matches!(it, Message::Behind { .. })), "{replies:?}");
         }
     }
 
@@ -146,7 +146,7 @@ fn node_that_lost_its_last_entry_still_names_its_slot() {
 #[test]
 pub(crate) fn node_that_lost_an_open_vote_needs_a_rebuild() {
     let mut follower = Follower::new();
-    follower.answer(accept(1, 30, "open"));
+    follower.replies_to(accept(1, 30, "open"));
     follower.learn(1..20);
     follower.mark();
     follower.corrupt(b"open");
@@ -158,7 +158,7 @@ pub(crate) fn corruption_after_the_last_marker_needs_a_rebuild() {
     let mut follower = Follower::new();
     follower.learn(1..3);
     follower.mark();
-    follower.answer(accept(1, 3, "open"));
+    follower.replies_to(accept(1, 3, "open"));
     follower.corrupt(b"k1");
     follower.corrupt(b"open");
     follower.assert_needs_rebuild();
@@ -170,7 +170,7 @@ pub(crate) fn marker_keeps_the_promise_and_the_disks_of_peers() {
     let disk = PeerDisk { node: NodeId(3), process: 0x5555_5555, ..PeerDisk::default() };
     let mut follower = Follower::new();
     (follower.disks.news, follower.disks.all) = (vec![disk], vec![disk]);
-    follower.answer(prepare(ROUND, 1));
+    follower.replies_to(prepare(ROUND, 1));
     follower.mark();
     follower.corrupt(&ROUND.to_le_bytes());
     let follower = follower.restart();
@@ -201,9 +201,9 @@ pub(crate) fn node_with_a_changed_list_of_members_needs_a_rebuild() {
 #[test]
 fn older_vote_does_not_pass_for_the_lost_chosen_value() {
     let mut follower = Follower::new();
-    follower.answer(accept(1, 1, "superseded"));
-    follower.answer(accept(2, 1, "chosen"));
-    follower.answer(Message::ChosenBelow { ballot: ballot(2), below: Slot(2) });
+    follower.replies_to(accept(1, 1, "superseded"));
+    follower.replies_to(accept(2, 1, "chosen"));
+    follower.replies_to(Message::ChosenBelow { ballot: ballot(2), below: Slot(2) });
     let (replica, output) = follower.node.replica_mut();
     replica.record_chosen(output);
     follower.mark();

@@ -229,7 +229,7 @@ impl Checker {
 
     /// Records what a process has told its peers about its disk. The disk must still hold that data
     /// after a restart.
-    pub fn said(&mut self, node: NodeId, messages: &[Message], claimed: Option<Remembered>) {
+    pub fn record_sent(&mut self, node: NodeId, messages: &[Message], claimed: Option<Remembered>) {
         let memory = &self.nodes.entry(node).or_default().memory;
         messages.iter().for_each(|message| memory.heard(message));
         if let Some(Remembered { promised, last_slot }) = claimed {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use paxos::{Ballot, NodeId};
-use proof::history::{Action, Answer, Operation, Outcome};
+use proof::history::{Action, Operation, Outcome, Response};
 use proof::variety::{Sample, Variety};
 use proof::{commands, encodings};
 use redis_client::resp::{self, Reply};
@@ -198,7 +198,7 @@ impl Clients {
             self.check_order(index, &asked.what, &reply);
             self.check_counter(index, &asked.what, &reply);
             self.check_timeout(self.all[index].server, self.all[index].asked_us, time_us, &reply);
-            if let Some(to) = self.answered(index, time_us, &asked, &reply) {
+            if let Some(to) = self.handle_reply(index, time_us, &asked, &reply) {
                 turn = Some(to.or(turn.flatten()));
             }
         }
@@ -240,13 +240,13 @@ impl Clients {
     fn check_counter(&mut self, index: usize, what: &What, reply: &Reply) {
         let What::Recorded(place) = what else { return };
         let Operation { key, action, .. } = &self.history[*place];
-        let count = match commands::answer(key, action, reply) {
+        let count = match commands::response(key, action, reply) {
             _ if !key.starts_with(b"counter") => return,
-            Some(Answer::Number(count)) => count as u64,
-            Some(Answer::Value(Some(text))) => {
+            Some(Response::Number(count)) => count as u64,
+            Some(Response::Value(Some(text))) => {
                 String::from_utf8_lossy(&text).parse().expect("a counter is a number")
             }
-            Some(Answer::Value(None)) => 0,
+            Some(Response::Value(None)) => 0,
             _ => return,
         };
         let before = self.all[index].seen.insert(key.clone(), count).unwrap_or(0);
@@ -280,7 +280,7 @@ impl Clients {
 
     /// Handles one reply. Returns `None` if the client stays connected to its node. Otherwise it
     /// must connect to another node, and the inner value is the node's id, if the reply names it.
-    fn answered(
+    fn handle_reply(
         &mut self,
         index: usize,
         time_us: u64,
@@ -332,7 +332,7 @@ impl Clients {
             What::LookWatched(place) => {
                 self.done(time_us, *place, reply);
                 let Operation { key, outcome, .. } = &self.history[*place];
-                if let Outcome::Ok(Answer::Value(value)) = outcome {
+                if let Outcome::Ok(Response::Value(value)) = outcome {
                     self.all[index].watched = Some((key.clone(), value.clone()));
                 }
             }
@@ -350,8 +350,8 @@ impl Clients {
                     self.coverage.count(Rare::TransactionDone);
                     self.done(time_us, *place, reply);
                     let outcome = &mut self.history[*place].outcome;
-                    if let (Outcome::Ok(Answer::All(answers)), Some(held)) = (outcome, guard) {
-                        answers.insert(0, Answer::Value(held.clone()));
+                    if let (Outcome::Ok(Response::All(results)), Some(held)) = (outcome, guard) {
+                        results.insert(0, Response::Value(held.clone()));
                     }
                 }
             },
@@ -360,7 +360,7 @@ impl Clients {
     }
 
     fn check_varied(&mut self, request: &Sample, reply: &Reply) {
-        match self.variety.answered(request, reply) {
+        match self.variety.record_reply(request, reply) {
             Ok(()) => self.coverage.count(Rare::VariedDone),
             Err(text) => self.violation = Some(text),
         }
@@ -369,18 +369,18 @@ impl Clients {
     fn done(&mut self, time_us: u64, place: usize, reply: &Reply) {
         let operation = &mut self.history[place];
         operation.returned_ns = time_us * 1_000;
-        let answer = match (&operation.action, reply) {
+        let result = match (&operation.action, reply) {
             // In the history, the first action of an `EXEC` may be the earlier read of the watched
             // key. The reply has no result for this read, so skip it.
             (Action::All(actions), Reply::Array(replies)) if actions.len() > replies.len() => {
                 let asked = actions[actions.len() - replies.len()..].to_vec();
-                commands::answer(&operation.key, &Action::All(asked), reply)
+                commands::response(&operation.key, &Action::All(asked), reply)
             }
-            (action, reply) => commands::answer(&operation.key, action, reply),
+            (action, reply) => commands::response(&operation.key, action, reply),
         };
-        match answer {
-            Some(answer) => {
-                operation.outcome = Outcome::Ok(answer);
+        match result {
+            Some(result) => {
+                operation.outcome = Outcome::Ok(result);
                 self.acknowledged_count += 1;
                 self.coverage
                     .add(Rare::EncodedDone, encodings::of(&operation.key).is_some().into());
@@ -422,7 +422,7 @@ impl Clients {
         self.forget_connection(index);
         let client = &mut self.all[index];
         if !client.asked.is_empty() {
-            self.coverage.count(Rare::ClosedUnanswered);
+            self.coverage.count(Rare::ClosedWithPendingRequests);
         }
         let mut unknown = Vec::new();
         for asked in std::mem::take(&mut client.asked) {

@@ -12,7 +12,7 @@ rare! {
     TwoLeaders: "two nodes were leader at the same time",
     Adopted: "entries from an earlier leader were adopted",
     GapFilled: "a gap was filled with a no-op",
-    AnsweredBehind: "a message was rejected because the peer is missing chosen log entries",
+    RepliedBehind: "a message was rejected because the peer is missing chosen log entries",
     Killed: "a process was killed",
     PowerCut: "a machine lost power",
     CutInWrite: "the power failed during a write",
@@ -156,7 +156,7 @@ rare! {
     ExperimentLostDisk: "experiment: a node that lost its disk was replaced by a new node",
     ExperimentCorruptMajority: "experiment: the cluster recovered after all nodes crashed and all but one had corrupt \
          files",
-    ClosedUnanswered: "a connection closed with requests pending",
+    ClosedWithPendingRequests: "a connection closed with requests pending",
     LongScriptWithShortTimeout: "a client with a short timeout sent a long script",
     ClientGaveUp: "a client timed out",
     Expired: "a key with a TTL had expired",
@@ -194,7 +194,7 @@ impl Coverage {
                 self.add(Rare::Adopted, *adopted);
                 self.add(Rare::GapFilled, *noops);
             }
-            Note::AnsweredBehind { .. } => self.count(Rare::AnsweredBehind),
+            Note::RepliedBehind { .. } => self.count(Rare::RepliedBehind),
             Note::ConfigurationKnown { .. } => self.count(Rare::ConfigurationKnown),
             Note::ConfigurationAdopted { .. } => self.count(Rare::ConfigurationAdopted),
             Note::TallyVoided { .. } => self.count(Rare::StaleTally),

@@ -78,7 +78,7 @@ const FULL_WITHIN_US: u64 = 3 * SECOND;
 /// The smallest journal segment size that a node's settings allow.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 /// Maximum time until a client gets a reply.
-const ANSWERED_WITHIN_US: u64 = 20 * SECOND;
+const REPLY_TIMEOUT_US: u64 = 20 * SECOND;
 /// Until the first reply in an experiment, clients switch to another node after this timeout.
 const CLIENT_TIMEOUT_US: u64 = 300 * MS;
 /// Time allowed for elections after a fault. There can be several, because two nodes may start one
@@ -252,27 +252,27 @@ impl Simulation {
         };
         let text = format!("{experiment:?}: no node that reaches a quorum became leader");
         self.expect_within(LEADER_WITHIN_US, &text, leads);
-        self.expect_answers(experiment);
+        self.expect_replies(experiment);
         self.coverage.count(experiment.rare());
     }
 
-    fn expect_answers(&mut self, experiment: Experiment) {
+    fn expect_replies(&mut self, experiment: Experiment) {
         let chosen = self.checker.first_unchosen();
         let acknowledged = self.clients.acknowledged_count;
-        let is_answered = |simulation: &Simulation| {
+        let has_reply = |simulation: &Simulation| {
             simulation.checker.first_unchosen() > chosen
                 && simulation.clients.acknowledged_count > acknowledged
         };
         // A node without a link to the leader may keep its clients waiting for longer than the
         // experiment lasts, so the clients try other nodes.
-        let end_us = self.time_us + ANSWERED_WITHIN_US;
-        while !self.is_broken() && !is_answered(self) {
+        let end_us = self.time_us + REPLY_TIMEOUT_US;
+        while !self.is_broken() && !has_reply(self) {
             if self.time_us > end_us {
                 return self.fail_with_stand(&format!("{experiment:?}: no client got a reply"));
             }
             let try_us = self.time_us + CLIENT_TIMEOUT_US;
-            self.run_while(|simulation| simulation.time_us < try_us && !is_answered(simulation));
-            if !is_answered(self) {
+            self.run_while(|simulation| simulation.time_us < try_us && !has_reply(simulation));
+            if !has_reply(self) {
                 (0..self.clients.all.len()).for_each(|client| self.give_up(client));
             }
         }
@@ -305,7 +305,7 @@ impl Simulation {
         // A node with a full disk that has missed a write may keep its client waiting for longer
         // than the experiment.
         self.give_up(0);
-        let end_us = self.time_us + ANSWERED_WITHIN_US;
+        let end_us = self.time_us + REPLY_TIMEOUT_US;
         while !self.is_broken() && !is_done(self) {
             if self.time_us > end_us {
                 return self
@@ -359,7 +359,7 @@ impl Simulation {
         self.expect_change(&join(new, Some(lost)), |members| members.contains(new));
         let replace = Change::Replace { old: lost, new };
         self.expect_change(&replace, |members| members.is_voter(new) && !members.contains(lost));
-        self.expect_answers(Experiment::LostDisk);
+        self.expect_replies(Experiment::LostDisk);
         self.coverage.count(Rare::ExperimentLostDisk);
     }
 

@@ -99,7 +99,7 @@ impl Simulation {
                 None => client.role.receive(&reply, &mut self.feed.written),
             };
             match result {
-                Ok(is_answer) => client.awaited_count -= usize::from(is_answer),
+                Ok(is_reply) => client.awaited_count -= usize::from(is_reply),
                 Err(text) => self.checker.fail(format!("{text}: {client:?} got {reply:?}")),
             }
         }

@@ -32,7 +32,7 @@ impl Simulation {
         let Some(process) = asking.filter(|it| it.nonce == nonce) else { return };
         for peer in Vec::from_iter(process.links.fence.silent()) {
             let is_late =
-                self.answers_from_us.get(&(node, peer)).is_some_and(|at| *at > self.time_us);
+                self.replies_from_us.get(&(node, peer)).is_some_and(|at| *at > self.time_us);
             if self.can_shake_hands(node, peer) && !is_late {
                 let _ = self.introduce_each_other(node, peer);
             }
@@ -63,10 +63,10 @@ impl Simulation {
 
     /// Delays the handshake replies to a stale node so that they arrive in any order, but before
     /// its deadline.
-    pub(super) fn delay_answers(&mut self, node: NodeId) {
+    pub(super) fn delay_replies(&mut self, node: NodeId) {
         for peer in self.ids() {
             let delay_us = self.chance.below(self.machines[&node].witness_wait_us / 2);
-            self.answers_from_us.insert((node, peer), self.time_us + delay_us);
+            self.replies_from_us.insert((node, peer), self.time_us + delay_us);
         }
     }
 

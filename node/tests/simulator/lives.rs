@@ -41,7 +41,7 @@ impl Simulation {
             if machine.start(self.time_us, nonce, initial, self.broken).is_err() {
                 return self.restore_current_dir(node);
             }
-            self.delay_answers(node);
+            self.delay_replies(node);
             return self.ask_witnesses(node, nonce);
         }
         let replayed = self.checker.check_journal(node, &machine.journal);

@@ -162,7 +162,7 @@ struct Client {
 pub struct Turned {
     pub frames: Vec<Sent>,
     /// The messages in `frames`.
-    pub said: Vec<Message>,
+    pub messages: Vec<Message>,
     pub records: Vec<Record>,
     /// The journal position after `records`.
     pub position: Position,

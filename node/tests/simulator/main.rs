@@ -10,8 +10,6 @@
 #![allow(unreachable_pub, reason = "modules of a test target, not of a library")]
 
 mod actors;
-#[path = "../exactly_once/answering.rs"]
-mod answering;
 mod asking;
 mod broken;
 mod calm;
@@ -25,6 +23,8 @@ mod clock;
 mod corruption;
 mod coverage;
 mod disks;
+#[path = "../exactly_once/dispatch.rs"]
+mod dispatch;
 mod experiments;
 mod faults;
 mod feed;

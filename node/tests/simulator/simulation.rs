@@ -223,7 +223,7 @@ pub struct Simulation {
     pub(super) current_dirs: BTreeMap<NodeId, Backup>,
     /// For each pair of nodes: when the second starts replying to handshakes from the first node's
     /// new process.
-    pub(super) answers_from_us: BTreeMap<(NodeId, NodeId), u64>,
+    pub(super) replies_from_us: BTreeMap<(NodeId, NodeId), u64>,
     /// For each pair of nodes: the time until which the first does not reconnect, because the
     /// second rejected it.
     pub(super) rejected_until_us: BTreeMap<(NodeId, NodeId), u64>,
@@ -338,7 +338,7 @@ impl Simulation {
             corrupted: BTreeSet::new(),
             asked: Vec::new(),
             current_dirs: BTreeMap::new(),
-            answers_from_us: BTreeMap::new(),
+            replies_from_us: BTreeMap::new(),
             rejected_until_us: BTreeMap::new(),
             cut_next_install: false,
             cut_next_storeless: false,

@@ -67,7 +67,7 @@ impl Simulation {
         if has_diverged {
             self.checker.fail(format!("{node} has diverged"));
         }
-        self.checker.said(node, &turned.said, turned.claimed);
+        self.checker.record_sent(node, &turned.messages, turned.claimed);
         if turned.more {
             self.after(5, Event::Turn { node, nonce });
         }

@@ -60,7 +60,7 @@ fn too_many_clients_are_rejected_and_the_others_are_served() {
         assert_eq!(exchange(client, b"PING\r\n"), "+PONG\r\n");
     }
     for node in cluster.nodes.iter_mut().flatten() {
-        assert!(node.is_running(), "{}", node.said());
+        assert!(node.is_running(), "{}", node.stderr_log());
     }
 }
 
@@ -77,9 +77,9 @@ fn each_further_member_takes_places_from_the_clients() {
         );
         until("a new learner", || {
             let leader = wait_for_leader(&cluster.site);
-            let said = cluster.site.ask(leader, &Vec::from_iter(add.split(' ')));
-            let error = String::from_utf8_lossy(&said.stderr);
-            let is_added = said.status.success() || error.contains("already a member");
+            let output = cluster.site.ask(leader, &Vec::from_iter(add.split(' ')));
+            let error = String::from_utf8_lossy(&output.stderr);
+            let is_added = output.status.success() || error.contains("already a member");
             assert!(
                 is_added || ["try again", "lead", "quorum"].iter().any(|it| error.contains(it)),
                 "{error}"

@@ -57,8 +57,8 @@ fn half_closed_client_gets_long_replies_completely() {
     let value = "v".repeat(900_000);
     let set = format!("*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n$900000\r\n{value}\r\n");
     assert_eq!(cluster.half_closed(set.as_bytes()), b"+OK\r\n");
-    let answer = cluster.half_closed(&b"GET big\r\n".repeat(40));
-    assert!(answer == format!("$900000\r\n{value}\r\n").repeat(40).as_bytes(), "{}", answer.len());
+    let reply = cluster.half_closed(&b"GET big\r\n".repeat(40));
+    assert!(reply == format!("$900000\r\n{value}\r\n").repeat(40).as_bytes(), "{}", reply.len());
 }
 
 /// A half-closed connection must not stay open forever if the client does not read, or if no node

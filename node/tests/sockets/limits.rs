@@ -59,8 +59,8 @@ mod alone_on_machine {
         ];
         for (what, bytes) in cases {
             // The client sends everything before it reads, like most client libraries.
-            let answer = String::from_utf8(cluster.half_closed(&bytes)).unwrap();
-            assert!(answer.contains(&setting), "{what}: {answer}");
+            let reply = String::from_utf8(cluster.half_closed(&bytes)).unwrap();
+            assert!(reply.contains(&setting), "{what}: {reply}");
         }
         assert_eq!(cluster.half_closed(&command(&[b"SET", &long(1_000), &long(most)])), b"+OK\r\n");
     }

@@ -19,10 +19,10 @@ fn port_in_use_stops_the_start_before_the_disk_is_read() {
         [(listen.client, "client"), (listen.peer, "peer"), (listen.http, "http")]
     {
         let taken = TcpListener::bind(address).unwrap();
-        let (status, said) = site.start(1, &[]).ended();
-        assert_eq!(status, Some(1), "{said}");
+        let (status, output) = site.start(1, &[]).ended();
+        assert_eq!(status, Some(1), "{output}");
         let named = format!("{address} (listen.{setting} in node.toml");
-        assert!(said.contains(&named) && said.contains("in use"), "{said}");
+        assert!(output.contains(&named) && output.contains("in use"), "{output}");
         drop(taken);
     }
 }

@@ -40,8 +40,8 @@ fn stop_under_load(mut cluster: Cluster, id: u32) {
         }
         until("busy clients", || replies.load(Relaxed) > 20 * CLIENTS);
         node.signal("TERM");
-        let (code, said) = node.ended();
-        assert_eq!(code, Some(0), "{said}");
+        let (code, output) = node.ended();
+        assert_eq!(code, Some(0), "{output}");
         clients.into_iter().map(|client| client.join().unwrap()).collect()
     });
     for (key, value) in values.iter().enumerate() {

@@ -49,10 +49,10 @@ fn node_with_new_ports_logs_a_warning_until_it_is_moved() {
     cluster.nodes[index] = None;
     cluster.nodes[index] = Some(cluster.site.start(moved, &[]));
     let process = cluster.nodes[index].as_ref().unwrap();
-    let said =
+    let warning =
         format!("listen.client = \"{}\", but the cluster has {previous} on record", listen.client);
-    until("a warning", || process.said().contains(&said));
-    assert!(process.said().contains("paxosctl up"), "{}", process.said());
+    until("a warning", || process.stderr_log().contains(&warning));
+    assert!(process.stderr_log().contains("paxosctl up"), "{}", process.stderr_log());
 
     let leader = wait_for_leader(&cluster.site);
     assert_ne!(leader, moved);

@@ -189,9 +189,9 @@ async fn all_doors_say_the_same(cluster: &TestCluster) {
         };
         // HTTP responses may be up to 100 ms old, so retry until both statuses match.
         until(&format!("the same status on all interfaces of {}", node.name), async || {
-            let mut said = status(["admin", "status"]);
+            let mut admin_status = status(["admin", "status"]);
             let metrics = ask(["get", "/metrics"]);
-            if said != status(["get", "/status"]) {
+            if admin_status != status(["get", "/status"]) {
                 return false;
             }
             let metric = |name: &str| -> f64 {
@@ -200,7 +200,7 @@ async fn all_doors_say_the_same(cluster: &TestCluster) {
                 value.unwrap_or_else(|| panic!("no {name} in {metrics}")).parse().unwrap()
             };
             let hashes: Vec<StateHash> =
-                serde_json::from_value(said["state_hashes"].take()).unwrap();
+                serde_json::from_value(admin_status["state_hashes"].take()).unwrap();
             let newest = hashes.last().expect("the node has published a state hash");
             metric("paxos_state_hash_slot") == newest.slot as f64
                 && metric("paxos_state_hash_low48") == newest.low48() as f64

@@ -43,14 +43,17 @@ impl Operator {
         paxosctl.arg("-i").arg(&self.inventory).args(words.split(' '));
         let output =
             paxosctl.current_dir(&self.sshd.directory).stdin(Stdio::null()).output().unwrap();
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        (output.status.code(), said)
+        let result = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        (output.status.code(), result)
     }
 
     #[track_caller]
     fn expect(&self, words: &str, code: i32, text: &str) {
-        let (exit_code, said) = self.run(words);
-        assert!(exit_code == Some(code) && said.contains(text), "{words}: {exit_code:?}\n{said}");
+        let (exit_code, output) = self.run(words);
+        assert!(
+            exit_code == Some(code) && output.contains(text),
+            "{words}: {exit_code:?}\n{output}"
+        );
     }
 }
 

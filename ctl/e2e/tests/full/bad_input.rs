@@ -31,14 +31,14 @@ async fn exchange(address: SocketAddr, bytes: &[u8]) -> (String, bool) {
     // The write may fail, because a node may reject the input and close the connection before it
     // has read everything.
     let _ = stream.write_all(bytes).await;
-    let mut answer = Vec::new();
+    let mut reply = Vec::new();
     let mut chunk = [0; 4096];
     loop {
-        let timeout = if answer.is_empty() { SOON } else { Duration::from_secs(3) };
+        let timeout = if reply.is_empty() { SOON } else { Duration::from_secs(3) };
         match tokio::time::timeout(timeout, stream.read(&mut chunk)).await {
-            Err(_) => return (String::from_utf8_lossy(&answer).into_owned(), false),
-            Ok(Ok(0) | Err(_)) => return (String::from_utf8_lossy(&answer).into_owned(), true),
-            Ok(Ok(count)) => answer.extend_from_slice(&chunk[..count]),
+            Err(_) => return (String::from_utf8_lossy(&reply).into_owned(), false),
+            Ok(Ok(0) | Err(_)) => return (String::from_utf8_lossy(&reply).into_owned(), true),
+            Ok(Ok(count)) => reply.extend_from_slice(&chunk[..count]),
         }
     }
 }
@@ -73,15 +73,12 @@ async fn malformed_requests_get_a_protocol_error() {
         b"*1\r\n$99999999999999999999\r\n",
     ] {
         let shown = bytes.escape_ascii().to_string();
-        let (answer, closed) = exchange(address, bytes).await;
-        assert!(answer.contains("-ERR Protocol error"), "the reply to {shown} was {answer:?}");
+        let (reply, closed) = exchange(address, bytes).await;
+        assert!(reply.contains("-ERR Protocol error"), "the reply to {shown} was {reply:?}");
         assert!(closed, "{shown}: the node must close the connection");
     }
-    let (answer, closed) = exchange(address, b"NOSUCHCOMMAND a b\r\nPING\r\n").await;
-    assert!(
-        answer.starts_with("-ERR unknown command") && answer.ends_with("+PONG\r\n"),
-        "{answer}"
-    );
+    let (reply, closed) = exchange(address, b"NOSUCHCOMMAND a b\r\nPING\r\n").await;
+    assert!(reply.starts_with("-ERR unknown command") && reply.ends_with("+PONG\r\n"), "{reply}");
     assert!(!closed, "the node must not close the connection");
     others_are_served(&cluster, "malformed").await;
     still_leads(&cluster, leader).await;
@@ -107,8 +104,8 @@ async fn header_of_512_mib_allocates_no_memory() {
     others_are_served(&cluster, "huge").await;
     let grown = resident_bytes(pid).saturating_sub(before);
     assert!(grown < 256 << 20, "20 headers of 512 MiB made the node grow by {grown} bytes");
-    let (answer, _) = exchange(address, header).await;
-    assert!(answer.starts_with("-ERR"), "{answer:?}");
+    let (reply, _) = exchange(address, header).await;
+    assert!(reply.starts_with("-ERR"), "{reply:?}");
 }
 
 /// Many connections to the client, peer and HTTP ports send half a frame and then go silent. They
@@ -183,9 +180,9 @@ async fn clients_are_served_beside_ten_thousand_idle_connections() {
     // Check some of the idle connections, from the first to the last.
     for stream in idle.iter_mut().step_by(997) {
         stream.write_all(b"PING\r\n").await.unwrap();
-        let mut answer = [0; 7];
-        tokio::time::timeout(SOON, stream.read_exact(&mut answer)).await.unwrap().unwrap();
-        assert_eq!(&answer, b"+PONG\r\n");
+        let mut reply = [0; 7];
+        tokio::time::timeout(SOON, stream.read_exact(&mut reply)).await.unwrap().unwrap();
+        assert_eq!(&reply, b"+PONG\r\n");
     }
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
@@ -198,12 +195,12 @@ async fn connection_beyond_the_limit_gets_an_error() {
     for _ in 0..4 {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(b"PING\r\n").await.unwrap();
-        let mut answer = [0; 7];
-        stream.read_exact(&mut answer).await.unwrap();
+        let mut reply = [0; 7];
+        stream.read_exact(&mut reply).await.unwrap();
         held.push(stream);
     }
-    let (answer, closed) = exchange(address, b"").await;
-    assert!(answer.starts_with("-ERR max number of clients reached") && closed, "{answer:?}");
+    let (reply, closed) = exchange(address, b"").await;
+    assert!(reply.starts_with("-ERR max number of clients reached") && closed, "{reply:?}");
     drop(held);
     until("a new connection after others were closed", async || {
         exchange(address, b"PING\r\n").await.0 == "+PONG\r\n"
@@ -235,16 +232,16 @@ async fn commands_before_authentication_are_rejected() {
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let address = cluster.node(leader).listen.client;
 
-    let (answer, _) = exchange(address, b"SET k v\r\nGET k\r\nFLUSHALL\r\nCLUSTER NODES\r\n").await;
-    let rejections: Vec<&str> = answer.lines().collect();
-    assert!(rejections.iter().all(|line| line.starts_with("-NOAUTH")), "{answer}");
-    assert_eq!(rejections.len(), 4, "{answer}");
-    let (answer, _) = exchange(address, b"AUTH app wrong\r\nGET k\r\n").await;
-    assert!(answer.starts_with("-WRONGPASS") && answer.contains("\r\n-NOAUTH"), "{answer}");
+    let (reply, _) = exchange(address, b"SET k v\r\nGET k\r\nFLUSHALL\r\nCLUSTER NODES\r\n").await;
+    let rejections: Vec<&str> = reply.lines().collect();
+    assert!(rejections.iter().all(|line| line.starts_with("-NOAUTH")), "{reply}");
+    assert_eq!(rejections.len(), 4, "{reply}");
+    let (reply, _) = exchange(address, b"AUTH app wrong\r\nGET k\r\n").await;
+    assert!(reply.starts_with("-WRONGPASS") && reply.contains("\r\n-NOAUTH"), "{reply}");
     // DESIGN §7: a node accepts only short commands before authentication.
     let long = [&b"*2\r\n$4\r\nAUTH\r\n$65536\r\n"[..], &vec![b'x'; 65536], b"\r\n"].concat();
-    let (answer, closed) = exchange(address, &long).await;
-    assert!(closed && !answer.starts_with('+'), "{answer}");
+    let (reply, closed) = exchange(address, &long).await;
+    assert!(closed && !reply.starts_with('+'), "{reply}");
 
     let mut target = cluster.target();
     target.credentials = Some(("app".into(), PASSWORD.into()));
@@ -266,10 +263,10 @@ async fn refuses_to_start(cluster: &mut TestCluster, id: u32) -> String {
     until("the node exits", async || cluster.node(id).has_ended()).await;
     let node = cluster.node(id);
     let status = node.exit_status().expect("the node exited on its own");
-    let said = last_lines(&node.log_path(), 10);
-    assert!(!status.success(), "the exit code must not be 0: {said}");
-    assert!(!said.contains("panicked"), "the node must exit with an error, not panic: {said}");
-    said
+    let output = last_lines(&node.log_path(), 10);
+    assert!(!status.success(), "the exit code must not be 0: {output}");
+    assert!(!output.contains("panicked"), "the node must exit with an error, not panic: {output}");
+    output
 }
 
 /// PITFALLS 8, 9, 27, 58: a node must reject a data directory that is unreadable or belongs to
@@ -287,20 +284,23 @@ async fn wrong_data_directory_is_rejected() {
     fs::rename(&data, &kept).unwrap();
 
     // First case: a directory that was never formatted.
-    let said = refuses_to_start(&mut cluster, victim).await;
-    assert!(said.contains("format") && said.contains(data.to_str().unwrap()), "{said}");
+    let output = refuses_to_start(&mut cluster, victim).await;
+    assert!(output.contains("format") && output.contains(data.to_str().unwrap()), "{output}");
 
     // Second case: the data of another node. The id on the disk differs from the id in node.toml.
     copy_dir(&cluster.node(other).data_dir(), &data);
-    let said = refuses_to_start(&mut cluster, victim).await;
-    assert!(said.contains(&format!("{other}")) && said.contains(&format!("{victim}")), "{said}");
+    let output = refuses_to_start(&mut cluster, victim).await;
+    assert!(
+        output.contains(&format!("{other}")) && output.contains(&format!("{victim}")),
+        "{output}"
+    );
     fs::remove_dir_all(&data).unwrap();
 
     // Third case: a file instead of a directory. (Missing permissions cannot be tested here,
     // because root may read everything.)
     fs::write(&data, b"somebody's file").unwrap();
-    let said = refuses_to_start(&mut cluster, victim).await;
-    assert!(said.contains(data.to_str().unwrap()), "{said}");
+    let output = refuses_to_start(&mut cluster, victim).await;
+    assert!(output.contains(data.to_str().unwrap()), "{output}");
     assert_eq!(fs::read(&data).unwrap(), b"somebody's file", "the node must not change the file");
     fs::remove_file(&data).unwrap();
 
@@ -310,8 +310,8 @@ async fn wrong_data_directory_is_rejected() {
     let mut bytes = fs::read(&identity).unwrap();
     bytes[10] ^= 1;
     fs::write(&identity, &bytes).unwrap();
-    let said = refuses_to_start(&mut cluster, victim).await;
-    assert!(said.contains("identity"), "{said}");
+    let output = refuses_to_start(&mut cluster, victim).await;
+    assert!(output.contains("identity"), "{output}");
     assert_eq!(fs::read(&identity).unwrap(), bytes, "the node must not change the corrupt file");
     fs::remove_dir_all(&data).unwrap();
 
@@ -388,8 +388,8 @@ fn invalid_settings_are_rejected_with_their_file_name() {
         fs::write(&path, text).unwrap();
         let mut node = std::process::Command::new(node_binary());
         let output = node.arg("--config").arg(&path).arg("--check").output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let result = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(!output.status.success(), "{text:?} was accepted");
-        assert!(said.contains("node.toml") && !said.contains("panicked"), "{said}");
+        assert!(result.contains("node.toml") && !result.contains("panicked"), "{result}");
     }
 }

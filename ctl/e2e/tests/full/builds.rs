@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use test_support::cargo::build_tool;
 
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 
 /// Returns the packages of a build, each with its features.
 fn packages(arguments: &str) -> BTreeSet<String> {
@@ -12,7 +12,7 @@ fn packages(arguments: &str) -> BTreeSet<String> {
     cargo
         .args(["tree", "--locked", "--prefix=none", "--format={p} {f}"])
         .args(arguments.split(' '));
-    let tree = Said::of(cargo.output().unwrap()).expect(0).stdout;
+    let tree = CommandOutput::of(cargo.output().unwrap()).expect(0).stdout;
     tree.lines().map(|line| line.trim_end_matches(" (*)").trim_end().to_owned()).collect()
 }
 
@@ -40,7 +40,7 @@ fn shipped_binaries_contain_no_test_support() {
 
 /// Runs `.ci/setup ssh` as a non-root user on a machine without ssh, and types `answer`. Any
 /// installation would go through the fake `sudo`, which prints its arguments.
-fn set_up_as_user(has_sudo: bool, answer: &str) -> Said {
+fn set_up_as_user(has_sudo: bool, answer: &str) -> CommandOutput {
     let bin = tempfile::tempdir().unwrap();
     let script = r#"
         for tool in bash sh dirname sed cut sort head cc cargo; do ln -s "$(command -v $tool)" "$0"; done
@@ -50,7 +50,7 @@ fn set_up_as_user(has_sudo: bool, answer: &str) -> Said {
         printf "$2" | PATH=$0 .ci/setup ssh"#;
     let mut shell = build_tool("sh");
     shell.args(["-ec", script]).arg(bin.path()).args([&has_sudo.to_string(), answer]);
-    Said::of(shell.stderr(std::process::Stdio::piped()).output().unwrap())
+    CommandOutput::of(shell.stderr(std::process::Stdio::piped()).output().unwrap())
 }
 
 #[test]

@@ -45,7 +45,7 @@ fn flat(reply: &Reply) -> String {
 }
 
 async fn is_ready(address: SocketAddr) -> bool {
-    http::get_local(address, "/readyz", SOON).await.is_ok_and(|answer| answer.code == 200)
+    http::get_local(address, "/readyz", SOON).await.is_ok_and(|response| response.code == 200)
 }
 
 /// Partitions `node` from `others`, in both directions.
@@ -144,8 +144,8 @@ async fn block_thread_of_the_leader(name: &str) {
     until("the node exits", async || cluster.node(leader).has_ended()).await;
     let node = cluster.node(leader);
     assert_eq!(node.exit_status().unwrap().code(), Some(1));
-    let said = ctl::local::last_lines(&node.log_path(), 40);
-    assert!(said.contains(&format!("the {name} thread is blocked")), "{said}");
+    let output = ctl::local::last_lines(&node.log_path(), 40);
+    assert!(output.contains(&format!("the {name} thread is blocked")), "{output}");
     let mut client = connect(&mut cluster, others(leader)[0]).await;
     assert_eq!(ask(&mut client, "INCR n").await, Reply::Integer(1));
 }

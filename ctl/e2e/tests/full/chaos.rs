@@ -25,14 +25,14 @@ async fn start_allowing_chaos() -> TestCluster {
 
 /// Returns how many times this node was elected leader, according to its log file.
 fn reigns(cluster: &mut TestCluster, id: u32) -> usize {
-    let said = std::fs::read_to_string(cluster.node(id).log_path()).expect("its log");
-    said.matches("this node leads").count()
+    let output = std::fs::read_to_string(cluster.node(id).log_path()).expect("its log");
+    output.matches("this node leads").count()
 }
 
 /// Slows down the disk of `id`, and waits until the node has noticed a slow fsync.
 async fn slow_down(cluster: &mut TestCluster, id: u32) {
-    let said = admin(cluster, id, &format!("chaos disk {SLOWER_MS} 600"));
-    assert!(said.as_ref().is_ok_and(|said| said.contains("disk")), "{said:?}");
+    let output = admin(cluster, id, &format!("chaos disk {SLOWER_MS} 600"));
+    assert!(output.as_ref().is_ok_and(|output| output.contains("disk")), "{output:?}");
     until("a slow fsync", async || {
         let status = status_of(cluster, id).await;
         let is_long = |reason: String| reason.contains("an fsync has taken");
@@ -71,8 +71,8 @@ async fn leader_with_a_slow_disk_is_replaced_for_good_pitfall_44() {
         reigns_of_slow,
         "the slow node must not be elected again"
     );
-    let said = admin(&cluster, slow, "chaos heal").unwrap();
-    assert!(said.contains("[]"), "{said}");
+    let output = admin(&cluster, slow, "chaos heal").unwrap();
+    assert!(output.contains("[]"), "{output}");
     until("a fast disk", async || status_of(&cluster, slow).await.can_accept).await;
     cluster.wait_until_close(SOON, 1_000).await.unwrap();
     assert_no_lost_writes(load.stop().await, &cluster.target()).await;
@@ -161,8 +161,8 @@ async fn clock_a_year_off_does_not_change_ttls_pitfall_107() {
     assert_eq!(set, Reply::Simple("OK".into()));
     let mut off = cluster.wait_until_caught_up(SOON).await.unwrap();
     for off_ms in [YEAR_MS, -YEAR_MS] {
-        let said = admin(&cluster, off, &format!("chaos clock {off_ms} 600"));
-        assert!(said.as_ref().is_ok_and(|said| said.contains("clock")), "{said:?}");
+        let output = admin(&cluster, off, &format!("chaos clock {off_ms} 600"));
+        assert!(output.as_ref().is_ok_and(|output| output.contains("clock")), "{output:?}");
         until("a wall clock that is off", async || {
             let there = status_of(&cluster, off).await;
             let here = status_of(&cluster, off % 3 + 1).await;
@@ -247,8 +247,8 @@ async fn transfer(cluster: &mut TestCluster, to: u32) {
         if leader == to {
             return;
         }
-        let said = admin(cluster, leader, &format!("transfer {to}"));
-        assert!(Instant::now() < deadline, "n{to} does not take over: {said:?}");
+        let output = admin(cluster, leader, &format!("transfer {to}"));
+        assert!(Instant::now() < deadline, "n{to} does not take over: {output:?}");
     }
 }
 
@@ -257,14 +257,14 @@ async fn faults_are_rejected_unless_enabled_and_expire_automatically() {
     let sane = start(1, |_| ()).await;
     for words in ["chaos partition 2 60", "chaos disk 1000 60", "chaos clock 1000 60", "chaos heal"]
     {
-        let said = admin(&sane, 1, words).expect_err("not allowed");
-        assert!(said.contains("`chaos = true`"), "{said}");
+        let output = admin(&sane, 1, words).expect_err("not allowed");
+        assert!(output.contains("`chaos = true`"), "{output}");
     }
     assert_eq!(status_of(&sane, 1).await.chaos, Vec::<String>::new());
 
     let broken = start(1, |spec| spec.behaviour.chaos = true).await;
-    let said = admin(&broken, 1, "chaos disk 100000 60").expect_err("too much");
-    assert!(said.contains("MS = `100000` is not a number from 1 to 10000"), "{said}");
+    let output = admin(&broken, 1, "chaos disk 100000 60").expect_err("too much");
+    assert!(output.contains("MS = `100000` is not a number from 1 to 10000"), "{output}");
     // Each fault expires after one second. If the first one expires before the status is read,
     // inject them all again.
     until("all faults are active at once", async || {

@@ -222,8 +222,8 @@ async fn redis_cli_follows_redirects_from_any_node() {
     let cli = redis_cluster_cli;
     let addresses = cluster.client_addresses();
     for follower in cluster.follower_addresses().await {
-        let said = run_redis_cli(&follower, &["GET", "k"]);
-        assert!(said.starts_with("MOVED "), "{said}");
+        let output = run_redis_cli(&follower, &["GET", "k"]);
+        assert!(output.starts_with("MOVED "), "{output}");
     }
     for (index, address) in addresses.iter().enumerate() {
         let value = format!("by way of {index}");
@@ -244,9 +244,9 @@ async fn redis_rs() {
         let mut connection = client.get_async_connection().await.unwrap();
         let mut acknowledged = 0;
         while acknowledged < INCREMENTS {
-            let answer: redis::RedisResult<i64> =
+            let reply: redis::RedisResult<i64> =
                 redis::cmd("INCR").arg("counter:redis-rs").query_async(&mut connection).await;
-            acknowledged += i64::from(answer.is_ok());
+            acknowledged += i64::from(reply.is_ok());
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     });
@@ -297,11 +297,11 @@ async fn redis_py_finds_the_whole_keyspace_after_a_leader_change() {
     let mut command = script(python, "redis_py_keyspace.py");
     command.args(cluster.follower_addresses().await).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut client = command.spawn().unwrap();
-    let mut said = BufReader::new(client.stdout.take().unwrap()).lines();
-    assert_eq!(said.next().unwrap().unwrap(), "before");
+    let mut output = BufReader::new(client.stdout.take().unwrap()).lines();
+    assert_eq!(output.next().unwrap().unwrap(), "before");
     depose_by_a_pause(&mut cluster).await;
     client.stdin.take().unwrap().write_all(b"go on\n").unwrap();
-    let last = said.next().unwrap().unwrap();
+    let last = output.next().unwrap().unwrap();
     assert!(client.wait().unwrap().success());
     assert_eq!(last, "after");
 }

@@ -149,8 +149,8 @@ mod scenarios {
         let inventory = site.open_inventory();
         let check = |command: &str, arguments: &str| {
             let line = format!("-o wide-json --yes {command} {arguments}");
-            let said = site.ctl(&inventory, &Vec::from_iter(line.split_whitespace()));
-            check_json(command, &said.expect(0).stdout);
+            let output = site.ctl(&inventory, &Vec::from_iter(line.split_whitespace()));
+            check_json(command, &output.expect(0).stdout);
         };
         check("check", "");
         check("up", "");

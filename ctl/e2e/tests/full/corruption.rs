@@ -63,8 +63,8 @@ fn file_of(cluster: &TestCluster, id: u32, kind: Kind) -> PathBuf {
 /// Makes a node write another snapshot. It must have applied a write since the previous one.
 async fn take_snapshot(cluster: &TestCluster, id: u32) {
     let request = |below: u64| {
-        let answer = admin(cluster, id, &format!("snapshot {below}")).ok()?;
-        serde_json::from_str::<serde_json::Value>(&answer).unwrap()["below"].as_u64()
+        let response = admin(cluster, id, &format!("snapshot {below}")).ok()?;
+        serde_json::from_str::<serde_json::Value>(&response).unwrap()["below"].as_u64()
     };
     let previous =
         test_support::wait::blocking::eventually("the slot of the last snapshot", || request(0));

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::inventory::paxosctl;
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 use crate::skipped;
 use e2e::binaries::xtask_binary;
 
-pub(crate) fn xtask(args: &[&str]) -> Said {
-    Said::of(Command::new(xtask_binary()).args(args).output().unwrap())
+pub(crate) fn xtask(args: &[&str]) -> CommandOutput {
+    CommandOutput::of(Command::new(xtask_binary()).args(args).output().unwrap())
 }
 
 #[test]
@@ -27,10 +27,10 @@ fn invalid_compose_project_is_rejected_before_anything_is_written() {
     let directory = tempfile::tempdir().unwrap();
     let out = directory.path().join("compose");
     let expect_usage_error = |args: &[&str]| {
-        let answer = xtask(&[&["compose", "--out", out.to_str().unwrap()], args].concat());
-        assert_eq!(answer.code, 2, "{}", answer.stderr);
+        let output = xtask(&[&["compose", "--out", out.to_str().unwrap()], args].concat());
+        assert_eq!(output.code, 2, "{}", output.stderr);
         assert!(!out.exists());
-        answer.stderr
+        output.stderr
     };
     assert!(
         expect_usage_error(&["--servers", "0"])
@@ -71,11 +71,11 @@ fn a_lab_is_made_listed_and_removed() {
         down();
         panic!("{}", up.stderr);
     }
-    let said: serde_json::Value = serde_json::from_str(&up.stdout).unwrap();
-    let inventory = said["inventory"].as_str().unwrap();
+    let output: serde_json::Value = serde_json::from_str(&up.stdout).unwrap();
+    let inventory = output["inventory"].as_str().unwrap();
     assert_eq!(
         hosts::load(inventory).unwrap().hosts.len(),
-        said["hosts"].as_array().unwrap().len()
+        output["hosts"].as_array().unwrap().len()
     );
     assert!(xtask(&["lab", "list"]).stdout.contains(&name));
     let removed = down();

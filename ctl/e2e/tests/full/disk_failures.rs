@@ -83,10 +83,10 @@ async fn failed_sync_ends_the_process_and_is_never_retried_pitfall_2() {
     }
     let code = cluster.node(victim).exit_status().and_then(|status| status.code());
     assert_eq!(code, Some(1), "the exit code must allow a restart");
-    let said = last_lines(&cluster.node(victim).log_path(), 50);
-    assert!(said.contains("journal I/O failed; stopping this node"), "{said}");
-    assert!(said.contains("its contents are unknown"), "{said}");
-    assert!(said.contains("Input/output error"), "{said}");
+    let output = last_lines(&cluster.node(victim).log_path(), 50);
+    assert!(output.contains("journal I/O failed; stopping this node"), "{output}");
+    assert!(output.contains("its contents are unknown"), "{output}");
+    assert!(output.contains("Input/output error"), "{output}");
     let calls = tracer.calls();
     let failed = calls.values().filter(|calls| calls[0].contains("EIO")).count();
     assert!(failed > 0, "{calls:?}");
@@ -121,17 +121,17 @@ async fn corrupt_journal_is_reported_with_its_offset_and_a_remedy() {
     until("the node exits", async || cluster.node(victim).has_ended()).await;
     let code = cluster.node(victim).exit_status().and_then(|status| status.code());
     assert_eq!(code, Some(EXIT_DATA));
-    let said = last_lines(&cluster.node(victim).log_path(), 6);
-    let at = said.rsplit("at byte ").next().and_then(|rest| {
+    let output = last_lines(&cluster.node(victim).log_path(), 6);
+    let at = output.rsplit("at byte ").next().and_then(|rest| {
         rest.split(|digit: char| !digit.is_ascii_digit()).next()?.parse::<u64>().ok()
     });
     // A node checksums journal records in groups, so its message gives the offset of the group
     // rather than that of the corrupt byte.
-    assert!(at.is_some_and(|at| at <= offset && offset - at < 64 << 10), "{offset}: {said}");
+    assert!(at.is_some_and(|at| at <= offset && offset - at < 64 << 10), "{offset}: {output}");
     let name = segment.file_name().unwrap().to_str().unwrap();
-    assert!(said.contains(name), "{said}");
+    assert!(output.contains(name), "{output}");
     let way_back = format!("paxosctl member rebuild {}", cluster.node(victim).name);
-    assert!(said.contains(&way_back), "{said}");
+    assert!(output.contains(&way_back), "{output}");
     assert_eq!(fs::read(&segment).unwrap(), rotten, "the node must not change the journal");
     others_serve(&mut cluster, &mut client).await;
 }
@@ -154,8 +154,8 @@ async fn reformatted_majority_forms_no_second_cluster_pitfall_75() {
     }
     until("both nodes exit", async || wiped.clone().all(|id| cluster.node(id).has_ended())).await;
     for id in wiped.clone() {
-        let said = last_lines(&cluster.node(id).log_path(), 6);
-        assert!(said.contains("If the directory was reformatted"), "{said}");
+        let output = last_lines(&cluster.node(id).log_path(), 6);
+        assert!(output.contains("If the directory was reformatted"), "{output}");
     }
     // The third node still has its data. It keeps the data and waits for a quorum.
     cluster.node(survivor).start().unwrap();

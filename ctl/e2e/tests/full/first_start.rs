@@ -26,8 +26,8 @@ async fn first_start_completes_an_interrupted_format() {
         until("the node exits", async || cluster.node(1).has_ended()).await;
         let node = cluster.node(1);
         assert!(node.exit_status().is_some_and(|status| !status.success()));
-        let said = last_lines(&node.log_path(), 10);
-        assert!(said.contains("snapshots"), "{said}");
+        let output = last_lines(&node.log_path(), 10);
+        assert!(output.contains("snapshots"), "{output}");
     }
 
     fs::remove_file(&in_the_way).unwrap();
@@ -41,6 +41,6 @@ async fn first_start_completes_an_interrupted_format() {
     fs::remove_dir_all(data.join("journal")).unwrap();
     cluster.node(1).start().unwrap();
     until("the node exits without its journal", async || cluster.node(1).has_ended()).await;
-    let said = last_lines(&cluster.node(1).log_path(), 10);
-    assert!(said.contains("journal"), "{said}");
+    let output = last_lines(&cluster.node(1).log_path(), 10);
+    assert!(output.contains("journal"), "{output}");
 }

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use crate::clients::{has_redis_cli, python};
 use crate::dev_tools::xtask;
-use crate::lab_site::{Said, Site};
+use crate::lab_site::{CommandOutput, Site};
 use crate::make_target::checkout;
 use lab::Lab;
 use rustix::process::{Pid, Signal, kill_process};
@@ -21,19 +21,19 @@ fn bench_leaves_no_key(site: &Site, password: &str) {
         command.env("PAXOS_PASSWORD", password);
         command
     };
-    let run = |verb, args| Said::of(as_app(verb, args).output().unwrap());
+    let run = |verb, args| CommandOutput::of(as_app(verb, args).output().unwrap());
     let key_count = || run("call", &["DBSIZE"]).expect(0).stdout;
     let before = key_count();
     run("bench", &[]).expect(2).says("--yes");
-    let said = run("bench", &["--yes", "--duration=300ms", "--keys=2500"]).expect(0);
-    said.says("64 x pipeline 16").says("OPERATIONS/S");
+    let output = run("bench", &["--yes", "--duration=300ms", "--keys=2500"]).expect(0);
+    output.says("64 x pipeline 16").says("OPERATIONS/S");
     assert_eq!(key_count(), before);
 
     let mut endless = as_app("bench", &["--yes", "--duration=10m", "--rate=500", "-n", "n1,n2"]);
     let endless = endless.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     eventually("the benchmark has written keys", || (key_count() != before).then_some(()));
     kill_process(Pid::from_child(&endless), Signal::INT).unwrap();
-    Said::of(endless.wait_with_output().unwrap()).expect(130).says("removed ");
+    CommandOutput::of(endless.wait_with_output().unwrap()).expect(130).says("removed ");
     assert_eq!(key_count(), before);
 
     run("call", &["SET", "paxosctl-bench:000000099999", "of a killed run"]).expect(0);
@@ -51,26 +51,26 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     let [n1, n2, n3] = ["n1", "n2", "n3"].map(|host| format!("root@{}", site.address(host)));
     let key = site.lab.identity_file().display().to_string();
     let args = ["init", "--name", "demo", "--identity-file", &key, &n1, &n2, &n3];
-    let said = Said::of(site.command(inventory, &args).output().unwrap()).expect(0);
-    fs::write(inventory, said.stdout).unwrap();
+    let output = CommandOutput::of(site.command(inventory, &args).output().unwrap()).expect(0);
+    fs::write(inventory, output.stdout).unwrap();
 
     // `paxosctl check --trust` records the host keys. Before that, all commands refuse to connect to the
     // hosts.
     let rejected = site.ctl(inventory, &["logs"]).expect(3);
     rejected.says("error[SSH] n1, n2, n3:").says(" check --trust -n n1,n2,n3`");
-    let said = site.ctl(inventory, &["check", "--trust"]).expect(2).says("--yes");
+    let output = site.ctl(inventory, &["check", "--trust"]).expect(2).says("--yes");
     for fingerprint in fingerprints(&site.lab) {
-        assert!(said.stdout.contains(&fingerprint), "no {fingerprint} in {}", said.stdout);
+        assert!(output.stdout.contains(&fingerprint), "no {fingerprint} in {}", output.stdout);
     }
     site.ctl(inventory, &["check", "--trust", "--yes"])
         .expect(0)
         .says("saved the keys of 3 of 3 hosts");
 
     // `paxosctl check` reports at least one result per check and host.
-    let said = site.ctl(inventory, &["check", "--trust", "-o", "json"]).expect(0);
-    let said = said.says("all host keys are already trusted").stdout;
-    let said: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
-    let checks = said["findings"].as_array().unwrap();
+    let output = site.ctl(inventory, &["check", "--trust", "-o", "json"]).expect(0);
+    let output = output.says("all host keys are already trusted").stdout;
+    let output: serde_json::Value = serde_json::from_str(output.lines().last().unwrap()).unwrap();
+    let checks = output["findings"].as_array().unwrap();
     for check in ["ssh", "arch", "ports", "disk", "fsync", "clock", "reach"] {
         let of = checks.iter().filter(|finding| finding["check"] == check).count();
         assert!(of >= 3, "{check} was checked on {of} hosts");
@@ -105,8 +105,9 @@ fn new_operator_has_a_cluster_within_five_minutes() {
         redis_cli(&site, host, &password, &["GET", &key], "hello");
     }
     let mut call = site.command(inventory, &["call", "--user", "app", "GET", "greeting-1"]);
-    let said = Said::of(call.env("PAXOS_PASSWORD", &password).output().unwrap()).expect(0);
-    assert_eq!(said.stdout, "hello\n");
+    let output =
+        CommandOutput::of(call.env("PAXOS_PASSWORD", &password).output().unwrap()).expect(0);
+    assert_eq!(output.stdout, "hello\n");
     site.ctl(inventory, &["call", "GET", "greeting-1"]).expect(4).says("NOAUTH");
 
     bench_leaves_no_key(&site, &password);
@@ -124,7 +125,7 @@ fn new_operator_has_a_cluster_within_five_minutes() {
         (leads && status["leader_changes"].as_u64().unwrap() > changes).then_some(())
     });
     let is_down = format!("{leader} is down");
-    site.until_said(inventory, 12, &["degraded", "can lose 0 more", &is_down]);
+    site.until_status_shows(inventory, 12, &["degraded", "can lose 0 more", &is_down]);
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(0)
         .says("  start the node")
@@ -136,7 +137,7 @@ fn new_operator_has_a_cluster_within_five_minutes() {
     // cannot lose another node.
     let follower = eventually("a leader and others", || follower_of(&site.status(inventory)));
     site.cut(&follower);
-    site.until_said(inventory, 12, &["can lose 0 more", "1 node not responding"]);
+    site.until_status_shows(inventory, 12, &["can lose 0 more", "1 node not responding"]);
     let leader = eventually("a leader", || leader_of(&site.status(inventory)));
     redis_cli(&site, &leader, &password, &["SET", "k", "v"], "OK");
     site.heal(&follower);
@@ -187,8 +188,8 @@ fn follower_of(status: &serde_json::Value) -> Option<String> {
 /// `paxosctl check --trust`.
 fn fingerprints(lab: &Lab) -> Vec<String> {
     let known_hosts = lab.known_hosts();
-    let said = Command::new("ssh-keygen").arg("-lf").arg(known_hosts).output().unwrap();
-    let text = String::from_utf8(said.stdout).unwrap();
+    let output = Command::new("ssh-keygen").arg("-lf").arg(known_hosts).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
     let words = text.lines().filter_map(|line| line.split(' ').nth(1));
     let found: Vec<String> = words.map(str::to_owned).collect();
     assert!(found.len() >= 3, "{text}");
@@ -208,8 +209,8 @@ fn as_in_guide(site: &Site, password: &str) {
 
     let (Some(python), true) = (python(), has_redis_cli()) else { return };
     for (interpreter, command, expected) in [("sh", set, "OK\n"), (python, get, "hello\n")] {
-        let said = Command::new(interpreter).args(["-c", command]).output().unwrap();
-        assert_eq!(String::from_utf8_lossy(&said.stdout), expected, "{command}: {said:?}");
+        let output = Command::new(interpreter).args(["-c", command]).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{command}: {output:?}");
     }
 }
 
@@ -224,7 +225,7 @@ fn redis_cli(site: &Site, host: &str, password: &str, command: &[&str], expect: 
         .args(["--user", "app", "-h", &site.address(host)])
         .args(command);
     eventually(&format!("{command:?} returns {expect}"), || {
-        let said = cli.output().unwrap();
-        (String::from_utf8_lossy(&said.stdout).trim() == expect).then_some(())
+        let output = cli.output().unwrap();
+        (String::from_utf8_lossy(&output.stdout).trim() == expect).then_some(())
     });
 }

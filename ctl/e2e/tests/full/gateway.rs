@@ -98,7 +98,7 @@ async fn all_kinds_of_clients_ride_through_a_kill_with_logins_and_tls() {
 }
 
 #[tokio::test]
-async fn gateway_waits_for_its_cluster_and_answers_before_it_stops() {
+async fn gateway_waits_for_its_cluster_and_replies_before_it_stops() {
     let mut cluster = start(1, |_| {}).await;
     cluster.node(1).kill();
     let mut gateway = Gateway::start(&cluster.client_addresses()[0]);

@@ -242,10 +242,10 @@ fn xtask_accepts_every_command_that_is_named() {
     assert!(calls.len() > 30, "only {calls:?} were found");
     for call in calls {
         let words = Vec::from_iter(call.split_whitespace().chain(["--help"]));
-        let said = crate::dev_tools::xtask(&words);
+        let output = crate::dev_tools::xtask(&words);
         // The split above removed the quoted or computed value of a known option.
-        let is_cut_off = said.stderr.contains("a value is required for");
-        assert!(said.code == 0 || is_cut_off, "{call}: {}", said.stderr);
+        let is_cut_off = output.stderr.contains("a value is required for");
+        assert!(output.code == 0 || is_cut_off, "{call}: {}", output.stderr);
     }
 }
 
@@ -258,7 +258,7 @@ fn actionlint_accepts_all_workflows() {
     let workflows = std::fs::read_dir(checkout().join(".github/workflows")).unwrap();
     let mut command = Command::new(actionlint);
     command.args(workflows.map(|file| file.unwrap().path()));
-    crate::lab_site::Said::of(command.output().unwrap()).expect(0);
+    crate::lab_site::CommandOutput::of(command.output().unwrap()).expect(0);
 }
 
 #[test]

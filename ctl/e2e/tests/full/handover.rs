@@ -63,8 +63,8 @@ async fn transfer_costs_clients_no_error() {
         stats.reset_gap();
         let began = Instant::now();
         let to = leader % 3 + 1;
-        let answer = admin(&cluster, leader, &format!("transfer {to}"));
-        assert!(answer.as_ref().is_ok_and(|text| text.contains("took_us")), "{answer:?}");
+        let response = admin(&cluster, leader, &format!("transfer {to}"));
+        assert!(response.as_ref().is_ok_and(|text| text.contains("took_us")), "{response:?}");
         assert_eq!(cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap(), to);
         wait_for_writes(&load, 100).await;
         gaps.push(stats.longest_gap());

@@ -5,22 +5,22 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::Command;
 
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 use e2e::binaries::paxosctl_binary;
 
-pub(crate) fn paxosctl(args: &[&str]) -> Said {
+pub(crate) fn paxosctl(args: &[&str]) -> CommandOutput {
     let mut command = Command::new("timeout");
     command.args(["60", paxosctl_binary()]).args(args).env_remove("PAXOS_INVENTORY");
-    Said::of(command.output().unwrap())
+    CommandOutput::of(command.output().unwrap())
 }
 
 /// Creates an inventory of three machines in a new directory.
 fn initialised() -> (tempfile::TempDir, String) {
     let directory = tempfile::tempdir().unwrap();
-    let answer = paxosctl(&["init", "10.0.0.11", "ops@10.0.0.12", "10.0.0.13:8022"]);
-    assert_eq!(answer.code, 0, "{}", answer.stderr);
+    let output = paxosctl(&["init", "10.0.0.11", "ops@10.0.0.12", "10.0.0.13:8022"]);
+    assert_eq!(output.code, 0, "{}", output.stderr);
     let path = directory.path().join("mine.toml");
-    std::fs::write(&path, answer.stdout).unwrap();
+    std::fs::write(&path, output.stdout).unwrap();
     let path = path.to_str().unwrap().to_owned();
     (directory, path)
 }
@@ -40,9 +40,9 @@ fn init_writes_an_inventory_for_a_closed_cluster() {
 
 #[test]
 fn init_rejects_what_ssh_would_take_for_an_option() {
-    let answer = paxosctl(&["init", "--", "-oProxyCommand=touch owned"]);
-    assert_eq!((answer.code, answer.stdout.as_str()), (2, ""));
-    assert!(answer.stderr.contains("an address must not start with `-`"), "{}", answer.stderr);
+    let output = paxosctl(&["init", "--", "-oProxyCommand=touch owned"]);
+    assert_eq!((output.code, output.stdout.as_str()), (2, ""));
+    assert!(output.stderr.contains("an address must not start with `-`"), "{}", output.stderr);
 }
 
 #[test]
@@ -51,11 +51,11 @@ fn invalid_inventory_shows_all_errors_and_exits_with_2() {
     let text = std::fs::read_to_string(&path).unwrap();
     let text = text.replace("id = 2", "id = 1").replace("max_lag_slots", "max_lag_slot");
     std::fs::write(&path, text).unwrap();
-    let answer = paxosctl(&["-i", &path, "user", "add", "app"]);
-    assert_eq!((answer.code, answer.stdout.as_str()), (2, ""));
-    assert!(answer.stderr.contains("error: two hosts have the id 1"), "{}", answer.stderr);
-    assert!(answer.stderr.contains("did you mean `max_lag_slots`?"), "{}", answer.stderr);
-    assert!(answer.stderr.contains("has 2 errors"), "{}", answer.stderr);
+    let output = paxosctl(&["-i", &path, "user", "add", "app"]);
+    assert_eq!((output.code, output.stdout.as_str()), (2, ""));
+    assert!(output.stderr.contains("error: two hosts have the id 1"), "{}", output.stderr);
+    assert!(output.stderr.contains("did you mean `max_lag_slots`?"), "{}", output.stderr);
+    assert!(output.stderr.contains("has 2 errors"), "{}", output.stderr);
 }
 
 #[test]
@@ -94,8 +94,8 @@ fn inventory_on_stdin_is_never_taken_for_a_directory() {
     std::fs::write(current.path().join("-/members.toml"), "").unwrap();
     let mut command = Command::new(paxosctl_binary());
     command.args(["-i", "-", "call", "GET", "k"]).current_dir(&current);
-    let said = Said::of(command.output().unwrap());
-    assert!(said.code != 0 && !said.stderr.contains("members.toml"), "{}", said.stderr);
+    let output = CommandOutput::of(command.output().unwrap());
+    assert!(output.code != 0 && !output.stderr.contains("members.toml"), "{}", output.stderr);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn paths_that_other_tools_would_misread_are_rejected() {
     let (directory, path) = initialised();
     let run = |current: &Path, line: &str| {
         let mut command = Command::new(paxosctl_binary());
-        Said::of(command.args(line.split(' ')).current_dir(current).output().unwrap())
+        CommandOutput::of(command.args(line.split(' ')).current_dir(current).output().unwrap())
     };
     let plain = |line: &str| run(directory.path(), &format!("-i mine.toml {line}"));
     // Prometheus would treat the path as a glob, and also read the rules in `run1`.
@@ -124,7 +124,10 @@ fn paxosctl_without_a_node_binary_explains_how_to_build_it() {
     let alone = directory.path().join("paxosctl");
     std::fs::copy(paxosctl_binary(), &alone).unwrap();
     let output = Command::new(alone).arg("run").current_dir(&directory).output();
-    Said::of(output.unwrap()).expect(2).says("cannot find the node binary").says("make compile");
+    CommandOutput::of(output.unwrap())
+        .expect(2)
+        .says("cannot find the node binary")
+        .says("make compile");
 }
 
 #[test]
@@ -138,7 +141,7 @@ fn passwords_are_rejected_as_arguments() {
         (&["call", "AUTH", "ann", "secret"], "PAXOS_PASSWORD"),
         (&["call", "hello", "3", "auth", "ann", "secret"], "PAXOS_PASSWORD"),
     ] {
-        let said = paxosctl(&[&["-i", path], args].concat()).expect(2).says(variable);
-        assert!(!said.stderr.contains("secret"), "{}", said.stderr);
+        let output = paxosctl(&[&["-i", path], args].concat()).expect(2).says(variable);
+        assert!(!output.stderr.contains("secret"), "{}", output.stderr);
     }
 }

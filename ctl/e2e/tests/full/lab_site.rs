@@ -74,8 +74,8 @@ impl Site {
     }
 
     /// Runs `paxosctl -i <inventory> args…` without a terminal.
-    pub(crate) fn ctl(&self, inventory: &Path, args: &[&str]) -> Said {
-        Said::of(self.command(inventory, args).output().unwrap())
+    pub(crate) fn ctl(&self, inventory: &Path, args: &[&str]) -> CommandOutput {
+        CommandOutput::of(self.command(inventory, args).output().unwrap())
     }
 
     pub(crate) fn command(&self, inventory: &Path, args: &[&str]) -> Command {
@@ -161,7 +161,7 @@ impl Site {
         inventory: &Path,
         args: &[&str],
         mut is_mark: impl FnMut(&str) -> bool,
-    ) -> Option<Said> {
+    ) -> Option<CommandOutput> {
         self.disturb(inventory, args, |line, _| is_mark(line))
     }
 
@@ -171,7 +171,7 @@ impl Site {
         inventory: &Path,
         args: &[&str],
         mut is_mark: impl FnMut(&str, Pid) -> bool,
-    ) -> Option<Said> {
+    ) -> Option<CommandOutput> {
         let mut command = self.command(inventory, args);
         let mut tool = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let (mut stderr, mut is_killed) = (String::new(), false);
@@ -185,12 +185,12 @@ impl Site {
             stderr += &format!("{line}\n");
         }
         let code = tool.wait().unwrap().code().unwrap_or(-1);
-        (!is_killed).then_some(Said { code, stdout: String::new(), stderr })
+        (!is_killed).then_some(CommandOutput { code, stdout: String::new(), stderr })
     }
 
     /// Runs a `paxosctl` command, and presses Ctrl-C at the first line on stderr that contains
     /// `mark`.
-    pub(crate) fn ctrl_c_at(&self, inventory: &Path, args: &[&str], mark: &str) -> Said {
+    pub(crate) fn ctrl_c_at(&self, inventory: &Path, args: &[&str], mark: &str) -> CommandOutput {
         let mut command = self.command(inventory, args);
         let mut tool = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let pid = Pid::from_child(&tool);
@@ -202,7 +202,11 @@ impl Site {
             }
             stderr += &format!("{line}\n");
         }
-        Said { code: tool.wait().unwrap().code().unwrap_or(-1), stdout: String::new(), stderr }
+        CommandOutput {
+            code: tool.wait().unwrap().code().unwrap_or(-1),
+            stdout: String::new(),
+            stderr,
+        }
     }
 
     /// Runs a command repeatedly, interrupting each run at the first step that no earlier run
@@ -215,7 +219,7 @@ impl Site {
         args: &[&str],
         breaks: Breaks,
         mut check: impl FnMut(Break, &str),
-    ) -> Said {
+    ) -> CommandOutput {
         let hosts = self.lab.host_names();
         // A progress line about a host starts with the name of the host, in a column of 12
         // characters.
@@ -246,8 +250,8 @@ impl Site {
                 how == Break::Kill
             });
             let Some((how, step)) = step else { return ended.unwrap() };
-            if let Some(said) = ended {
-                said.never_says("panicked").never_says("error[INTERNAL]");
+            if let Some(output) = ended {
+                output.never_says("panicked").never_says("error[INTERNAL]");
             }
             check(how, &step);
         }
@@ -300,8 +304,8 @@ impl Site {
     }
 
     pub(crate) fn key_count(&self, inventory: &Path, host: &str) -> usize {
-        let said = self.ctl(inventory, &["call", "-n", host, "DBSIZE"]).expect(0);
-        said.stdout.trim().parse().unwrap()
+        let output = self.ctl(inventory, &["call", "-n", host, "DBSIZE"]).expect(0);
+        output.stdout.trim().parse().unwrap()
     }
 
     pub(crate) fn status(&self, inventory: &Path) -> serde_json::Value {
@@ -310,14 +314,15 @@ impl Site {
 
     /// Waits until `paxosctl status` exits with `code` and its output contains all `words`.
     #[track_caller]
-    pub(crate) fn until_said(&self, inventory: &Path, code: i32, words: &[&str]) {
+    pub(crate) fn until_status_shows(&self, inventory: &Path, code: i32, words: &[&str]) {
         let mut previous_code = None;
         eventually(&format!("a status of {code} with {words:?}"), || {
-            let said = self.ctl(inventory, &["status"]);
-            if previous_code.replace(said.code) != Some(said.code) {
-                crate::show(&said.stdout);
+            let output = self.ctl(inventory, &["status"]);
+            if previous_code.replace(output.code) != Some(output.code) {
+                crate::show(&output.stdout);
             }
-            (said.code == code && words.iter().all(|word| said.stdout.contains(word))).then_some(())
+            (output.code == code && words.iter().all(|word| output.stdout.contains(word)))
+                .then_some(())
         });
     }
 
@@ -400,34 +405,34 @@ pub(crate) const SMALL_FILES: &str =
 
 /// The output and the exit code of a command.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct CommandOutput {
     pub(crate) code: i32,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-impl Said {
-    pub(crate) fn of(output: Output) -> Said {
+impl CommandOutput {
+    pub(crate) fn of(output: Output) -> CommandOutput {
         let text = |bytes| String::from_utf8(bytes).unwrap();
         let code = output.status.code().unwrap_or(-1);
-        Said { code, stdout: text(output.stdout), stderr: text(output.stderr) }
+        CommandOutput { code, stdout: text(output.stdout), stderr: text(output.stderr) }
     }
 
     #[track_caller]
-    pub(crate) fn expect(self, code: i32) -> Said {
+    pub(crate) fn expect(self, code: i32) -> CommandOutput {
         assert_eq!(self.code, code, "stdout:\n{}\nstderr:\n{}", self.stdout, self.stderr);
         self
     }
 
     #[track_caller]
-    pub(crate) fn says(self, word: &str) -> Said {
+    pub(crate) fn says(self, word: &str) -> CommandOutput {
         let (out, err) = (&self.stdout, &self.stderr);
         assert!(out.contains(word) || err.contains(word), "no `{word}` in:\n{out}\n{err}");
         self
     }
 
     #[track_caller]
-    pub(crate) fn never_says(self, word: &str) -> Said {
+    pub(crate) fn never_says(self, word: &str) -> CommandOutput {
         let (out, err) = (&self.stdout, &self.stderr);
         assert!(!out.contains(word) && !err.contains(word), "`{word}` in:\n{out}\n{err}");
         self
@@ -462,14 +467,18 @@ impl Said {
 /// Reads until `mark` has appeared. Reads one byte at a time, so that the output after `mark` stays
 /// in the pipe.
 pub(crate) fn read_until(voice: &mut impl Read, mark: &str) -> String {
-    let mut said = Vec::new();
+    let mut output = Vec::new();
     let mut byte = [0];
-    while !said.ends_with(mark.as_bytes()) {
+    while !output.ends_with(mark.as_bytes()) {
         let count = voice.read(&mut byte).unwrap();
-        assert!(count > 0, "the output ended without `{mark}`: {}", String::from_utf8_lossy(&said));
-        said.push(byte[0]);
+        assert!(
+            count > 0,
+            "the output ended without `{mark}`: {}",
+            String::from_utf8_lossy(&output)
+        );
+        output.push(byte[0]);
     }
-    String::from_utf8_lossy(&said).into_owned()
+    String::from_utf8_lossy(&output).into_owned()
 }
 
 /// A lab whose nodes run a test-owned copy of `paxos-node`. The test modifies this file to create a

@@ -66,11 +66,11 @@ async fn write_of_64_mib_is_atomic_when_the_leader_is_killed() {
         .await;
     cluster.node(leader).kill();
     assert_eq!(writes.remove(0).await.unwrap().unwrap(), Reply::Integer(VALUE_BYTES as i64));
-    let is_answered = writes.remove(0).await.unwrap().is_ok();
+    let has_reply = writes.remove(0).await.unwrap().is_ok();
     cluster.node(leader).start().unwrap();
     cluster.wait_until_caught_up(SOON).await.unwrap();
     let (mut reader, complete) = (connect(&cluster, leader).await, Reply::Bulk(value().into()));
     assert!(reader.call(&[b"GET", b"f"]).await.unwrap() == complete);
     let read = reader.call(&[b"GET", b"l"]).await.unwrap();
-    assert!(read == complete || (read == Reply::Nil && !is_answered));
+    assert!(read == complete || (read == Reply::Nil && !has_reply));
 }

@@ -9,7 +9,7 @@ use e2e::binaries::{binary_dir, static_binary_dir};
 pub(crate) use test_support::cargo::checkout;
 
 use crate::guides;
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 
 /// Returns `command`. Panics if no guide shows this command.
 #[track_caller]
@@ -22,14 +22,14 @@ pub(crate) fn shown(command: &str) -> &str {
 /// given twice, `make` uses the last value, so a test can override the ports, the names and the
 /// duration.
 #[track_caller]
-pub(crate) fn documented(command: &str, more: &[&str]) -> Said {
+pub(crate) fn documented(command: &str, more: &[&str]) -> CommandOutput {
     let words = shown(command).strip_prefix("make ").expect("a make command");
     let words: Vec<&str> = words.split(' ').chain(more.iter().copied()).collect();
     make(&words)
 }
 
 /// Runs `make` without the test's environment variables, which a user would not have.
-pub(crate) fn make(words: &[&str]) -> Said {
+pub(crate) fn make(words: &[&str]) -> CommandOutput {
     // A lab may have changed this process's umask. A shared checkout must stay writable for its
     // group.
     let umask = !checkout().metadata().expect("the checkout exists").mode() & 0o777;
@@ -41,12 +41,12 @@ pub(crate) fn make(words: &[&str]) -> Said {
     command.current_dir(checkout()).args(words).stdin(Stdio::null()).env_clear();
     let kept = ["PATH", "HOME", "USER", "CARGO_HOME", "RUSTUP_HOME", "RUSTUP_TOOLCHAIN", "TMPDIR"];
     command.envs(kept.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
-    Said::of(command.output().expect("run make"))
+    CommandOutput::of(command.output().expect("run make"))
 }
 
 /// Runs a `cargo xtask` command from the guides with the additional arguments in `more`.
 #[track_caller]
-pub(crate) fn documented_xtask(command: &str, more: &[&str]) -> Said {
+pub(crate) fn documented_xtask(command: &str, more: &[&str]) -> CommandOutput {
     let words = shown(command).strip_prefix("cargo xtask ").expect("an xtask command");
     crate::dev_tools::xtask(&[&Vec::from_iter(words.split(' ')), more].concat())
 }

@@ -158,8 +158,8 @@ async fn tell(cluster: &mut TestCluster, words: &[String]) {
     let mut rejection = String::new();
     until(&format!("{words:?}"), async || {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
-        let answer = member(cluster, leader, words);
-        rejection = answer.err().unwrap_or_default();
+        let response = member(cluster, leader, words);
+        rejection = response.err().unwrap_or_default();
         rejection.is_empty()
     })
     .await;

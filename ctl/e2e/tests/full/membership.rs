@@ -122,14 +122,14 @@ async fn unsafe_change_is_rejected_with_its_reason() {
     let mut reasons = Vec::new();
     until("n4 becoming a voter", async || {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
-        let answer = member(&cluster, leader, &["promote", "n4"]);
-        if let Err(reason) = &answer {
+        let response = member(&cluster, leader, &["promote", "n4"]);
+        if let Err(reason) = &response {
             if reason.contains("slots behind") {
                 chaos(&cluster, four.id, "heal").await;
             }
             reasons.push(reason.clone());
         }
-        answer.is_ok()
+        response.is_ok()
     })
     .await;
     assert!(reasons.iter().any(|reason| reason.contains("slots behind")), "{reasons:?}");
@@ -188,20 +188,20 @@ async fn all_nodes_report_the_same_members_after_changes_and_restarts() {
     for id in 2..=4 {
         until("a snapshot", async || status_of(&cluster, id).await.snapshot_slot > 0).await;
     }
-    let said = configuration(&mut cluster).await;
-    assert_eq!(said["removed"], serde_json::json!([1]));
+    let output = configuration(&mut cluster).await;
+    assert_eq!(output["removed"], serde_json::json!([1]));
     let agree = async |cluster: &mut TestCluster| {
         cluster.wait_until_caught_up(SOON).await.unwrap();
         for id in 2..=4 {
             let mut own = member(cluster, id, &["list"]).unwrap();
             own["change_under_way"] = Value::Bool(false);
-            assert_eq!(own, said, "n{id}");
+            assert_eq!(own, output, "n{id}");
             let exported = member(cluster, id, &["export"]).unwrap();
             let toml = exported["members_toml"].as_str().expect("text").to_owned();
             for name in ["n2", "n3", "n4"] {
                 assert!(toml.contains(&format!("name = \"{name}\"")), "n{id} exports {toml}");
             }
-            assert_eq!(exported["number"], said["number"], "n{id}");
+            assert_eq!(exported["number"], output["number"], "n{id}");
         }
     };
     agree(&mut cluster).await;
@@ -341,7 +341,7 @@ async fn make(cluster: &mut TestCluster, words: &[impl AsRef<str>]) {
     until("the change", async || {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
         match member(cluster, leader, words) {
-            Ok(answer) => answer["configuration"].as_u64().is_some(),
+            Ok(response) => response["configuration"].as_u64().is_some(),
             Err(rejection) => {
                 let passes =
                     ["slots behind", "no leader that can serve requests", "is not the leader: ask"];
@@ -398,10 +398,10 @@ async fn stops_for_good(cluster: &mut TestCluster, id: u32) {
     assert!(status.success(), "n{id} {status}: {}", last_lines(&node.log_path(), 10));
     let tombstone = fs::read_to_string(node.data_dir().join("tombstone")).expect("a tombstone");
     assert!(tombstone.starts_with("removed by configuration "), "{tombstone}");
-    let said = ask_node(node, []).expect_err("a removed node must not start again");
+    let output = ask_node(node, []).expect_err("a removed node must not start again");
     let first = tombstone.lines().next().expect("a line");
     for words in ["was removed from the cluster", first, "never reused"] {
-        assert!(said.contains(words), "no `{words}` in: {said}");
+        assert!(output.contains(words), "no `{words}` in: {output}");
     }
     // The node has already exited on its own. `kill` only records that it should stay stopped.
     cluster.node(id).kill();

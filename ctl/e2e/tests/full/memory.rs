@@ -118,8 +118,8 @@ async fn many_unfinished_commands_stay_within_the_memory_limit() {
     let done = call(&mut client, &[b"SET", b"k", b"v"]).await;
     assert_eq!(done, Reply::Simple("OK".into()));
     drop(flood.into_iter().map(|thread| thread.join().expect("no panic")).collect::<Vec<_>>());
-    let said = last_lines(&cluster.node(1).log_path(), 200);
-    assert!(said.contains("the client has sent only a part of a command"), "{said}");
+    let output = last_lines(&cluster.node(1).log_path(), 200);
+    assert!(output.contains("the client has sent only a part of a command"), "{output}");
     until("client memory is freed", async || {
         gauge(http, "paxos_client_memory_bytes").await < LIMIT as u64 / 2
     })
@@ -194,7 +194,7 @@ async fn overload_stays_within_the_memory_limits() {
         "throughput collapsed under overload"
     );
     assert!(arrived.rejected.keys().all(|word| word == "TRYAGAIN"), "{:?}", arrived.rejected);
-    assert_eq!(arrived.unanswered, 0, "every write that was sent must get a reply");
+    assert_eq!(arrived.without_reply, 0, "every write that was sent must get a reply");
     cluster.wait_until_caught_up(SOON).await.unwrap();
 }
 

@@ -15,7 +15,7 @@ use test_support::wait::blocking::eventually;
 use self::servers::{Cluster, INSTALLED, Redis};
 use crate::guides;
 use crate::inventory::paxosctl;
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 
 /// Keys of all types and sizes. The stream `jobs` has pending entries that were trimmed and deleted.
 const ALL_TYPES: &str = r##"
@@ -70,11 +70,11 @@ fn all_types_move_in_and_out_without_a_difference() {
             .expect(0)
             .says("\"backlog\" is the largest");
         assert_eq!(cluster.call("DBSIZE"), "0");
-        let said = cluster.ctl(&["import", &old.url]).expect(0);
-        said.says("imported and compared 15 keys").says("with an expiry time: 2");
+        let output = cluster.ctl(&["import", &old.url]).expect(0);
+        output.says("imported and compared 15 keys").says("with an expiry time: 2");
         assert_eq!(cluster.call(DETAILS), old.call(DETAILS), "{name}");
-        let said = cluster.ctl(&["export", &new.url, "-o", "json"]).expect(0);
-        crate::compatibility::check_json("export", &said.json().to_string());
+        let output = cluster.ctl(&["export", &new.url, "-o", "json"]).expect(0);
+        crate::compatibility::check_json("export", &output.json().to_string());
         for lines in ["DEBUG DIGEST", "XINFO GROUPS jobs", DETAILS] {
             assert_eq!(new.call(lines), old.call(lines), "{name}: {lines}");
         }
@@ -175,8 +175,8 @@ fn block_without_effect_and_early_worker_are_reported() {
     let following = cluster.follow(&import);
     cluster.call("LPOP jobs");
     following.end().expect(4).says("the key \"jobs\" changed on the cluster");
-    let said = cluster.follow(&import).switch();
-    said.says("so it still accepts them").never_says("now rejects writes");
+    let output = cluster.follow(&import).switch();
+    output.says("so it still accepts them").never_says("now rejects writes");
 }
 
 #[test]
@@ -199,23 +199,26 @@ fn dry_run_names_each_obstacle_and_unsupported_keys_need_consent() {
         return;
     };
     redis.call("SET k v\nVADD vectors VALUES 1 0.5 a\nSETRANGE huge 70000000 x\nDEBUG SLEEP 0");
-    let said = cluster.ctl(&["import", &redis.url, "--dry-run"]).expect(7).says("found 3 problems");
-    said.says("problem  commands: the target does not support VADD")
+    let output =
+        cluster.ctl(&["import", &redis.url, "--dry-run"]).expect(7).says("found 3 problems");
+    output
+        .says("problem  commands: the target does not support VADD")
         .says("which are mostly used by tools: COMMAND DOCS, DEBUG")
         .says("\"vectors\": the type vectorset belongs to a module")
         .says("\"huge\": the target does not accept strings or elements larger than")
         .says("the source may evict keys")
         .says("the source has notify-keyspace-events xE");
     cluster.ctl(&["import", &redis.url]).expect(2).says("\"huge\"").says("the copy is incomplete");
-    let said = cluster.ctl(&["import", &redis.url, "--skip-unsupported", "--yes"]).expect(0);
-    said.says("skipped: 2");
+    let output = cluster.ctl(&["import", &redis.url, "--skip-unsupported", "--yes"]).expect(0);
+    output.says("skipped: 2");
     assert_eq!(cluster.call("KEYS *"), "k");
 
     redis.call("SELECT 3\nSET third 3\nCONFIG SET requirepass secret");
     let third = ["import", &format!("{}/3", redis.url), "--replace"];
     cluster.ctl(&third).expect(4).says("REDISCLI_AUTH");
-    let said = Said::of(cluster.command(&third).env("REDISCLI_AUTH", "secret").output().unwrap());
-    said.expect(0).says("these databases are not copied: 0").says("other keys on the target: 1");
+    let output =
+        CommandOutput::of(cluster.command(&third).env("REDISCLI_AUTH", "secret").output().unwrap());
+    output.expect(0).says("these databases are not copied: 0").says("other keys on the target: 1");
     assert_eq!(cluster.call("MGET k third"), "v 3");
 }
 
@@ -248,8 +251,9 @@ fn rdb_file_is_recognised_and_the_hint_imports_it() {
         redis.call(&format!("SET from {name}\nSAVE"));
         let directory = redis.directory.path().display();
         let file = format!("{directory}/dump.rdb");
-        let said = paxosctl(&["-i", inventory.to_str().unwrap(), "restore", &file]).expect(2);
-        said.says("it is a Redis or Valkey RDB file")
+        let output = paxosctl(&["-i", inventory.to_str().unwrap(), "restore", &file]).expect(2);
+        output
+            .says("it is a Redis or Valkey RDB file")
             .says("--dir DIR --dbfilename NAME")
             .never_says("corrupt");
         cluster.ctl(&["import", &file]).expect(2).says("--dbfilename");

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::thread;
 
 use crate::inventory;
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 
 /// Starts a server that replies to the first request of each connection with `reply`, and then
 /// closes the connection. Returns its port.
@@ -23,7 +23,7 @@ fn server(ip: &str, reply: &'static str) -> u16 {
 }
 
 /// Runs `paxosctl` for a cluster whose two nodes have these client ports.
-fn paxosctl(ports: [u16; 2], args: &[&str]) -> Said {
+fn paxosctl(ports: [u16; 2], args: &[&str]) -> CommandOutput {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("mine.toml");
     let mut text = "schema = 1\ncluster.name = \"demo\"\nsecurity.clients = \"open\"\n".to_owned();
@@ -46,11 +46,11 @@ fn call_tries_the_next_node_only_if_the_command_was_not_executed() {
     let set = ["call", "SET", "k", "v"];
     let full = "-ERR max number of clients reached\r\n";
     for reply in [NO_LEADER, full] {
-        let said = paxosctl([server("127.0.0.1", reply), good], &set).expect(0);
-        assert_eq!(said.stdout, "OK\n");
+        let output = paxosctl([server("127.0.0.1", reply), good], &set).expect(0);
+        assert_eq!(output.stdout, "OK\n");
     }
-    let said = paxosctl([server("127.0.0.1", NO_LEADER), server("127.0.0.2", NO_LEADER)], &set);
-    said.expect(5).says("CLUSTERDOWN").says("the command was not executed");
+    let output = paxosctl([server("127.0.0.1", NO_LEADER), server("127.0.0.2", NO_LEADER)], &set);
+    output.expect(5).says("CLUSTERDOWN").says("the command was not executed");
     // The first node received the command but sends no reply. It may have executed the command, so
     // it must not be sent to another node.
     paxosctl([server("127.0.0.1", ""), good], &set).expect(11).says("the outcome is unknown");
@@ -60,6 +60,6 @@ fn call_tries_the_next_node_only_if_the_command_was_not_executed() {
 fn import_uses_another_node_if_the_first_is_unreachable() {
     let empty = server("127.0.0.2", ":0\r\n");
     // Nothing listens on port 1. The command contacts the cluster first, and then the Redis server.
-    let said = paxosctl([1, empty], &["import", "redis://127.0.0.1:1"]);
-    said.expect(4).says("cannot connect to the Redis server");
+    let output = paxosctl([1, empty], &["import", "redis://127.0.0.1:1"]);
+    output.expect(4).says("cannot connect to the Redis server");
 }

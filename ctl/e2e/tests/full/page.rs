@@ -15,7 +15,7 @@ use test_support::wait::until;
 struct Browser {
     process: Child,
     commands: ChildStdin,
-    answers: BufReader<ChildStdout>,
+    responses: BufReader<ChildStdout>,
     session: Option<String>,
     _profile: TempDir,
 }
@@ -32,8 +32,9 @@ impl Browser {
         let mut process =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("run a shell");
         let commands = process.stdin.take().unwrap();
-        let answers = BufReader::new(process.stdout.take().unwrap());
-        let mut browser = Browser { process, commands, answers, session: None, _profile: profile };
+        let responses = BufReader::new(process.stdout.take().unwrap());
+        let mut browser =
+            Browser { process, commands, responses, session: None, _profile: profile };
         let target = browser.call("Target.createTarget", json!({ "url": url }));
         let attach = json!({ "targetId": target["targetId"], "flatten": true });
         let session = browser.call("Target.attachToTarget", attach);
@@ -48,12 +49,12 @@ impl Browser {
         }
         self.commands.write_all(format!("{command}\0").as_bytes()).expect("the browser is running");
         loop {
-            let mut answer = Vec::new();
-            self.answers.read_until(0, &mut answer).expect("the browser is running");
-            assert_eq!(answer.pop(), Some(0), "the browser exited");
-            let answer: Value = serde_json::from_slice(&answer).unwrap();
-            if answer["id"] == 1 {
-                return answer["result"].clone();
+            let mut response = Vec::new();
+            self.responses.read_until(0, &mut response).expect("the browser is running");
+            assert_eq!(response.pop(), Some(0), "the browser exited");
+            let response: Value = serde_json::from_slice(&response).unwrap();
+            if response["id"] == 1 {
+                return response["result"].clone();
             }
         }
     }

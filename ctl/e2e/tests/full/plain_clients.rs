@@ -82,9 +82,9 @@ async fn redis_py_works_at_every_node_through_changes_of_leader() {
             command.stdout(Stdio::piped());
             let address = &cluster.client_addresses()[place];
             let mut client = command.args(["count", address, "12"]).spawn().unwrap();
-            let mut said = BufReader::new(client.stdout.take().unwrap()).lines();
-            assert_eq!(said.next().unwrap().unwrap(), "ready");
-            (client, said)
+            let mut output = BufReader::new(client.stdout.take().unwrap()).lines();
+            assert_eq!(output.next().unwrap().unwrap(), "ready");
+            (client, output)
         })
         .collect();
     for _ in 0..4 {
@@ -92,8 +92,8 @@ async fn redis_py_works_at_every_node_through_changes_of_leader() {
         transfer(&mut cluster).await;
     }
     let mut done = 0;
-    for (mut client, mut said) in clients {
-        let last = said.next().expect("no command may fail").unwrap();
+    for (mut client, mut output) in clients {
+        let last = output.next().expect("no command may fail").unwrap();
         done += last.parse::<i64>().unwrap();
         assert!(client.wait().unwrap().success());
     }

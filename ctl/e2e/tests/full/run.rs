@@ -11,39 +11,39 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::clients::python;
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 use crate::make_target::{checkout, free_base_port};
 use e2e::binaries::{node_binary, paxosctl_binary};
 use rustix::process::{Pid, Signal, kill_process};
 use test_support::wait::blocking::eventually;
 
 /// Runs `paxosctl` to completion. It must exit within ten minutes, with this exit code.
-fn paxosctl(args: &[impl AsRef<OsStr>], code: i32) -> Said {
+fn paxosctl(args: &[impl AsRef<OsStr>], code: i32) -> CommandOutput {
     let output = Command::new("timeout").args(["600", paxosctl_binary()]).args(args).output();
-    Said::of(output.unwrap()).expect(code)
+    CommandOutput::of(output.unwrap()).expect(code)
 }
 
 /// Runs a command that must fail with a usage error, and returns the error message.
 fn usage_error(args: &[impl AsRef<OsStr>]) -> String {
-    let said = paxosctl(args, 2);
-    assert_eq!(said.stdout, "");
-    said.stderr
+    let output = paxosctl(args, 2);
+    assert_eq!(output.stdout, "");
+    output.stderr
 }
 
 #[test]
 fn bad_numbers_get_one_clear_line() {
     for servers in ["0", "10", "x", "-1", ""] {
-        let said = usage_error(&["run", &format!("--servers={servers}")]);
+        let output = usage_error(&["run", &format!("--servers={servers}")]);
         let expected =
             format!("error[USAGE]: SERVERS is `{servers}`, but must be a number from 1 to 9\n");
-        assert_eq!(said, expected);
+        assert_eq!(output, expected);
     }
-    let said = usage_error(&["run", "--clients", "x"]);
-    assert_eq!(said, "error[USAGE]: CLIENTS is `x`, but must be a number from 0 to 10000\n");
-    let said = usage_error(&["run", "--base-port", "65530"]);
-    assert!(said.starts_with("error[USAGE]: BASE_PORT is 65530"), "{said}");
-    let said = usage_error(&["run", "--config", "no-such-preset"]);
-    assert!(said.contains("no-such-preset") && said.contains("highest-id"), "{said}");
+    let output = usage_error(&["run", "--clients", "x"]);
+    assert_eq!(output, "error[USAGE]: CLIENTS is `x`, but must be a number from 0 to 10000\n");
+    let output = usage_error(&["run", "--base-port", "65530"]);
+    assert!(output.starts_with("error[USAGE]: BASE_PORT is 65530"), "{output}");
+    let output = usage_error(&["run", "--config", "no-such-preset"]);
+    assert!(output.contains("no-such-preset") && output.contains("highest-id"), "{output}");
 }
 
 #[test]
@@ -53,12 +53,12 @@ fn a_taken_port_is_found_before_anything_starts() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("run");
     let (port_text, dir_text) = (port.to_string(), dir.to_str().unwrap());
-    let said = usage_error(&["run", "--base-port", &port_text, "--dir", dir_text]);
-    assert!(said.contains(&format!("127.0.0.1:{port} is used by")), "{said}");
-    assert!(said.contains(&format!("(pid {})", std::process::id())), "{said}");
-    assert!(said.contains("hint: "), "{said}");
+    let output = usage_error(&["run", "--base-port", &port_text, "--dir", dir_text]);
+    assert!(output.contains(&format!("127.0.0.1:{port} is used by")), "{output}");
+    assert!(output.contains(&format!("(pid {})", std::process::id())), "{output}");
+    assert!(output.contains("hint: "), "{output}");
     // The kernel assigned this port, so it is in the ephemeral range used for outgoing connections.
-    assert!(said.contains("and above for outgoing connections"), "{said}");
+    assert!(output.contains("and above for outgoing connections"), "{output}");
     assert!(!dir.exists(), "nothing may be created");
 }
 
@@ -100,8 +100,8 @@ fn runs_end_with_a_summary_and_a_verdict_and_can_go_on() {
     let dir = tempfile::tempdir().unwrap();
     let port = free_base_port();
     let run = |more: &[&str]| {
-        let said = paxosctl(&args(dir.path(), port, more), 0);
-        (said.stdout, said.stderr)
+        let output = paxosctl(&args(dir.path(), port, more), 0);
+        (output.stdout, output.stderr)
     };
     // Without clients, the summary contains no writes and no verdict.
     let (out, _) = run(&["--duration", "1200ms", "--clients", "0"]);
@@ -124,8 +124,8 @@ fn runs_end_with_a_summary_and_a_verdict_and_can_go_on() {
     // The existing data belongs to a cluster with a different number of servers, so the command is
     // rejected.
     let others = args(dir.path(), port, &["--keep", "--servers", "5", "--duration", "1s"]);
-    let said = usage_error(&others);
-    assert!(said.contains("a cluster of 3") && said.contains("KEEP"), "{said}");
+    let output = usage_error(&others);
+    assert!(output.contains("a cluster of 3") && output.contains("KEEP"), "{output}");
 
     let more = ["--servers", "2", "--config", "highest-id", "--duration", "2s", "-o", "json"];
     let (out, talk) = run(&[&more[..], &["--clients", "4"]].concat());
@@ -138,15 +138,15 @@ fn runs_end_with_a_summary_and_a_verdict_and_can_go_on() {
 
 /// Returns the output up to and including the first line that contains `word`.
 fn lines_until(voice: &mut impl BufRead, word: &str) -> String {
-    let mut said = String::new();
+    let mut output = String::new();
     loop {
-        let before = said.len();
+        let before = output.len();
         assert!(
-            voice.read_line(&mut said).unwrap() > 0,
-            "the output ended without `{word}`:\n{said}"
+            voice.read_line(&mut output).unwrap() > 0,
+            "the output ended without `{word}`:\n{output}"
         );
-        if said[before..].contains(word) {
-            return said;
+        if output[before..].contains(word) {
+            return output;
         }
     }
 }

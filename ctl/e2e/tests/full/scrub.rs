@@ -136,11 +136,11 @@ impl Experiment {
         node.start().unwrap();
         until("the node serves or exits", async || {
             if node.has_ended() {
-                let said = last_lines(&node.log_path(), 20);
+                let output = last_lines(&node.log_path(), 20);
                 let code = node.exit_status().and_then(|status| status.code());
                 assert!(
-                    matches!(code, Some(4 | 74)) && said.contains("member rebuild"),
-                    "{code:?}: {said}"
+                    matches!(code, Some(4 | 74)) && output.contains("member rebuild"),
+                    "{code:?}: {output}"
                 );
                 return true;
             }

@@ -24,10 +24,10 @@ fn skipped_test_fails_the_run_if_it_is_required() {
         run.args(["sh", "-c", tests]);
         run.env("PAXOS_REQUIRE", required).env("PAXOS_EXCUSED", excused);
         let output = run.output().unwrap();
-        let said = String::from_utf8(output.stdout).unwrap();
-        let case = format!("{required:?} {excused:?} `{tests}`:\n{said}");
+        let result = String::from_utf8(output.stdout).unwrap();
+        let case = format!("{required:?} {excused:?} `{tests}`:\n{result}");
         assert_eq!(output.status.code(), Some(expected), "{case}");
-        let listed = said.lines().filter(|line| line.trim().starts_with("1 no ")).count();
+        let listed = result.lines().filter(|line| line.trim().starts_with("1 no ")).count();
         assert!(listed >= tests.matches("skipped: ").count(), "{case}");
     }
 }

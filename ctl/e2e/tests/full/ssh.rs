@@ -79,7 +79,7 @@ async fn key_is_not_new_if_the_host_has_any_line() {
 }
 
 #[tokio::test]
-async fn concurrent_requests_get_their_own_answers() {
+async fn concurrent_requests_get_their_own_responses() {
     let Some(sshd) = Sshd::start() else { return };
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     let mut commands = tokio::task::JoinSet::new();
@@ -93,7 +93,7 @@ async fn concurrent_requests_get_their_own_answers() {
 }
 
 #[tokio::test]
-async fn answer_to_a_dropped_request_is_not_taken_for_the_next_one() {
+async fn response_to_a_dropped_request_is_not_taken_for_the_next_one() {
     let Some(sshd) = Sshd::start() else { return };
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     let begun = sshd.directory.path().join("begun");
@@ -118,15 +118,15 @@ async fn silent_followed_log_does_not_keep_ssh_running() {
 }
 
 #[tokio::test]
-async fn host_that_never_answers_has_a_time_limit() {
+async fn unresponsive_host_times_out() {
     let Some(sshd) = Sshd::start() else { return };
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     let pid = exec(&session, "echo $PPID", 60).await.unwrap().stdout;
     let signal = |name| Command::new("kill").args([name, pid.trim()]).status().unwrap().success();
     assert!(signal("-STOP"));
-    let answer = exec(&session, "true", 0).await;
+    let response = exec(&session, "true", 0).await;
     assert!(signal("-KILL"));
-    let error = answer.unwrap_err();
+    let error = response.unwrap_err();
     assert!(error.kind == Kind::Ssh && error.causes.len() == 1, "{error:?}");
     assert!(error.causes[0].to_string().contains("did not respond within"), "{error:?}");
 }
@@ -162,14 +162,14 @@ async fn long_log_of_ssh_is_cut_in_the_error() {
         stream.shutdown(Shutdown::Write).unwrap();
         let _ = std::io::copy(&mut stream, &mut std::io::sink());
     });
-    let said = Session::connect(&host)
+    let trace = Session::connect(&host)
         .await
         .unwrap_err()
         .causes
         .iter()
         .map(ToString::to_string)
         .collect::<String>();
-    assert!(said.contains("type 15") && said.len() <= 4 << 10, "{said}");
+    assert!(trace.contains("type 15") && trace.len() <= 4 << 10, "{trace}");
 }
 
 #[tokio::test]
@@ -193,8 +193,8 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
     let Some(sshd) = Sshd::start() else { return };
     let (inventory, killed) = sshd.hosts(&["deploy"]).await;
     let (_, next) = sshd.hosts(&["deploy"]).await;
-    let said = sshd.directory.path().join("said");
-    let say = |word: &str| format!("echo {word} >> {}", said.display());
+    let trace = sshd.directory.path().join("said");
+    let say = |word: &str| format!("echo {word} >> {}", trace.display());
     // The first request continues until the second command waits for it.
     let waits = sshd.directory.path().join("waits");
     let (begin, end, path) = (say("begin"), say("end"), waits.display());
@@ -206,7 +206,7 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
     // `select!` drops the first command as soon as its request has started.
     tokio::select! {
         _ = first => panic!("the request ended too early"),
-        () = await_file(&said) => {}
+        () = await_file(&trace) => {}
     }
     test_support::wait::until("a free lock", async || {
         deploy::reach::lock::live(&next).await.is_none()
@@ -221,7 +221,7 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
     };
     let (_, error) = under_lock(&inventory, &next, "second", &silent, second).await.unwrap();
     assert_eq!(error.kind, Kind::Lock);
-    assert_eq!(fs::read_to_string(&said).unwrap(), "begin\nend\nsecond\n");
+    assert_eq!(fs::read_to_string(&trace).unwrap(), "begin\nend\nsecond\n");
 }
 
 /// n2's disk is read-only. A command that skips n2 must be able to change n1.

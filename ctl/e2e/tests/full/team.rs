@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
 
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 use crate::make_target::{checkout, free_base_port};
 use e2e::binaries::{node_binary, paxosctl_binary};
 
@@ -70,13 +70,13 @@ impl Checkout {
         command
     }
 
-    fn ctl(&self, account: u32, words: &str) -> Said {
-        Said::of(self.command(account, words).output().unwrap())
+    fn ctl(&self, account: u32, words: &str) -> CommandOutput {
+        CommandOutput::of(self.command(account, words).output().unwrap())
     }
 
     /// Runs a command that must succeed without a warning.
     #[track_caller]
-    fn works(&self, account: u32, words: &str) -> Said {
+    fn works(&self, account: u32, words: &str) -> CommandOutput {
         self.ctl(account, words).expect(0).never_says("warning")
     }
 
@@ -85,15 +85,15 @@ impl Checkout {
         let words = format!("run --clients 0 --duration 5m --base-port {} {more}", self.port);
         let mut run = self.command(account, &words);
         let mut run = run.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let (mut talk, mut said) = (BufReader::new(run.stderr.take().unwrap()), String::new());
-        while !said.contains("in another terminal") {
-            assert!(talk.read_line(&mut said).unwrap() > 0, "`run` exited:\n{said}");
+        let (mut talk, mut output) = (BufReader::new(run.stderr.take().unwrap()), String::new());
+        while !output.contains("in another terminal") {
+            assert!(talk.read_line(&mut output).unwrap() > 0, "`run` exited:\n{output}");
         }
         self.works(account, "status --wait healthy").says("3/3 up");
         meanwhile();
         kill_process(Pid::from_child(&run), Signal::INT).unwrap();
-        talk.read_to_string(&mut said).unwrap();
-        assert!(run.wait().unwrap().success() && !said.contains("warning"), "{said}");
+        talk.read_to_string(&mut output).unwrap();
+        assert!(run.wait().unwrap().success() && !output.contains("warning"), "{output}");
     }
 }
 
@@ -106,8 +106,8 @@ fn colleagues_run_clusters_one_after_the_other() {
         shared.works(ANN, "call SET owner ann");
         shared.works(BOB, &format!("-i {of_ann} status --wait healthy"));
         // Only root can see the processes of other accounts.
-        let said = shared.ctl(0, "logs -n none").says("it belongs to another account");
-        said.never_says(&format!("{of_ann} (found"));
+        let output = shared.ctl(0, "logs -n none").says("it belongs to another account");
+        output.never_says(&format!("{of_ann} (found"));
     });
     assert_eq!(shared.mode(".run"), 0o775);
     assert_eq!(shared.mode(&format!("{of_ann}/members.toml")), 0o664);
@@ -127,13 +127,13 @@ fn user_gets_a_remedy_for_root_owned_directories() {
     let as_root = |script: &str| {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("umask 022; {script}")]).current_dir(&shared.directory);
-        Said::of(shell.output().unwrap()).expect(0);
+        CommandOutput::of(shell.output().unwrap()).expect(0);
     };
     let run = format!("run --servers 1 --clients 0 --duration 1ms --base-port {}", shared.port);
     for words in [&run, &format!("-i {INVENTORY} monitor render")] {
         as_root(&format!("./paxosctl {words}"));
-        let said = shared.ctl(ANN, words).expect(2).says("`--dir`").says("`sudo chown");
-        as_root(said.stderr.split("`sudo ").nth(1).unwrap().split('`').next().unwrap());
+        let output = shared.ctl(ANN, words).expect(2).says("`--dir`").says("`sudo chown");
+        as_root(output.stderr.split("`sudo ").nth(1).unwrap().split('`').next().unwrap());
         shared.ctl(ANN, words).expect(0);
     }
     shared
@@ -165,12 +165,12 @@ fn default_inventory_must_be_the_users_own_in_a_directory_that_is_not_world_writ
         shared.ctl(account, render).expect(2).says(why).says(&named);
         shared.works(account, &format!("{named} {render}"));
         let output = shared.command(account, render).env("PAXOS_INVENTORY", default).output();
-        Said::of(output.unwrap()).expect(0);
+        CommandOutput::of(output.unwrap()).expect(0);
     };
     shared.works(ANN, render);
     assert_rejected(BOB, "it belongs to another account");
     assert_rejected(0, "it belongs to another account");
-    Said::of(shared.command(0, render).env("SUDO_UID", ANN.to_string()).output().unwrap())
+    CommandOutput::of(shared.command(0, render).env("SUDO_UID", ANN.to_string()).output().unwrap())
         .expect(0);
     chown(default, Some(0), None).unwrap();
     shared.works(BOB, render);

@@ -11,7 +11,7 @@ use ctl::local::spawn_child;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use crate::lab_site::{Said, read_until};
+use crate::lab_site::{CommandOutput, read_until};
 use crate::make_target::free_base_port;
 use e2e::binaries::{node_binary, paxosctl_binary};
 use test_support::wait::blocking::eventually;
@@ -42,14 +42,14 @@ impl Cluster<'_> {
         command
     }
 
-    fn ctl(&self, args: &[&str]) -> Said {
-        Said::of(self.command(paxosctl_binary(), args).output().unwrap())
+    fn ctl(&self, args: &[&str]) -> CommandOutput {
+        CommandOutput::of(self.command(paxosctl_binary(), args).output().unwrap())
     }
 
-    fn call_as_app(&self, password: &str, command: &str) -> Said {
+    fn call_as_app(&self, password: &str, command: &str) -> CommandOutput {
         let mut call = self.command(paxosctl_binary(), &["call", "--user", "app"]);
         call.args(command.split(' ')).env("PAXOS_PASSWORD", password.trim());
-        Said::of(call.output().unwrap())
+        CommandOutput::of(call.output().unwrap())
     }
 
     fn users(&self) -> serde_json::Value {
@@ -142,7 +142,9 @@ impl Cluster<'_> {
         let add = add.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         eventually("the user exists", || (self.users() != json!([])).then_some(()));
         kill_process(Pid::from_child(&add), Signal::INT).unwrap();
-        let said = Said::of(add.wait_with_output().unwrap()).expect(11).says("keep this password");
-        self.call_as_app(&said.stdout, "GET own:k").expect(0);
+        let output = CommandOutput::of(add.wait_with_output().unwrap())
+            .expect(11)
+            .says("keep this password");
+        self.call_as_app(&output.stdout, "GET own:k").expect(0);
     }
 }

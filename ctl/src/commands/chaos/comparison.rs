@@ -14,7 +14,7 @@ pub fn rows(routes: &Routes, record: &Record) -> Vec<Compared> {
     let records = records.each_ref();
     let row = |title, counts| Compared { title, counts, is_bad: false };
     let mut rows = vec![
-        row("answered requests", tallies.map(|tally| tally.answered_count)),
+        row("answered requests", tallies.map(|tally| tally.reply_count)),
         row("elements received", records.map(Record::taken_count)),
         row("messages received", records.map(Record::message_count)),
     ];

@@ -2,7 +2,7 @@
 
 use api::format::grouped;
 use proof::check::{self, Verdict};
-use proof::history::{Action, Answer, Operation, Outcome};
+use proof::history::{Action, Operation, Outcome, Response};
 use proof::load::Finished;
 use proof::verify::{Proof, READER};
 
@@ -72,9 +72,9 @@ fn contradiction(operations: &[Operation]) -> Problem {
 
 /// Returns the likely cause of a set of contradictory replies.
 fn conclusion(operations: &[Operation]) -> &'static str {
-    let answers: Vec<&Outcome> = operations.iter().map(|operation| &operation.outcome).collect();
+    let replies: Vec<&Outcome> = operations.iter().map(|operation| &operation.outcome).collect();
     let all_are = |action: &Action| operations.iter().all(|operation| operation.action == *action);
-    match (operations, &answers[..]) {
+    match (operations, &replies[..]) {
         ([_], _) => {
             "No accepted request can explain this reply. The database exposed a write that it had \
              rejected, executed a write twice, or lost a write."
@@ -100,32 +100,31 @@ fn sentence(operation: &Operation) -> String {
         READER => "The final check".to_owned(),
         client => format!("Client {client}"),
     };
-    let Outcome::Ok(answer) = &operation.outcome else {
+    let Outcome::Ok(reply) = &operation.outcome else {
         unreachable!("an operation without a reply contradicts nothing")
     };
-    let answers = match answer {
-        Answer::All(answers) => answers.iter().collect(),
-        answer => vec![answer],
+    let replies = match reply {
+        Response::All(replies) => replies.iter().collect(),
+        reply => vec![reply],
     };
-    let steps = operation.steps().into_iter().zip(answers);
-    let steps: Vec<String> =
-        steps.map(|((key, action), answer)| step(key, action, answer)).collect();
+    let steps = operation.steps().into_iter().zip(replies);
+    let steps: Vec<String> = steps.map(|((key, action), reply)| step(key, action, reply)).collect();
     let together = if steps.len() > 1 { " in one transaction" } else { "" };
     format!("{who}{together} {}.", steps.join(", and "))
 }
 
 /// Describes one step of an operation, as a phrase whose subject is the client.
-fn step(key: &[u8], action: &Action, answer: &Answer) -> String {
+fn step(key: &[u8], action: &Action, reply: &Response) -> String {
     let key = text(key);
-    match (action, answer) {
-        (Action::Get, Answer::Value(Some(value))) => {
+    match (action, reply) {
+        (Action::Get, Response::Value(Some(value))) => {
             format!("read {key} and got “{}”", text(value))
         }
         (Action::Get, _) => format!("read {key} and was told that it does not exist"),
         (Action::Set(value), _) => {
             format!("wrote “{}” to {key}, which was acknowledged", text(value))
         }
-        (Action::SetIfEq(old, new), Answer::Stored) => {
+        (Action::SetIfEq(old, new), Response::Stored) => {
             format!(
                 "replaced “{}” in {key} with “{}”, which was acknowledged",
                 text(old),
@@ -135,17 +134,17 @@ fn step(key: &[u8], action: &Action, answer: &Answer) -> String {
         (Action::SetIfEq(old, _), _) => {
             format!("was told that {key} does not contain “{}”", text(old))
         }
-        (Action::Del, Answer::Number(0)) => {
+        (Action::Del, Response::Number(0)) => {
             format!("tried to delete {key} and was told that it does not exist")
         }
         (Action::Del, _) => format!("deleted {key}, which was acknowledged"),
-        (Action::Incr, Answer::Number(number)) => {
+        (Action::Incr, Response::Number(number)) => {
             format!("added 1 to {key} and got the new value {number}")
         }
-        (Action::Append(token), Answer::Number(length)) => {
+        (Action::Append(token), Response::Number(length)) => {
             format!("appended “{}” to {key} and got the new length {length}", text(token))
         }
-        (action, answer) => format!("sent {action:?} for {key} and got {answer:?}"),
+        (action, reply) => format!("sent {action:?} for {key} and got {reply:?}"),
     }
 }
 
@@ -165,7 +164,7 @@ mod tests {
             action: Action::Incr,
             invoked_ns: 1_500_000_000,
             returned_ns: 1_600_000_000,
-            outcome: Outcome::Ok(Answer::Number(7)),
+            outcome: Outcome::Ok(Response::Number(7)),
         };
         let problem = contradiction(&[add(3), add(4)]);
         assert_eq!(problem.title, "Contradictory replies for the key c:1");

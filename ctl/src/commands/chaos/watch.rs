@@ -14,7 +14,7 @@ use crate::local::status;
 
 const EVERY: Duration = Duration::from_millis(250);
 /// Timeout for a status request. A frozen node never responds, and must not delay the next sample.
-const ANSWERS_WITHIN: Duration = Duration::from_millis(200);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Callback that displays a sample. It receives the status of each node that responded, the
 /// cumulative client counters, the counts since the previous sample, and the seconds since that
@@ -59,11 +59,11 @@ async fn watch(
         ticks.tick().await;
         let status_requests: Vec<_> = nodes
             .iter()
-            .map(|address| tokio::spawn(timeout(ANSWERS_WITHIN, status(*address))))
+            .map(|address| tokio::spawn(timeout(RESPONSE_TIMEOUT, status(*address))))
             .collect();
         let mut statuses = Vec::new();
-        for answer in status_requests {
-            statuses.push(answer.await.expect("status requests do not panic").ok().flatten());
+        for response in status_requests {
+            statuses.push(response.await.expect("status requests do not panic").ok().flatten());
         }
         let at_s = stats.elapsed().as_secs_f64();
         let counts = stats.interval();

@@ -72,11 +72,11 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
 async fn pages(host: &Host, routes: &Routes) -> Vec<Item> {
     let mut items = Vec::new();
     for (name, page) in [("status.json", "/status"), ("metrics.txt", "/metrics")] {
-        let answer = monitoring::http::get(&routes.to(host), page, PAGE_WITHIN).await;
-        let (text, problem) = match answer {
-            Ok(answer) if answer.code == 200 => (answer.text, None),
-            Ok(answer) => {
-                (answer.text, Some(format!("the node responded with HTTP {}", answer.code)))
+        let response = monitoring::http::get(&routes.to(host), page, PAGE_WITHIN).await;
+        let (text, problem) = match response {
+            Ok(response) if response.code == 200 => (response.text, None),
+            Ok(response) => {
+                (response.text, Some(format!("the node responded with HTTP {}", response.code)))
             }
             Err(error) => (String::new(), Some(error.to_string())),
         };

@@ -16,7 +16,7 @@ use crate::job::Context;
 
 /// The first local port to try for the tunnel. `paxosctl run` uses ports starting at 7379.
 const TUNNEL_PORT: u16 = 17_381;
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether this machine can open a node's status page, ordered from best to worst.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +25,7 @@ enum Access {
     /// Holds this machine's address as the node sees it. Behind NAT, only the node knows that
     /// address.
     Forbidden(IpAddr),
-    NoAnswer,
+    NoResponse,
 }
 
 /// Probes the status pages of `hosts`, and prints how to open the most accessible one.
@@ -92,13 +92,13 @@ pub async fn run_tunnel(context: &Context, inventory: &Inventory, service: &str)
 /// Probes a node's status endpoint. The body of a 403 response starts with this machine's IP
 /// address.
 async fn access(address: &str) -> Access {
-    match http::get(address, "/status", ANSWER_WITHIN).await {
-        Ok(answer) if answer.code == 403 => {
-            let first_word = answer.text.split(' ').next().unwrap_or_default();
-            first_word.parse().map_or(Access::NoAnswer, Access::Forbidden)
+    match http::get(address, "/status", RESPONSE_TIMEOUT).await {
+        Ok(response) if response.code == 403 => {
+            let first_word = response.text.split(' ').next().unwrap_or_default();
+            first_word.parse().map_or(Access::NoResponse, Access::Forbidden)
         }
-        Ok(answer) if answer.code == 200 => Access::Allowed,
-        _ => Access::NoAnswer,
+        Ok(response) if response.code == 200 => Access::Allowed,
+        _ => Access::NoResponse,
     }
 }
 

@@ -120,23 +120,23 @@ mod tests {
 
     #[test]
     fn missing_slots_at_the_end_are_not_called_saved() {
-        let said = intact_report().explain("x.paxos", None);
-        assert!(said.contains("all data of n3, up to slot 499."), "{said}");
-        assert!(said.contains("after slot 499, if there were any."), "{said}");
+        let output = intact_report().explain("x.paxos", None);
+        assert!(output.contains("all data of n3, up to slot 499."), "{output}");
+        assert!(output.contains("after slot 499, if there were any."), "{output}");
         let merged = Merged { below: 1_000, missing: 503, missing_last: 500, ..Merged::default() };
-        let said = Report { merged, ..intact_report() }.explain("x.paxos", None);
-        assert!(said.contains("the usable data of n3, up to slot 499."), "{said}");
+        let output = Report { merged, ..intact_report() }.explain("x.paxos", None);
+        assert!(output.contains("the usable data of n3, up to slot 499."), "{output}");
         let lost = "after slot 499 (at least 500 slots), and the writes in 3 earlier slots.";
-        assert!(said.contains(lost), "{said}");
+        assert!(output.contains(lost), "{output}");
     }
 
     #[test]
     fn unreadable_file_is_named_even_if_no_slot_is_known_to_be_missing() {
         let corrupt_disks = vec![("n3".to_owned(), "segment-1".to_owned())];
-        let said = Report { corrupt_disks, ..intact_report() }.explain("x.paxos", None);
+        let output = Report { corrupt_disks, ..intact_report() }.explain("x.paxos", None);
         assert!(
-            said.contains("Unreadable on n3: segment-1") && !said.contains("all data"),
-            "{said}"
+            output.contains("Unreadable on n3: segment-1") && !output.contains("all data"),
+            "{output}"
         );
     }
 }

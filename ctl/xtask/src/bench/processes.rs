@@ -115,7 +115,7 @@ pub(super) async fn until_ready<T>(
     let poll = Poll::within(START_WITHIN, Duration::from_millis(50));
     loop {
         match ask().await {
-            Ok(answer) => return Ok(answer),
+            Ok(response) => return Ok(response),
             Err(_) if poll.next_try().await => {}
             Err(cause) => {
                 let doing = format!("{name} is not ready after {START_WITHIN:?}");

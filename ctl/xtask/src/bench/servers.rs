@@ -161,9 +161,9 @@ impl Running {
         let ask = |request| node.admin(&request).map_err(|error| error.to_string());
         ask(Request::ScrubSlowly)?;
         let result = work.await;
-        let answer: serde_json::Value = serde_json::from_str(&ask(Request::Scrub)?)?;
+        let response: serde_json::Value = serde_json::from_str(&ask(Request::Scrub)?)?;
         while node.status().await.and_then(|it| it.scrub).ok_or("the leader exited")?.finished_count
-            < answer["finished_count"].as_u64().unwrap_or(0)
+            < response["finished_count"].as_u64().unwrap_or(0)
         {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

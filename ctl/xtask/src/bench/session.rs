@@ -337,7 +337,7 @@ async fn observe(
     let measured = on_own_thread(work).await?;
     let used = Usage::of(&running.pids).since(before);
     let syncs = running.sync_count().await.zip(syncs_before).map(|(now, then)| now - then);
-    let commands = measured.answered.max(1) as f64;
+    let commands = measured.completed.max(1) as f64;
     let percentile_ms = |percent| measured.latencies.percentile(percent).as_secs_f64() * 1e3;
     let p99_ms = |of: &Latencies| (of.count() > 0).then(|| of.percentile(99.0).as_secs_f64() * 1e3);
     Ok(Load {

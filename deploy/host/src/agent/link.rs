@@ -19,7 +19,7 @@ use crate::failure::{Context, Result, fail};
 use crate::files::real_path;
 use crate::protocol::{Deployment, FailedDeployment, UnconfirmedDeployment};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const MESSAGE_BYTES_MAX: u64 = 64 << 10;
 
 /// A request to the agent. An agent from an older release may still be running, so changes to the
@@ -80,7 +80,7 @@ pub(crate) struct Running {
 
 /// The agent's response. Keeps the connection open until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct AgentResponse {
     pub(crate) report: Report,
     _stream: UnixStream,
 }
@@ -99,7 +99,7 @@ pub(super) fn address(deploy_dir: &Path) -> io::Result<SocketAddr> {
 
 /// Sends a request to the agent, which must be running as `uid`. Returns `None` if no agent is
 /// running.
-pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<Answer>> {
+pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<AgentResponse>> {
     let doing = "reach the host agent";
     let stream = match connect(deploy_dir) {
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => return Ok(None),
@@ -129,7 +129,7 @@ pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<
         Ok(0) | Err(_) => Ok(None),
         Ok(_) => {
             let report = serde_json::from_str(&line).cannot("read the host agent's response")?;
-            Ok(Some(Answer { report, _stream: stream }))
+            Ok(Some(AgentResponse { report, _stream: stream }))
         }
     }
 }
@@ -139,8 +139,8 @@ pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<
 fn connect(deploy_dir: &Path) -> io::Result<UnixStream> {
     let (family, flags) = (AddressFamily::UNIX, SocketFlags::CLOEXEC);
     let socket = rustix::net::socket_with(family, SocketType::STREAM, flags, None)?;
-    set_socket_timeout(&socket, Timeout::Send, Some(ANSWER_WITHIN))?;
-    set_socket_timeout(&socket, Timeout::Recv, Some(ANSWER_WITHIN))?;
+    set_socket_timeout(&socket, Timeout::Send, Some(RESPONSE_TIMEOUT))?;
+    set_socket_timeout(&socket, Timeout::Recv, Some(RESPONSE_TIMEOUT))?;
     rustix::net::connect(
         &socket,
         &SocketAddrUnix::new_abstract_name(name(deploy_dir).as_bytes())?,

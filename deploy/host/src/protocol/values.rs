@@ -242,7 +242,10 @@ pub enum Data {
     /// The data cannot be read right now, for example because of its permissions.
     NotNow { why: String },
     /// `paxos-node` tried to read the data directory and failed.
-    Broken { said: String },
+    Broken {
+        #[serde(rename = "said")]
+        output: String,
+    },
 }
 
 /// How the data directory's volume compares with the one the node last ran on. The strings are
@@ -414,10 +417,11 @@ pub struct Reach {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Connection {
-    /// `answer` is what the server sent after the request for `/status`.
+    /// `response` is what the server sent after the request for `/status`.
     Accepted {
         took_us: u64,
-        answer: String,
+        #[serde(rename = "answer")]
+        response: String,
     },
     Refused {
         took_us: u64,

@@ -184,7 +184,7 @@ fn two_clusters_of_one_account_change_the_crontab_at_once() {
     for _ in 0..2 {
         one.send(SetUp(host.setup()), &[]);
         two.send(SetUp(host.setup()), &[]);
-        assert_eq!([one.answer(), two.answer()], [Ok(Boot::Cron), Ok(Boot::Cron)]);
+        assert_eq!([one.response(), two.response()], [Ok(Boot::Cron), Ok(Boot::Cron)]);
         assert_eq!(host.read("crontab").lines().count(), 3, "{}", host.read("crontab"));
     }
     assert_eq!(one.ask(SURVEY).supervisor.boot, Boot::Cron);

@@ -15,7 +15,7 @@ fn partial_or_corrupt_copy_replaces_no_file() {
     let (mut serve, good) = (host.locked(), binary("good"));
     serve.put(Place::Release, &good).unwrap();
     serve.send(put(&good), &binary("evil"));
-    let failure = serve.answer::<()>().unwrap_err();
+    let failure = serve.response::<()>().unwrap_err();
     assert!(failure.to_string().contains("its digest is"), "{failure}");
     serve.send(put(&good), &good[..100]);
     serve.await_end();

@@ -225,9 +225,9 @@ fn another_account_can_neither_control_nor_impersonate_the_agent() {
     let address = agent_socket(&host);
     let order = move || {
         let mut stream = UnixStream::connect_addr(&address).unwrap();
-        let (_, mut answer) = (writeln!(stream, "\"Stop\""), String::new());
-        let _ = BufReader::new(stream).read_line(&mut answer);
-        answer
+        let (_, mut response) = (writeln!(stream, "\"Stop\""), String::new());
+        let _ = BufReader::new(stream).read_line(&mut response);
+        response
     };
     assert_eq!(as_account(OUTSIDER, order).join().unwrap(), "");
     assert!(serve.ask(Stop).was_running);

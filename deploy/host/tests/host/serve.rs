@@ -30,7 +30,7 @@ impl Serve {
         self.child.stdin.as_ref().unwrap().write_all(&[line.as_bytes(), bytes].concat()).unwrap();
     }
 
-    pub(crate) fn answer<T: DeserializeOwned>(&mut self) -> Result<T, Failure> {
+    pub(crate) fn response<T: DeserializeOwned>(&mut self) -> Result<T, Failure> {
         loop {
             let mut line = String::new();
             self.from.read_line(&mut line).unwrap();
@@ -38,19 +38,19 @@ impl Serve {
                 Frame::Data { bytes, .. } => {
                     (&mut self.from).take(bytes as u64).read_to_end(&mut self.data).unwrap();
                 }
-                Frame::Done(answer) => return Ok(answer),
+                Frame::Done(response) => return Ok(response),
                 Frame::Failed(failure) => return Err(failure),
             }
         }
     }
 
-    pub(crate) fn try_ask<R: Request>(&mut self, request: R) -> Result<R::Answer, Failure> {
+    pub(crate) fn try_ask<R: Request>(&mut self, request: R) -> Result<R::Response, Failure> {
         self.send(request, &[]);
-        self.answer()
+        self.response()
     }
 
     #[track_caller]
-    pub(crate) fn ask<R: Request>(&mut self, request: R) -> R::Answer {
+    pub(crate) fn ask<R: Request>(&mut self, request: R) -> R::Response {
         self.try_ask(request).unwrap()
     }
 
@@ -66,7 +66,7 @@ impl Serve {
     pub(crate) fn put(&mut self, place: Place, bytes: &[u8]) -> Result<(), Failure> {
         let digest = digest::of_bytes(bytes);
         self.send(Put { place, bytes: bytes.len() as u64, digest }, bytes);
-        self.answer()
+        self.response()
     }
 
     pub(crate) fn lock(&mut self, who: &str) -> Result<(), Failure> {

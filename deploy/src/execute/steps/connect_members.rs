@@ -41,7 +41,7 @@ pub(super) async fn connect_lost(run: &Run<'_>, readings: &[(Member, NodeReport)
                     guide_entry.name
                 )
             }
-            Err(said) => format!("rejected the address of {}: {said}", guide_entry.name),
+            Err(reason) => format!("rejected the address of {}: {reason}", guide_entry.name),
         };
         run.progress.step(&member.host.name, text);
     }
@@ -110,7 +110,7 @@ async fn introduce(to: &Member, peer: &MemberConfig, address: &str) -> Result<Re
         public_key: peer.public_key.clone(),
         addresses: Addresses::new(address, &peer.client, &peer.http),
     });
-    Ok(admin::request(to, &meet).await?.map(drop).map_err(|rejection| rejection.said))
+    Ok(admin::request(to, &meet).await?.map(drop).map_err(|rejection| rejection.message))
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use crate::reach::route::{Port, Routes};
 const RTT_WARN_MS: f64 = 20.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum PortState {
     Open,
     Closed,
     Blocked,
@@ -36,7 +36,7 @@ struct Attempt {
     /// The id of the target host.
     to: u32,
     port: u16,
-    answer: Answer,
+    state: PortState,
     took_ms: Option<f64>,
 }
 
@@ -47,9 +47,9 @@ struct OwnAttempt {
     port: Port,
     /// The `host:port` that this machine's route uses.
     address: String,
-    answer: Answer,
+    state: PortState,
     /// The result at `advertise`, which may be a different address.
-    advertised: Answer,
+    advertised: PortState,
 }
 
 #[derive(Debug, Default)]
@@ -92,8 +92,8 @@ pub(crate) async fn blocked_peer_ports(inventory: &Inventory, fleet: &Fleet) -> 
 pub async fn are_blocked(addresses: Vec<String>) -> bool {
     let targets = addresses.into_iter().map(|address| target(address, 1)).collect();
     let connections = connect_from_here(targets).await;
-    let answers = Vec::from_iter(connections.iter().map(Answer::of));
-    answers.contains(&Answer::Blocked) && !answers.contains(&Answer::Open)
+    let states = Vec::from_iter(connections.iter().map(PortState::of));
+    states.contains(&PortState::Blocked) && !states.contains(&PortState::Open)
 }
 
 pub(crate) async fn connect_from_here(targets: Vec<Target>) -> Vec<Connection> {
@@ -170,20 +170,20 @@ async fn try_from_here(inventory: &Inventory, fleet: &Fleet, port: Port) -> Vec<
         addresses.dedup();
         let tried =
             connect_from_here(addresses.into_iter().map(|it| target(it, 1)).collect()).await;
-        let answer = Answer::of(&tried[0]);
-        let advertised = tried.get(1).map_or(answer, Answer::of);
-        OwnAttempt { to: host.id, port, address, answer, advertised }
+        let state = PortState::of(&tried[0]);
+        let advertised = tried.get(1).map_or(state, PortState::of);
+        OwnAttempt { to: host.id, port, address, state, advertised }
     };
     let hosts = fleet.members.iter().map(|member| &*member.host);
     join_all(hosts.map(&attempt)).await
 }
 
-impl Answer {
-    fn of(connection: &Connection) -> Answer {
+impl PortState {
+    fn of(connection: &Connection) -> PortState {
         match connection {
-            Connection::Accepted { .. } => Answer::Open,
-            Connection::Refused { .. } => Answer::Closed,
-            Connection::Blocked => Answer::Blocked,
+            Connection::Accepted { .. } => PortState::Open,
+            Connection::Refused { .. } => PortState::Closed,
+            Connection::Blocked => PortState::Blocked,
         }
     }
 }
@@ -196,7 +196,13 @@ impl Attempt {
             }
             Connection::Blocked => None,
         };
-        Attempt { from: from.to_owned(), to: to.id, port, answer: Answer::of(connection), took_ms }
+        Attempt {
+            from: from.to_owned(),
+            to: to.id,
+            port,
+            state: PortState::of(connection),
+            took_ms,
+        }
     }
 }
 
@@ -221,11 +227,11 @@ fn sources(attempts: &[&Attempt], others: &[&Attempt]) -> String {
 impl Network {
     /// Returns true if no firewall interfered. A refused connection is normal if nothing is
     /// listening.
-    fn has_reached(&self, host: &Host, port: u16, answer: Answer) -> bool {
-        match answer {
-            Answer::Open => true,
-            Answer::Closed => !self.listeners.contains(&(host.id, port)),
-            Answer::Blocked => false,
+    fn has_reached(&self, host: &Host, port: u16, state: PortState) -> bool {
+        match state {
+            PortState::Open => true,
+            PortState::Closed => !self.listeners.contains(&(host.id, port)),
+            PortState::Blocked => false,
         }
     }
 
@@ -233,7 +239,7 @@ impl Network {
     /// blocked.
     fn reached_and_blocked(&self, host: &Host, port: u16) -> (Vec<&Attempt>, Vec<&Attempt>) {
         let attempts = self.attempts.iter().filter(|it| it.to == host.id && it.port == port);
-        attempts.partition(|attempt| self.has_reached(host, port, attempt.answer))
+        attempts.partition(|attempt| self.has_reached(host, port, attempt.state))
     }
 
     /// Reports the round-trip time between each pair of hosts. Only the longest one can be a
@@ -286,7 +292,7 @@ impl Network {
         let (port, address) = (attempt.port.number(host), &attempt.address);
         let port_finding =
             |result, text| finding(&host.name, result, format!("the {name} port {port} {text}"));
-        if !self.has_reached(host, port, attempt.answer) {
+        if !self.has_reached(host, port, attempt.state) {
             let (reached, blocked) = self.reached_and_blocked(host, port);
             let also_blocked = if blocked.is_empty() {
                 String::new()
@@ -314,7 +320,7 @@ impl Network {
 /// Suggests how to make a port reachable from this machine.
 fn remedy(host: &Host, attempt: &OwnAttempt) -> &'static str {
     let tried_public_address = attempt.address != attempt.port.advertised(host);
-    if tried_public_address && attempt.answer == Answer::Closed && !host.listen.is_unspecified() {
+    if tried_public_address && attempt.state == PortState::Closed && !host.listen.is_unspecified() {
         "remove `listen` from the inventory, so that the node listens on all addresses, including \
          the public one"
     } else if !tried_public_address && (host.address != host.advertise || !host.ssh.jump.is_empty())
@@ -343,14 +349,14 @@ mod tests {
         n1: &Host,
         listens: bool,
         other: (u16, Connection),
-        here: Option<Answer>,
+        here: Option<PortState>,
     ) -> String {
         let (port, connection) = other;
         let mut network = Network::default();
         network.listeners.extend(listens.then_some((1, port)));
         network.attempts.push(Attempt::new("n2", n1, port, &connection));
         let (port, address) = (Port::Client, n1.client_endpoint());
-        let own = |answer| OwnAttempt { to: 1, port, address, answer, advertised: answer };
+        let own = |state| OwnAttempt { to: 1, port, address, state, advertised: state };
         network.from_here.extend(here.map(own));
         let mut all = [network.round_trips(&[n1], false), network.public_ports(n1)].concat();
         all.extend(network.peer_port(n1).into_iter().chain(network.untried));
@@ -360,9 +366,9 @@ mod tests {
 
     #[test]
     fn blocked_port_is_told_from_a_closed_one() {
-        use Answer::{Blocked, Closed, Open};
+        use PortState::{Blocked, Closed, Open};
         let (peer, client) = ("Fail the peer port 7380", "Warn the client port 6379");
-        let open = |took_us| Connection::Accepted { took_us, answer: String::new() };
+        let open = |took_us| Connection::Accepted { took_us, response: String::new() };
         let (closed, blocked) = (|| Connection::Refused { took_us: 400 }, || Connection::Blocked);
         for (listens, other, here, expected, from) in [
             (false, (7380, closed()), Some(Closed), "", ""),
@@ -374,27 +380,26 @@ mod tests {
             (true, (6379, open(1)), Some(Closed), client, "from this machine"),
             (true, (6379, blocked()), Some(Open), "", ""),
         ] {
-            let said = problems(&host(1), listens, other.clone(), here);
-            assert_eq!(said.is_empty(), expected.is_empty(), "{other:?}: {said}");
-            assert!(said.starts_with(expected) && said.contains(from), "{other:?}: {said}");
+            let output = problems(&host(1), listens, other.clone(), here);
+            assert_eq!(output.is_empty(), expected.is_empty(), "{other:?}: {output}");
+            assert!(output.starts_with(expected) && output.contains(from), "{other:?}: {output}");
         }
     }
 
     #[test]
     fn remedy_depends_on_the_route_of_this_machine() {
-        use Answer::{Blocked, Closed, Open};
+        use PortState::{Blocked, Closed, Open};
         let cloud = Host { address: "192.0.2.1".to_owned(), ..host(1) };
         let narrow = Host { listen: [10, 0, 0, 1].into(), ..cloud.clone() };
         let network = Network { listeners: vec![(1, 6379)], ..Network::default() };
-        for (host, address, answer, words) in [
+        for (host, address, state, words) in [
             (&cloud, "192.0.2.1:6379", Open, "Run Sentinel and Cluster clients in"),
             (&cloud, "192.0.2.1:6379", Closed, "open it in the firewall"),
             (&narrow, "192.0.2.1:6379", Closed, "remove `listen`"),
             (&cloud, "10.0.0.1:6379", Blocked, "connect this machine to the hosts' network"),
         ] {
             let address = address.to_owned();
-            let own =
-                OwnAttempt { to: 1, port: Port::Client, address, answer, advertised: Blocked };
+            let own = OwnAttempt { to: 1, port: Port::Client, address, state, advertised: Blocked };
             let Finding { result, message, .. } = network.public_port(host, &own);
             assert!(result == Outcome::Warn && message.to_string().contains(words), "{message}");
         }
@@ -404,6 +409,6 @@ mod tests {
     fn node_for_local_clients_gets_no_warning() {
         let n1 = Host { listen: [127, 0, 0, 1].into(), ..host(1) };
         let refused = (6379, Connection::Refused { took_us: 1 });
-        assert_eq!(problems(&n1, true, refused, Some(Answer::Closed)), "");
+        assert_eq!(problems(&n1, true, refused, Some(PortState::Closed)), "");
     }
 }

@@ -39,14 +39,14 @@ impl<N: Node> Nodes<N> {
         }
         let count = async |node: &N| {
             let asking = count_at(node, users, self.retry_timeout.min(COUNT_WITHIN / 2));
-            let answer = tokio::time::timeout(COUNT_WITHIN, asking).await;
-            answer.unwrap_or_else(|_| {
+            let response = tokio::time::timeout(COUNT_WITHIN, asking).await;
+            response.unwrap_or_else(|_| {
                 Err(Error::new(Kind::Unavailable, "the host is not responding"))
             })
         };
-        let answers = join_all(self.all.iter().map(&count)).await;
-        for (node, answer) in self.all.iter().zip(answers) {
-            match answer {
+        let responses = join_all(self.all.iter().map(&count)).await;
+        for (node, response) in self.all.iter().zip(responses) {
+            match response {
                 Ok(counts) => {
                     for (fingerprint, count) in counts {
                         *total.counts.entry(fingerprint).or_default() += u64::from(count);
@@ -74,7 +74,7 @@ async fn count_at(
         match count_once(node, users).await {
             Err(_) if node.is_stopped().await => return Ok(BTreeMap::new()),
             Err(error) if error.kind == Kind::Unavailable && poll.next_try().await => {}
-            answer => return answer,
+            response => return response,
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::sync::{OnceCell, Semaphore};
 use super::{Node, Nodes, Users};
 use crate::error::{Error, Kind, Result};
 use crate::learn::cluster_state::{self, NodeReport};
-use crate::manage::admin::ANSWER_WITHIN;
+use crate::manage::admin::RESPONSE_TIMEOUT;
 use crate::reach::audit;
 use crate::reach::fleet::Member;
 use crate::reach::ssh::{Destination, Session};
@@ -110,7 +110,7 @@ impl Node for HostNode {
 
     async fn run(&self, arguments: Vec<String>) -> Result<Output> {
         let login = self.login.clone();
-        let request = AskNode { arguments, seconds: ANSWER_WITHIN.as_secs() };
+        let request = AskNode { arguments, seconds: RESPONSE_TIMEOUT.as_secs() };
         in_task(async move { login.member().await?.ask("query the node", request).await }).await
     }
 }
@@ -134,8 +134,8 @@ impl Nodes<HostNode> {
     pub async fn audit(&self, users: &Users, entry: &audit::Entry) -> bool {
         let write =
             async |node: &HostNode| audit::append_on(&node.login.member().await?, entry).await;
-        let answered = self.all.iter().filter(|node| node.status_in(users).is_some());
-        let mut writing: FuturesUnordered<_> = answered.map(&write).collect();
+        let responded = self.all.iter().filter(|node| node.status_in(users).is_some());
+        let mut writing: FuturesUnordered<_> = responded.map(&write).collect();
         let mut written = 0;
         while written < self.witnesses()
             && let Some(outcome) = writing.next().await

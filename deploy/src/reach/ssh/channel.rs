@@ -143,7 +143,7 @@ impl Channel {
             }
             match frame {
                 Frame::Data { total_bytes, .. } => receiver.receive(&data, total_bytes).await?,
-                Frame::Done(answer) => return Ok(Ok(answer)),
+                Frame::Done(response) => return Ok(Ok(response)),
                 Frame::Failed(failure) => return Ok(Err(failure)),
             }
             received += data.len() as u64;
@@ -235,7 +235,7 @@ mod tests {
         Channel { to, from, _child: None }.exchange(&request.into(), None, &mut Vec::new()).await
     }
 
-    async fn answer(text: &'static str) -> io::Result<Result<String, Failure>> {
+    async fn response(text: &'static str) -> io::Result<Result<String, Failure>> {
         exchange(ReadFile(TextFile::History), text.as_bytes()).await
     }
 
@@ -250,8 +250,8 @@ mod tests {
             ("{\"data\":{\"bytes\":0,\"total_bytes\":0}}\n", "a frame of 0 bytes"),
             ("{\"data\":{\"bytes\":99999999999,\"total_bytes\":0}}\n", "a frame of 99999999999"),
         ] {
-            let said = answer(text).await.unwrap_err().to_string();
-            assert!(said.contains(says) && !said.contains(['\x1b', '`']), "{said}");
+            let output = response(text).await.unwrap_err().to_string();
+            assert!(output.contains(says) && !output.contains(['\x1b', '`']), "{output}");
         }
     }
 
@@ -271,9 +271,9 @@ mod tests {
 
     #[tokio::test]
     async fn host_cannot_suggest_a_command() {
-        let done = answer("{\"done\":\"run `a` or \\u0060b\\u0060\"}\n").await.unwrap();
+        let done = response("{\"done\":\"run `a` or \\u0060b\\u0060\"}\n").await.unwrap();
         assert_eq!(done.unwrap(), "run 'a' or 'b'");
-        let failed = answer("{\"failed\":{\"Other\":\"run `a`\"}}\n").await.unwrap();
+        let failed = response("{\"failed\":{\"Other\":\"run `a`\"}}\n").await.unwrap();
         assert_eq!(failed, Err(Failure::Other("run 'a'".to_owned())));
     }
 

@@ -27,11 +27,11 @@ const NEEDS_ROOT: u8 = 77;
 /// Number of lines that a login profile may consume before our command.
 const LINES_FOR_PROFILE: usize = 8;
 /// Timeout for a response from the host. Some hosts take seconds to start a shell.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const LINE_BYTES_MAX: u64 = 256 << 10;
 /// Maximum number of responses in one dialog. A well-behaved host asks for root, for a few
 /// passwords, and for the binary once per temporary directory.
-const ANSWERS_MAX: usize = 14;
+const RESPONSES_MAX: usize = 14;
 
 /// Returns the command that ssh passes to the login shell. It runs the first line of stdin that
 /// starts with `mark` and never reads another, because the rest of stdin is data, which must not be
@@ -56,8 +56,8 @@ pub(super) struct Loader<'a, To, From> {
     to: &'a mut To,
     from: &'a mut From,
     /// The most recent output lines without a marker, which explain why a command failed.
-    said: String,
-    has_answered: bool,
+    output: String,
+    has_responded: bool,
     uses_sudo: bool,
     /// Held while sudo checks passwords.
     turn: Option<Turn<'a>>,
@@ -75,8 +75,8 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
             mark,
             to,
             from,
-            said: String::new(),
-            has_answered: false,
+            output: String::new(),
+            has_responded: false,
             uses_sudo: false,
             turn: None,
         }
@@ -95,9 +95,9 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         let lines = "\n".repeat(LINES_FOR_PROFILE) + &self.command(sudo_mode);
         self.send(lines.as_bytes()).await?;
         let mut to_upload = None;
-        for _ in 0..ANSWERS_MAX {
-            let answer = self.next_answer().await?;
-            match Vec::from_iter(answer.split_whitespace())[..] {
+        for _ in 0..RESPONSES_MAX {
+            let response = self.next_response().await?;
+            match Vec::from_iter(response.split_whitespace())[..] {
                 ["needs-root"] if may_use_sudo => self.uses_sudo = true,
                 ["sudo-refuses"] if self.uses_sudo && self.turn.is_none() => {
                     self.take_turn().await?
@@ -105,8 +105,8 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
                 ["password"] => {
                     let Some(turn) = &mut self.turn else { break };
                     let password =
-                        turn.answer().await.map_err(|it| it.explain(self.destination))?;
-                    self.said.clear();
+                        turn.next_password().await.map_err(|it| it.explain(self.destination))?;
+                    self.output.clear();
                     self.send(format!("{password}\n").as_bytes()).await?;
                 }
                 ["found", arch, ref digest @ ..] => {
@@ -134,7 +134,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         }
         Err(match self.uses_sudo {
             true => self.sudo_error(),
-            false => self.error(Kind::Remote).because(&self.said).hint(
+            false => self.error(Kind::Remote).because(&self.output).hint(
                 "paxos-host needs sha256sum, and one of /tmp, /var/tmp, /dev/shm or the home \
                  directory must have free space and allow execution",
             ),
@@ -143,7 +143,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
 
     /// Lets the shell retry sudo, if sudo only needs a password and the user has typed one.
     async fn take_turn(&mut self) -> Result<()> {
-        let turn = match SudoFailure::of(&std::mem::take(&mut self.said)) {
+        let turn = match SudoFailure::of(&std::mem::take(&mut self.output)) {
             SudoFailure::NeedsPassword => Turn::take(self.destination).await,
             failure => Err(failure),
         };
@@ -178,31 +178,32 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
     /// A failed write is not treated as an error, because the host's response explains the failure
     /// better.
     async fn send(&mut self, bytes: &[u8]) -> Result<()> {
-        let within = ANSWER_WITHIN + Duration::from_secs(bytes.len() as u64 / BYTES_PER_SECOND_MIN);
+        let within =
+            RESPONSE_TIMEOUT + Duration::from_secs(bytes.len() as u64 / BYTES_PER_SECOND_MIN);
         let sent = timeout(within, self.to.write_all(bytes)).await;
         sent.map(drop).map_err(|_| self.timeout_error(within))
     }
 
     /// Returns the next marked line with its marker stripped, or the greeting from `paxos-host`.
-    async fn next_answer(&mut self) -> Result<String> {
-        let deadline = Instant::now() + ANSWER_WITHIN;
+    async fn next_response(&mut self) -> Result<String> {
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         loop {
             let read = timeout_at(deadline, read_line(self.from, LINE_BYTES_MAX)).await;
-            let read = read.map_err(|_| self.timeout_error(ANSWER_WITHIN))?;
+            let read = read.map_err(|_| self.timeout_error(RESPONSE_TIMEOUT))?;
             let line = read.map_err(|cause| self.error(Kind::Ssh).because(cause))?;
             let Some(line) = line else { return Err(self.closed_error()) };
             if line.starts_with(GREETING) {
                 return Ok(line);
             }
-            if let Some((_, answer)) = line.split_once(self.mark) {
+            if let Some((_, response)) = line.split_once(self.mark) {
                 // Output before the first response comes from the profile, not from our commands.
-                if !self.has_answered {
-                    self.has_answered = true;
-                    self.said.clear();
+                if !self.has_responded {
+                    self.has_responded = true;
+                    self.output.clear();
                 }
-                return Ok(answer.to_owned());
+                return Ok(response.to_owned());
             }
-            self.said = last_lines(&format!("{}\n{line:.500}", self.said), 4);
+            self.output = last_lines(&format!("{}\n{line:.500}", self.output), 4);
         }
     }
 
@@ -213,7 +214,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
     fn timeout_error(&self, within: Duration) -> Error {
         let error =
             self.error(Kind::Ssh).because(format!("the host did not respond within {within:?}"));
-        error.hint(match self.has_answered {
+        error.hint(match self.has_responded {
             true => "check the host and the network, then run the command again",
             false => {
                 "check the host and the network. If the login profile reads stdin, for example in \
@@ -226,14 +227,14 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
     /// response.
     fn closed_error(&self) -> Error {
         let error = self.error(Kind::Ssh);
-        if self.has_answered {
+        if self.has_responded {
             return error
                 .because("the ssh connection was lost")
                 .hint("check the host and the network, then run the command again");
         }
         error
             .because("this account's login shell did not run the command")
-            .because(&self.said)
+            .because(&self.output)
             .hint(
                 "log in with ssh to see the reason. The account needs a normal login shell \
              (`usermod --shell /bin/sh USER`, as root on the host), and its profile must not exit \
@@ -242,7 +243,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
     }
 
     fn sudo_error(&mut self) -> Error {
-        let failure = SudoFailure::of(&self.said);
+        let failure = SudoFailure::of(&self.output);
         if let (SudoFailure::WrongPassword, Some(turn)) = (&failure, &mut self.turn) {
             turn.record_rejection();
         }

@@ -13,9 +13,9 @@ const LOG_CHARS_MAX: usize = 4 << 10;
 
 /// Returns ssh's error output, or the reason why it could not be run.
 pub(super) fn reason(error: &openssh::Error) -> String {
-    let said = std::error::Error::source(error).unwrap_or(error).to_string();
+    let output = std::error::Error::source(error).unwrap_or(error).to_string();
     // Backticks mark the commands that `paxosctl` suggests, and this text may come from the host.
-    said.chars().take(LOG_CHARS_MAX).collect::<String>().replace('`', "'")
+    output.chars().take(LOG_CHARS_MAX).collect::<String>().replace('`', "'")
 }
 
 pub(super) fn cannot_run(destination: &Destination, cause: &io::Error) -> Error {
@@ -54,8 +54,8 @@ pub(super) fn changed_key(destination: &Destination) -> Error {
 }
 
 /// Determines the reason for a failed login from ssh's log.
-fn classify(said: &str) -> LoginFailure {
-    let says = |texts: &[&str]| texts.iter().any(|text| said.contains(text));
+fn classify(output: &str) -> LoginFailure {
+    let says = |texts: &[&str]| texts.iter().any(|text| output.contains(text));
     if says(&[CHANGED_KEY]) {
         LoginFailure::ChangedKey
     } else if says(&["Host key verification failed", "host key is known"]) {
@@ -69,14 +69,14 @@ fn classify(said: &str) -> LoginFailure {
     }
 }
 
-/// Returns the error for a failed login. `said` is ssh's log.
-pub(super) fn explain(destination: &Destination, said: &str) -> Error {
-    let said = useful_lines(said);
+/// Returns the error for a failed login. `output` is ssh's log.
+pub(super) fn explain(destination: &Destination, output: &str) -> Error {
+    let output = useful_lines(output);
     let name = &destination.name;
-    let failure = classify(&said);
-    let error = connect_error(destination, failure).because(&said);
+    let failure = classify(&output);
+    let error = connect_error(destination, failure).because(&output);
     match failure {
-        LoginFailure::ChangedKey => changed_key(destination).because(&said),
+        LoginFailure::ChangedKey => changed_key(destination).because(&output),
         LoginFailure::UnknownKey => {
             error.because("the host's ssh key is not yet known on this machine").hint(message!(
                 "run ",
@@ -93,7 +93,7 @@ pub(super) fn explain(destination: &Destination, said: &str) -> Error {
         LoginFailure::Slow => error.hint(unreachable_hint(destination)).and_hint(
             "if a `ProxyCommand` is slow or waits for your input, raise `ssh.connect_timeout` in the inventory",
         ),
-        LoginFailure::Unreachable if said.contains("Bad owner or permissions") => {
+        LoginFailure::Unreachable if output.contains("Bad owner or permissions") => {
             error.hint("ssh rejects configuration files that others can write to: run `chmod go-w` on the \
                  file")
         }
@@ -107,16 +107,16 @@ pub(super) fn explain(destination: &Destination, said: &str) -> Error {
 }
 
 /// Returns the lines of ssh's log that explain the failure.
-fn useful_lines(said: &str) -> String {
+fn useful_lines(output: &str) -> String {
     const NOISE: [&str; 3] = ["@@@", "debug", "Warning: Permanently added"];
     const OF_CHANGED_KEY: [&str; 4] =
         [CHANGED_KEY, "SHA256:", "Offending", "Host key verification failed"];
-    let has_changed = said.contains(CHANGED_KEY);
+    let has_changed = output.contains(CHANGED_KEY);
     let is_useful = |line: &&str| match has_changed {
         true => OF_CHANGED_KEY.iter().any(|text| line.contains(text)),
         false => !line.is_empty() && !NOISE.iter().any(|noise| line.starts_with(noise)),
     };
-    let lines = said.lines().map(str::trim).filter(is_useful);
+    let lines = output.lines().map(str::trim).filter(is_useful);
     lines.map(|line| line.trim_matches(['@', ' '])).collect::<Vec<_>>().join("\n")
 }
 
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn log_of_ssh_gives_the_reason_for_a_failed_login() {
         use LoginFailure::{ChangedKey, Rejected, Slow, UnknownKey, Unreachable};
-        for (said, failure) in [
+        for (output, failure) in [
             ("ops@10.0.0.1: Permission denied (publickey).", Rejected),
             ("Host key verification failed.", UnknownKey),
             ("No ED25519 host key is known for 10.0.0.1", UnknownKey),
@@ -136,7 +136,7 @@ mod tests {
             ("Connection timed out during banner exchange", Slow),
             ("connect to host 10.0.0.1 port 22: Connection timed out", Unreachable),
         ] {
-            assert_eq!(classify(said), failure, "{said}");
+            assert_eq!(classify(output), failure, "{output}");
         }
     }
 }

@@ -56,7 +56,7 @@ pub(crate) struct Absence<'a> {
 }
 
 impl Absence<'_> {
-    pub(crate) async fn ask<R: Request>(&mut self, doing: &str, request: R) -> Result<R::Answer> {
+    pub(crate) async fn ask<R: Request>(&mut self, doing: &str, request: R) -> Result<R::Response> {
         self.session
             .exchange_on(&mut self.link, doing, request, None, &mut Collector::expecting_no_data())
             .await
@@ -116,7 +116,7 @@ impl Session {
     }
 
     /// Sends a request and returns its response. `doing` describes the action in errors.
-    pub async fn ask<R: Request>(&self, doing: &str, request: R) -> Result<R::Answer> {
+    pub async fn ask<R: Request>(&self, doing: &str, request: R) -> Result<R::Response> {
         self.exchange(doing, request, None, &mut Collector::expecting_no_data()).await
     }
 
@@ -191,7 +191,7 @@ impl Session {
         request: R,
         payload: Option<Payload<'_>>,
         receiver: &mut impl Receiver,
-    ) -> Result<R::Answer> {
+    ) -> Result<R::Response> {
         self.exchange_on(&mut *self.0.link.lock().await, doing, request, payload, receiver).await
     }
 
@@ -204,7 +204,7 @@ impl Session {
         request: R,
         payload: Option<Payload<'_>>,
         receiver: &mut impl Receiver,
-    ) -> Result<R::Answer> {
+    ) -> Result<R::Response> {
         tracing::info!(host = self.name(), "{doing}");
         let request: AnyRequest = request.into();
         // Take the channel, so that dropping this future also discards the channel and the unread
@@ -219,12 +219,12 @@ impl Session {
                 .await;
         let timeout_error =
             || io::Error::other(format!("the host did not respond within {within:?}"));
-        let answer = exchanged.unwrap_or_else(|_| Err(timeout_error())).map_err(|cause| {
+        let response = exchanged.unwrap_or_else(|_| Err(timeout_error())).map_err(|cause| {
             let error = self.error(Kind::Ssh, doing).because(cause);
             error.hint("check the host and the network, then run the command again")
         })?;
         link.channel = Some(channel);
-        answer.map_err(|failure| self.explain(doing, failure))
+        response.map_err(|failure| self.explain(doing, failure))
     }
 
     /// Converts a failure reported by the host into an error for the operator.

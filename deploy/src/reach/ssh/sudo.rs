@@ -90,7 +90,7 @@ impl<'a> Turn<'a> {
 
     /// Returns the password for sudo's next prompt. A second prompt means that the previous
     /// password was wrong.
-    pub(super) async fn answer(&mut self) -> Result<String, SudoFailure> {
+    pub(super) async fn next_password(&mut self) -> Result<String, SudoFailure> {
         if self.is_sent {
             self.record_rejection();
             let question =
@@ -125,15 +125,15 @@ pub(super) enum SudoFailure {
 impl SudoFailure {
     /// Classifies the message from sudo or sudo-rs, because their exit code is the same for all
     /// causes.
-    pub(super) fn of(said: &str) -> SudoFailure {
-        if said.contains("must have a tty") {
+    pub(super) fn of(output: &str) -> SudoFailure {
+        if output.contains("must have a tty") {
             SudoFailure::NeedsTerminal
-        } else if said.contains(" is required") {
+        } else if output.contains(" is required") {
             SudoFailure::NeedsPassword
-        } else if said.contains(" incorrect ") {
+        } else if output.contains(" incorrect ") {
             SudoFailure::WrongPassword
         } else {
-            SudoFailure::Other(said.to_owned())
+            SudoFailure::Other(output.to_owned())
         }
     }
 
@@ -161,13 +161,13 @@ impl SudoFailure {
                 .hint(format!(
                     "add the line `Defaults:{login} !requiretty` with `visudo` on the host"
                 )),
-            SudoFailure::Other(said) => {
+            SudoFailure::Other(output) => {
                 let (deploy_dir, data_dir) = (deploy_dir.display(), data_dir.display());
                 let need = match ssh.sudo {
                     Some(_) => "the ssh user is not root and must use sudo".to_owned(),
                     None => format!("the ssh user needs sudo to write to {deploy_dir} and {data_dir}"),
                 };
-                error.because(need).because(said).hint(message!(
+                error.because(need).because(output).hint(message!(
                     "allow the ssh user to run all commands with sudo, or prepare the host once \
                      with ",
                     Verb::Bootstrap.on(name)

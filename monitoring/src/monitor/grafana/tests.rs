@@ -3,7 +3,7 @@ use std::fs;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::*;
-use crate::http::server::{self, Answer, Request};
+use crate::http::server::{self, HttpResponse, Request};
 
 const OVERVIEW_PAGE: &str = "/api/dashboards/uid/paxos-cluster";
 const DETAILS_PAGE: &str = "/api/dashboards/uid/paxos-details";
@@ -17,13 +17,14 @@ fn settings() -> ComponentSettings {
 /// Runs the check against a server that returns this response for `page`, and responds like a
 /// healthy Grafana otherwise.
 async fn check_with(page: &str, code: u16, body: &str) -> Result<(), Failure> {
-    let dashboard = |text| Answer::plain(200, format!(r#"{{"meta":{{}},"dashboard":{text}}}"#));
-    let answer = |request: Request| {
+    let dashboard =
+        |text| HttpResponse::plain(200, format!(r#"{{"meta":{{}},"dashboard":{text}}}"#));
+    let response = |request: Request| {
         std::future::ready(match request.path.as_str() {
-            path if path == page => Answer::plain(code, body),
+            path if path == page => HttpResponse::plain(code, body),
             OVERVIEW_PAGE => dashboard(OVERVIEW),
             DETAILS_PAGE => dashboard(DETAILS),
-            HEALTH_PAGE => Answer::plain(200, r#"{"status":"OK"}"#),
+            HEALTH_PAGE => HttpResponse::plain(200, r#"{"status":"OK"}"#),
             path => panic!("Grafana has no endpoint {path}"),
         })
     };
@@ -31,7 +32,7 @@ async fn check_with(page: &str, code: u16, body: &str) -> Result<(), Failure> {
     let serve = async {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
-            server::serve(&mut stream, Duration::from_secs(60), &[], answer).await.unwrap();
+            server::serve(&mut stream, Duration::from_secs(60), &[], response).await.unwrap();
         }
     };
     tokio::select! {
@@ -42,8 +43,9 @@ async fn check_with(page: &str, code: u16, body: &str) -> Result<(), Failure> {
 
 #[tokio::test]
 async fn check_names_the_part_that_fails() {
-    let dashboard = |uid, answer: &str| Err(Failure::Dashboard { uid, answer: answer.to_owned() });
-    let source = |answer: &str| Err(Failure::DataSource(answer.to_owned()));
+    let dashboard =
+        |uid, response: &str| Err(Failure::Dashboard { uid, response: response.to_owned() });
+    let source = |response: &str| Err(Failure::DataSource(response.to_owned()));
     let long = format!(r#"{{"message":"{}"}}"#, "é".repeat(999));
     let table = [
         (HEALTH_PAGE, 200, r#"{"status":"OK","message":"fine"}"#, Ok(())),
@@ -66,7 +68,7 @@ async fn check_names_the_part_that_fails() {
 async fn check_fails_if_nothing_listens() {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    assert!(matches!(check(socket.local_addr().unwrap()).await, Err(Failure::NoAnswer(_))));
+    assert!(matches!(check(socket.local_addr().unwrap()).await, Err(Failure::NoResponse(_))));
 }
 
 #[test]

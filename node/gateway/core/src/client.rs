@@ -40,7 +40,7 @@ pub(crate) struct Shared {
     pub(crate) has_spare_memory: bool,
     /// The offers that clients have made to the shared upstream connections since the last flush.
     pub(crate) offers: Vec<(Key, Socket)>,
-    pub(crate) answered_count: u64,
+    pub(crate) reply_count: u64,
     /// Number of commands sent on shared upstream connections.
     pub(crate) shared_count: u64,
 }
@@ -116,7 +116,7 @@ impl Client {
         if self.phase != Phase::Open {
             return input.len();
         }
-        if self.requests.is_empty() || self.requests.unanswered_bytes() >= PAUSE_BYTES {
+        if self.requests.is_empty() || self.requests.pending_bytes() >= PAUSE_BYTES {
             self.abandonment.begin_wait(shared.now_us);
         }
         let cluster = shared.nodes.cluster();
@@ -196,8 +196,7 @@ impl Client {
         }
         // Keep reading from a client with many unread replies. Many libraries write a whole
         // pipeline before they read the first reply, and would deadlock.
-        let has_room =
-            self.requests.unanswered_bytes() < PAUSE_BYTES || unread_bytes >= PAUSE_BYTES;
+        let has_room = self.requests.pending_bytes() < PAUSE_BYTES || unread_bytes >= PAUSE_BYTES;
         // Read ahead to detect a disconnect, which is visible only after all of the client's input
         // has been read.
         let reads_ahead = rule!(PostponedClientIsRead, is_postponed && shared.has_spare_memory);
@@ -259,7 +258,7 @@ impl Client {
                     required!(ChunkWaitsForEarlierReplies, self.chunk.is_none()),
                     "a chunk was sent before the reply to an earlier command arrived"
                 );
-                self.answer(reply, shared);
+                self.forward_reply(reply, shared);
             }
             // The node declined the whole chunk, which it can do only before executing any part of
             // it.
@@ -328,11 +327,11 @@ impl Client {
     }
 
     /// Forwards the reply to the oldest pending command.
-    fn answer(&mut self, reply: &[u8], shared: &mut Shared) {
+    fn forward_reply(&mut self, reply: &[u8], shared: &mut Shared) {
         let command =
             self.requests.remove_first().expect("a sent command is kept until its reply arrives");
         shared.sockets.send(self.socket, reply);
-        shared.answered_count += 1;
+        shared.reply_count += 1;
         self.abandonment.begin_wait(shared.now_us);
         self.first_sent_us = None;
         self.sharing = Sharing::No;
@@ -349,7 +348,7 @@ impl Client {
         match self.chunk.as_mut().expect("a chunk is in flight").note_reply() {
             Receipt::New => {
                 self.abandonment.note_write(shared.now_us, &mut shared.sockets);
-                self.answer(reply, shared);
+                self.forward_reply(reply, shared);
             }
             Receipt::Needless => {}
             Receipt::Invalid => self.close(Some(Reason::UnknownOutcome), shared),

@@ -63,7 +63,7 @@ impl Condition {
         matches!(self, Condition::Leads | Condition::Follows)
     }
 
-    pub(crate) fn answers(&self) -> bool {
+    pub(crate) fn is_responding(&self) -> bool {
         self.serves() || *self == Condition::CannotServe
     }
 }

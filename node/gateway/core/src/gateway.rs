@@ -38,7 +38,7 @@ pub struct Stats {
     pub moving_count: usize,
     pub memory_bytes: usize,
     /// Number of commands that received a reply since startup.
-    pub answered_count: u64,
+    pub reply_count: u64,
     /// Number of commands sent on shared upstream connections since startup.
     pub shared_count: u64,
     pub shared_link_count: usize,
@@ -76,7 +76,7 @@ impl Gateway {
             stall: Stall::default(),
             has_spare_memory: true,
             offers: Vec::new(),
-            answered_count: 0,
+            reply_count: 0,
             shared_count: 0,
         };
         let (clients, shared_links) = Default::default();
@@ -298,7 +298,7 @@ impl Gateway {
             memory_bytes: self.memory_bytes(),
             shared_count: self.shared.shared_count,
             shared_link_count: self.shared_links.count(),
-            answered_count: self.shared.answered_count,
+            reply_count: self.shared.reply_count,
         }
     }
 

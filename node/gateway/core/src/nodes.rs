@@ -147,8 +147,8 @@ impl Nodes {
     }
 
     fn judge_paths(&mut self, sockets: &mut Sockets) {
-        let answering = self.by_key.values().filter(|node| node.condition.answers());
-        let counts = Vec::from_iter(answering.map(|node| node.losses.count()));
+        let responding = self.by_key.values().filter(|node| node.condition.is_responding());
+        let counts = Vec::from_iter(responding.map(|node| node.losses.count()));
         // With only one path there is nothing to compare against.
         let Some(best_count) = counts.iter().min().filter(|_| counts.len() > 1) else { return };
         for Node { address, losses, .. } in self.by_key.values_mut() {
@@ -182,7 +182,7 @@ impl Nodes {
         // address in `members` may be unreachable from this machine.
         let is_known = |(id, address): &(u32, String)| {
             self.by_key.values().any(|node| {
-                node.address == *address || (node.id == Some(*id) && node.condition.answers())
+                node.address == *address || (node.id == Some(*id) && node.condition.is_responding())
             })
         };
         for (_, address) in Vec::from_iter(members.iter().filter(|it| !is_known(it)).cloned()) {
@@ -259,7 +259,7 @@ impl Nodes {
         if let Some(node) = self.by_key.values_mut().find(|node| node.socket == Some(socket)) {
             node.socket = None;
             node.connects_at_tick =
-                self.tick + if node.condition.answers() { 0 } else { RETRY_TICKS };
+                self.tick + if node.condition.is_responding() { 0 } else { RETRY_TICKS };
             node.set(why, sockets);
         }
         self.forget_previous_leader();
@@ -277,13 +277,14 @@ impl Nodes {
     pub(crate) fn forget_replaced_cluster(&mut self) -> bool {
         let Some(ours) = self.cluster.as_ref().filter(|_| self.is_down()) else { return false };
         let successor = Condition::OtherCluster { name: ours.cluster_name.clone() };
-        let mut answering = self.by_key.values().filter(|node| {
-            node.condition.answers() || matches!(node.condition, Condition::OtherCluster { .. })
+        let mut responding = self.by_key.values().filter(|node| {
+            node.condition.is_responding()
+                || matches!(node.condition, Condition::OtherCluster { .. })
         });
         // At least one of these addresses must have belonged to our cluster, or be a newly added
         // seed. Otherwise the user may simply have passed a wrong address at startup.
-        let is_replaced = answering.clone().any(|node| node.id.is_some() || node.is_new_seed)
-            && answering.all(|node| node.condition == successor);
+        let is_replaced = responding.clone().any(|node| node.id.is_some() || node.is_new_seed)
+            && responding.all(|node| node.condition == successor);
         if is_replaced {
             self.cluster = None;
         }
@@ -351,8 +352,8 @@ impl Nodes {
         self.by_key.iter().any(|(key, node)| node.lost_ticks < RETURN_TICKS && !keys.contains(key))
     }
 
-    pub(crate) fn any_answers_except(&self, keys: &[NodeKey]) -> bool {
-        self.by_key.iter().any(|(key, node)| node.condition.answers() && !keys.contains(key))
+    pub(crate) fn any_responds_except(&self, keys: &[NodeKey]) -> bool {
+        self.by_key.iter().any(|(key, node)| node.condition.is_responding() && !keys.contains(key))
     }
 
     /// Whether no node has been serving for more than `hold_ticks`, the timeout for waiting

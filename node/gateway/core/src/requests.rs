@@ -13,8 +13,8 @@ const PLACES_KEPT: usize = 16;
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     parser: RequestParser,
-    unanswered: VecDeque<CommandBuf>,
-    unanswered_bytes: usize,
+    pending: VecDeque<CommandBuf>,
+    pending_bytes: usize,
 }
 
 /// The memory that a buffered command uses.
@@ -38,8 +38,8 @@ impl Requests {
                 true => CommandBuf::of([NAME]),
                 false => request.command.to_buf(),
             };
-            self.unanswered_bytes += command_bytes(&command);
-            self.unanswered.push_back(command);
+            self.pending_bytes += command_bytes(&command);
+            self.pending.push_back(command);
             if self.parser.memory_bytes() > PARSER_BYTES_KEPT {
                 self.parser = RequestParser::default();
             }
@@ -48,42 +48,42 @@ impl Requests {
     }
 
     pub(crate) fn get(&self, index: usize) -> Option<Command<'_>> {
-        self.unanswered.get(index).map(CommandBuf::as_command)
+        self.pending.get(index).map(CommandBuf::as_command)
     }
 
     /// Returns the commands, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Command<'_>> {
-        self.unanswered.iter().map(CommandBuf::as_command)
+        self.pending.iter().map(CommandBuf::as_command)
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.unanswered.len()
+        self.pending.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.unanswered.is_empty()
+        self.pending.is_empty()
     }
 
     pub(crate) fn remove_first(&mut self) -> Option<CommandBuf> {
-        let command = self.unanswered.pop_front()?;
-        self.unanswered_bytes -= command_bytes(&command);
-        if self.unanswered.is_empty() {
-            self.unanswered.shrink_to(PLACES_KEPT);
+        let command = self.pending.pop_front()?;
+        self.pending_bytes -= command_bytes(&command);
+        if self.pending.is_empty() {
+            self.pending.shrink_to(PLACES_KEPT);
         }
         Some(command)
     }
 
     pub(crate) fn replace_first(&mut self, command: CommandBuf) {
         self.remove_first();
-        self.unanswered_bytes += command_bytes(&command);
-        self.unanswered.push_front(command);
+        self.pending_bytes += command_bytes(&command);
+        self.pending.push_front(command);
     }
 
-    pub(crate) fn unanswered_bytes(&self) -> usize {
-        self.unanswered_bytes
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.pending_bytes
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.unanswered_bytes + self.parser.released_bytes()
+        self.pending_bytes + self.parser.released_bytes()
     }
 }

@@ -22,7 +22,7 @@ rules::names! {
     ClosedSharedLinkIsSettled,
     SettleSkipsRepliesOfOthers,
     ClientSettlesOnlyItsCommand,
-    PartlyAnsweredClientKeepsItsChunk,
+    ChunkIsKeptUntilAllRepliesArrive,
     HangUpVoidsPostponedChunk,
     LateInputHidesNoHangUp,
     PauseIsNoTimeout,

@@ -70,7 +70,7 @@ impl Search {
     /// try.
     pub(crate) fn rule_out(&mut self, node: NodeKey, reason: Reason, nodes: &Nodes) -> bool {
         self.useless.push(node);
-        if nodes.any_answers_except(&self.useless) {
+        if nodes.any_responds_except(&self.useless) {
             return true;
         }
         let may_wait = reason != Reason::Rejected && nodes.any_may_return_except(&self.useless);

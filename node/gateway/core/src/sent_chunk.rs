@@ -15,7 +15,7 @@ pub(crate) struct SentChunk {
     command_count: usize,
     /// Number of leading replies that the client does not need: it already has them, or they belong
     /// to earlier clients in a shared chunk.
-    answered_count: usize,
+    handled_count: usize,
     /// Index of the command whose reply comes next. It is rewound when settling, because the node
     /// resends the replies.
     next_index: usize,
@@ -46,7 +46,7 @@ impl SentChunk {
             id,
             delay: None,
             command_count,
-            answered_count: 0,
+            handled_count: 0,
             next_index: 0,
             was_executed: false,
             is_shared: false,
@@ -57,7 +57,7 @@ impl SentChunk {
     pub(crate) fn shared(id: ChunkId, indexes: Range<usize>) -> SentChunk {
         let Range { start, end } = indexes;
         SentChunk {
-            answered_count: start,
+            handled_count: start,
             next_index: start,
             is_shared: true,
             ..SentChunk::own(id, end)
@@ -67,8 +67,8 @@ impl SentChunk {
     /// Returns the request that asks a node for the outcome.
     pub(crate) fn begin_settle(&mut self, node_settles_part: bool) -> Request {
         if rule!(ClientSettlesOnlyItsCommand, self.is_shared && node_settles_part) {
-            self.next_index = self.answered_count;
-            let indexes = self.answered_count as u32..self.command_count as u32;
+            self.next_index = self.handled_count;
+            let indexes = self.handled_count as u32..self.command_count as u32;
             return Request::SettlePart { id: self.id, indexes };
         }
         self.next_index = 0;
@@ -77,30 +77,30 @@ impl SentChunk {
 
     pub(crate) fn note_reply(&mut self) -> Receipt {
         assert!(
-            self.next_index <= self.answered_count || self.is_shared,
+            self.next_index <= self.handled_count || self.is_shared,
             "the gateway received a reply to a chunk but did not forward it to the client"
         );
         self.delay = None;
         self.was_executed = true;
         self.next_index += 1;
-        if rule!(SettledRepliesArePassedOnOnce, self.next_index <= self.answered_count) {
+        if rule!(SettledRepliesArePassedOnOnce, self.next_index <= self.handled_count) {
             return Receipt::Needless;
         }
-        if self.answered_count == self.command_count {
+        if self.handled_count == self.command_count {
             return if self.is_shared { Receipt::Needless } else { Receipt::Invalid };
         }
-        self.answered_count += 1;
+        self.handled_count += 1;
         Receipt::New
     }
 
     /// Whether the next reply belongs to another client. Nodes of release 0.2 send such replies.
     pub(crate) fn skips_next_reply(&self) -> bool {
-        self.is_shared && !(self.answered_count..self.command_count).contains(&self.next_index)
+        self.is_shared && !(self.handled_count..self.command_count).contains(&self.next_index)
     }
 
     /// Whether the client has the replies to all its commands.
-    pub(crate) fn is_answered(&self) -> bool {
-        self.answered_count == self.command_count
+    pub(crate) fn is_complete(&self) -> bool {
+        self.handled_count == self.command_count
     }
 
     /// Whether any reply has arrived.
@@ -117,8 +117,8 @@ impl SentChunk {
     /// Returns the maximum number of further commands for the next chunk, given that this completed
     /// chunk had the limit `count_max`.
     pub(crate) fn next_further_count_max(&self, count_max: usize) -> usize {
-        let is_cut = self.answered_count < self.command_count;
-        let count = if is_cut { self.answered_count } else { count_max };
+        let is_cut = self.handled_count < self.command_count;
+        let count = if is_cut { self.handled_count } else { count_max };
         (2 * count + 1).min(FURTHER_COUNT_MAX)
     }
 }

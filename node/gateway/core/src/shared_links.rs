@@ -70,7 +70,7 @@ struct SharedLink {
 #[derive(Clone, Copy, Debug)]
 struct Lender {
     client: Socket,
-    unanswered_count: usize,
+    pending_count: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -336,7 +336,7 @@ impl SharedLink {
                     break;
                 }
                 client.lend(socket, chunk_id, count..count + offer.count, shared.now_us);
-                self.clients.push_back(Lender { client: offers[0], unanswered_count: offer.count });
+                self.clients.push_back(Lender { client: offers[0], pending_count: offer.count });
                 count += offer.count;
                 bytes += offer.bytes;
             }
@@ -345,7 +345,7 @@ impl SharedLink {
         shared.shared_count += count as u64;
         let commands = self.clients.iter().flat_map(|lender| {
             let client = clients.get(lender.client).expect("the client just joined the batch");
-            client.unanswered().take(lender.unanswered_count)
+            client.pending_commands().take(lender.pending_count)
         });
         let Some(id) = chunk_id else {
             self.work = Work::Reads;
@@ -418,9 +418,9 @@ impl SharedLink {
         shared: &mut Shared,
     ) {
         let lender = self.clients.front_mut().expect("each reply has a client");
-        lender.unanswered_count -= 1;
+        lender.pending_count -= 1;
         let (client_socket, is_last) =
-            (lender.client, reply.is_none() || lender.unanswered_count == 0);
+            (lender.client, reply.is_none() || lender.pending_count == 0);
         let client = clients.get_mut(client_socket).filter(|client| client.has_lent_to(socket));
         if let Work::Chunk { was_executed, is_settled, .. } = &mut self.work {
             *was_executed |= reply.is_some();

@@ -55,11 +55,11 @@ fn call(lua: Lua) -> usize {
 fn execute(lua: Lua<'_>) -> Result<Value<'_>, Value<'_>> {
     let command = command(lua)?;
     lua.with_host(|host| {
-        let answer = host.call(command, lua.session().protocol.get());
-        let answer = answer.unwrap_or_else(|reason| lua.stop(reason));
-        lua.spend(answer.steps as usize);
-        match replies::decode(lua, &mut { answer.reply }, 0) {
-            Some(error) if answer.reply.starts_with(b"-") => Err(error),
+        let result = host.call(command, lua.session().protocol.get());
+        let result = result.unwrap_or_else(|reason| lua.stop(reason));
+        lua.spend(result.steps as usize);
+        match replies::decode(lua, &mut { result.reply }, 0) {
+            Some(error) if result.reply.starts_with(b"-") => Err(error),
             Some(value) => Ok(value),
             None => Err(error_table(lua, b"ERR the reply of this command has no form in Lua")),
         }
@@ -98,8 +98,8 @@ fn command<'a>(lua: Lua<'a>) -> Result<&'a [&'a [u8]], Value<'a>> {
 /// `redis.acl_check_cmd(command, argument, ...)`
 fn acl_check_cmd(lua: Lua) -> usize {
     let command = command(lua).unwrap_or_else(|error| lua.raise(error));
-    let answer = lua.with_host(|host| host.allows(command));
-    let (verdict, steps) = answer.unwrap_or_else(|reason| lua.stop(reason));
+    let result = lua.with_host(|host| host.allows(command));
+    let (verdict, steps) = result.unwrap_or_else(|reason| lua.stop(reason));
     lua.spend(steps as usize);
     match verdict {
         Some(is_allowed) => lua.give(Value::Boolean(is_allowed)),

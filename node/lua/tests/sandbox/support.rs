@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::{env, thread};
 
-use lua::{Answer, Budget, Host, Input, Kind, LoadError, Protocol, Script, Stop};
+use lua::{Budget, CommandReply, Host, Input, Kind, LoadError, Protocol, Script, Stop};
 
 /// A script prefix that makes every allocation trigger a collection. Debug builds poison freed
 /// objects.
@@ -14,13 +14,13 @@ pub(crate) const COLLECT_ALWAYS: &str = "collectgarbage('setpause', 0) ";
 struct Echo(Vec<u8>);
 
 impl Host for Echo {
-    fn call(&mut self, command: &[&[u8]], _: Protocol) -> Result<Answer<'_>, Stop> {
+    fn call(&mut self, command: &[&[u8]], _: Protocol) -> Result<CommandReply<'_>, Stop> {
         let last = command[command.len() - 1];
         self.0 = match command[0] {
             b"raw" => last.to_vec(),
             _ => [format!("${}\r\n", last.len()).as_bytes(), last, b"\r\n"].concat(),
         };
-        Ok(Answer { reply: &self.0, steps: 100 })
+        Ok(CommandReply { reply: &self.0, steps: 100 })
     }
 
     fn allows(&mut self, _: &[&[u8]]) -> Result<(Option<bool>, u64), Stop> {

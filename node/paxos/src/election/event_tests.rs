@@ -193,13 +193,13 @@ const DISKS: [Disk; 4] = [Disk::Fine, Disk::Hangs, Disk::Full, Disk::MakesDo];
 /// Creates the election state of n2 in a three-node cluster, given the state of each disk.
 /// `they_meet` is true if n1 and n3 can reach each other.
 fn of_three(own: Disk, others: [Disk; 2], they_meet: bool) -> (Election, Configuration) {
-    let said = |disk: Disk| {
+    let health_flags = |disk: Disk| {
         (disk == Disk::Fine || disk == Disk::MakesDo, disk == Disk::Full || disk == Disk::MakesDo)
     };
     let mut election = following(None);
-    (election.health.can_accept, election.health.disk_full) = said(own);
+    (election.health.can_accept, election.health.disk_full) = health_flags(own);
     for ((node, other), disk) in [(LOWER, HIGHER), (HIGHER, LOWER)].into_iter().zip(others) {
-        let (can_accept, full) = said(disk);
+        let (can_accept, full) = health_flags(disk);
         let reached = if they_meet { vec![OWN, other] } else { vec![OWN] };
         let heartbeat = Heartbeat { can_accept, full, connected: reached, ..Heartbeat::default() };
         election.peers.insert(node, connected(heartbeat));

@@ -32,7 +32,7 @@ impl Heartbeats {
     /// Makes a follower's heartbeat due when the leader's heartbeat arrives, so that the follower
     /// wakes up less often and all followers' heartbeats reach the leader together. Does nothing if
     /// the last heartbeat was sent less than half an interval ago.
-    pub(super) fn answer_leader(&mut self, now_us: u64, interval_us: u64) {
+    pub(super) fn align_with_leader(&mut self, now_us: u64, interval_us: u64) {
         self.last_us = self.last_us.filter(|last_us| now_us < last_us + interval_us / 2);
     }
 

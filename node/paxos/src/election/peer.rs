@@ -19,9 +19,9 @@ impl<T> Sent<T> {
     }
 
     /// True if the message or its reply may still be in transit. The peer is expected to reply
-    /// within `answer_us` of receiving it.
-    pub(crate) fn is_under_way(&self, now_us: u64, answer_us: u64) -> bool {
-        now_us.saturating_sub(self.sent_us) < self.travel_us + answer_us
+    /// within `reply_timeout_us` of receiving it.
+    pub(crate) fn is_under_way(&self, now_us: u64, reply_timeout_us: u64) -> bool {
+        now_us.saturating_sub(self.sent_us) < self.travel_us + reply_timeout_us
     }
 }
 

@@ -297,7 +297,7 @@ fn decide(case: &Case) -> Decision {
         Waits::BacksOff => election.back_off.own_until_us = NOW_US + 1,
         Waits::ForCandidate => election.back_off.candidate_until_us = NOW_US + 1,
     }
-    let said = |quorum_connected: bool, happy_with: Option<NodeId>| {
+    let peer_reporting = |quorum_connected: bool, happy_with: Option<NodeId>| {
         let first_unchosen = Slot::FIRST;
         let can_accept = true;
         let heartbeat = Heartbeat {
@@ -310,10 +310,10 @@ fn decide(case: &Case) -> Decision {
         connected(heartbeat)
     };
     if case.hears_lower {
-        election.peers.insert(LOWER, said(false, case.lower_is_happy.then_some(HIGHER)));
+        election.peers.insert(LOWER, peer_reporting(false, case.lower_is_happy.then_some(HIGHER)));
     }
     if case.higher != Higher::Gone {
-        election.peers.insert(HIGHER, said(case.higher == Higher::Able, None));
+        election.peers.insert(HIGHER, peer_reporting(case.higher == Higher::Able, None));
     }
     let heard_us = if case.leader == Leader::Silent { LONG_AGO_US } else { NOW_US };
     let can_choose = case.leader != Leader::Helpless;

@@ -188,13 +188,13 @@ impl Leading {
     }
 
     /// Returns the Accepts that must be resent, as (recipient, slot, value).
-    pub(crate) fn take_unanswered(
+    pub(crate) fn take_unacknowledged(
         &mut self,
         peers: &[NodeId],
         now_us: u64,
         resend_us: u64,
     ) -> Vec<(NodeId, Slot, Value)> {
-        let mut unanswered = Vec::new();
+        let mut unacknowledged = Vec::new();
         let mut bytes = 0;
         for (&slot, proposal) in &mut self.in_flight {
             // Values are sent sequentially, so a reply may take as long as transmitting all values
@@ -205,9 +205,9 @@ impl Leading {
             }
             proposal.sent_us = now_us;
             let silent = peers.iter().filter(|peer| !proposal.tally.contains(**peer));
-            unanswered.extend(silent.map(|peer| (*peer, slot, proposal.value.clone())));
+            unacknowledged.extend(silent.map(|peer| (*peer, slot, proposal.value.clone())));
         }
-        unanswered
+        unacknowledged
     }
 
     pub(super) fn has_votes_of_others(&self, own: NodeId) -> bool {

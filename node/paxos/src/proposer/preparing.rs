@@ -22,7 +22,7 @@ pub(crate) struct Preparing {
     pub(crate) deadline_us: u64,
     /// When the Prepares were last sent.
     pub(crate) sent_us: u64,
-    pub(crate) answers: BTreeMap<NodeId, Answer>,
+    pub(crate) replies: BTreeMap<NodeId, Reply>,
     /// For each slot, the reported entry with the highest ballot.
     pub(crate) highest: BTreeMap<Slot, (Accepted, Value)>,
     /// The large values that each acceptor reported. The new leader does not send them back to that
@@ -39,13 +39,13 @@ const END: Slot = Slot(u64::MAX);
 
 /// One acceptor's reply. Its Promise chunks may arrive out of order or more than once.
 #[derive(Clone, Debug, Hash)]
-pub(crate) struct Answer {
+pub(crate) struct Reply {
     /// Maps the first slot of each Promise chunk to its exclusive end.
     chunks: BTreeMap<Slot, Slot>,
     wall_ms: u64,
 }
 
-impl Answer {
+impl Reply {
     /// True if the Promise chunks cover all slots at or above `from_slot` without a gap.
     fn is_complete(&self, from_slot: Slot) -> bool {
         let covered_to = self.chunks.iter().fold(from_slot, |covered_to, (start, end)| {
@@ -83,23 +83,22 @@ impl Preparing {
                 self.highest.insert(slot, (accepted, value));
             }
         }
-        let answer =
-            self.answers.entry(from).or_insert(Answer { chunks: BTreeMap::new(), wall_ms });
-        let covered_to = answer.chunks.entry(start).or_default();
+        let reply = self.replies.entry(from).or_insert(Reply { chunks: BTreeMap::new(), wall_ms });
+        let covered_to = reply.chunks.entry(start).or_default();
         *covered_to = end.unwrap_or(END).max(*covered_to);
     }
 
-    pub(crate) fn has_answered(&self, node: NodeId) -> bool {
-        self.answers.get(&node).is_some_and(|answer| answer.is_complete(self.from_slot))
+    pub(crate) fn has_replied(&self, node: NodeId) -> bool {
+        self.replies.get(&node).is_some_and(|reply| reply.is_complete(self.from_slot))
     }
 
     pub(super) fn has_votes_of_others(&self, own: NodeId) -> bool {
-        self.answers.keys().any(|node| *node != own)
+        self.replies.keys().any(|node| *node != own)
     }
 
     pub(crate) fn reached(&self) -> bool {
         let mut tally = Tally::default();
-        for node in self.answers.keys().filter(|node| self.has_answered(**node)) {
+        for node in self.replies.keys().filter(|node| self.has_replied(**node)) {
             tally.add(*node);
         }
         tally.reached(&self.configuration)
@@ -118,15 +117,15 @@ impl Preparing {
     /// ahead cannot affect the result. With only two replies, a single clock that is behind can, so
     /// the caller must limit that effect (PITFALLS 107).
     pub(crate) fn wall_ms_median(&self) -> u64 {
-        let complete = self.answers.values().filter(|answer| answer.is_complete(self.from_slot));
-        let mut clocks: Vec<u64> = complete.map(|answer| answer.wall_ms).collect();
+        let complete = self.replies.values().filter(|reply| reply.is_complete(self.from_slot));
+        let mut clocks: Vec<u64> = complete.map(|reply| reply.wall_ms).collect();
         clocks.sort_unstable();
         clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or(0)
     }
 
     pub(super) fn hash_state<H: Hasher>(&self, hasher: &mut H) {
-        let Preparing { ballot, release, from_slot, answers, highest, .. } = self;
-        (ballot, release, from_slot, answers, highest).hash(hasher);
+        let Preparing { ballot, release, from_slot, replies, highest, .. } = self;
+        (ballot, release, from_slot, replies, highest).hash(hasher);
         self.configuration.number.hash(hasher);
     }
 }

@@ -3,7 +3,7 @@
 use rules::rule;
 
 use super::Replica;
-use crate::acceptor::{AcceptAnswer, PrepareAnswer};
+use crate::acceptor::{AcceptReply, PrepareReply};
 use crate::ballot::{Ballot, NodeId, Slot};
 use crate::election::Sent;
 use crate::message::{Accepted, Heartbeat, Message, PromisedEntry, Value};
@@ -144,14 +144,14 @@ impl Replica {
     ) {
         let (first_unchosen, limits) = (self.learner.first_unchosen, self.settings.limits);
         match self.acceptor.prepare(ballot, from_slot, first_unchosen, limits) {
-            PrepareAnswer::Promise { raised: true } => self.record_promise(ballot),
-            PrepareAnswer::Promise { raised: false } => {
+            PrepareReply::Promise { raised: true } => self.record_promise(ballot),
+            PrepareReply::Promise { raised: false } => {
                 if self.is_promise_under_way(from, ballot) {
                     return;
                 }
             }
-            PrepareAnswer::Reject => return self.reject(from, ballot),
-            PrepareAnswer::Behind => return self.answer_behind(from, ballot),
+            PrepareReply::Reject => return self.reject(from, ballot),
+            PrepareReply::Behind => return self.reply_behind(from, ballot),
         }
         let wall_ms = self.now.wall_ms;
         let report = self.acceptor.report(from_slot, holds, limits);
@@ -179,7 +179,7 @@ impl Replica {
             _ => false,
         };
         sent.is_some_and(|sent| sent.content == ballot && sent.is_under_way(self.now.mono_us, 0))
-            || self.journal.holds_answer(candidate, is_promise)
+            || self.journal.holds_reply(candidate, is_promise)
     }
 
     pub(super) fn on_promise(
@@ -224,27 +224,27 @@ impl Replica {
         chosen_below: Slot,
     ) {
         let promised_before = self.acceptor.promised;
-        let answer = self.acceptor.accept(ballot, slot, &value);
+        let reply = self.acceptor.accept(ballot, slot, &value);
         let raised = self.acceptor.promised > promised_before;
         if raised {
             self.on_promise_raised(ballot);
         }
         let mut repeated = false;
-        match answer {
-            AcceptAnswer::Reject => return self.reject(from, ballot),
-            AcceptAnswer::Behind => return self.answer_behind(from, ballot),
-            AcceptAnswer::ChosenOtherwise(chosen) => {
+        match reply {
+            AcceptReply::Reject => return self.reject(from, ballot),
+            AcceptReply::Behind => return self.reply_behind(from, ballot),
+            AcceptReply::ChosenOtherwise(chosen) => {
                 let message = Message::Chosen { first: slot, values: vec![chosen] };
                 return self.withhold(self.journal.written, from, message);
             }
-            AcceptAnswer::Taken => self.record(Record::Accepted { slot, ballot, value }),
-            AcceptAnswer::Held if raised => self.record(Record::Promised(ballot)),
-            AcceptAnswer::Held => {
-                let is_answered = |message: &Message| {
+            AcceptReply::Taken => self.record(Record::Accepted { slot, ballot, value }),
+            AcceptReply::Held if raised => self.record(Record::Promised(ballot)),
+            AcceptReply::Held => {
+                let is_same_reply = |message: &Message| {
                     matches!(message, Message::Accepted { ballot: held, slot: at, .. }
                         if (*held, *at) == (ballot, slot))
                 };
-                repeated = self.journal.holds_answer(from, is_answered);
+                repeated = self.journal.holds_reply(from, is_same_reply);
             }
         }
         if raised {

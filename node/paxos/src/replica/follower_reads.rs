@@ -74,11 +74,11 @@ impl Replica {
     pub(super) fn on_read_index(&mut self, from: NodeId, read: u64) {
         let requester = Requester::Peer(from, read);
         let Some(leading) = self.proposer.leading() else {
-            return self.answer_read(requester, None);
+            return self.reply_to_read(requester, None);
         };
         let (ballot, slot) = (leading.ballot, self.read_point(leading.own_slot));
         if self.holds_lease(self.now, ballot) {
-            return self.answer_read(requester, Some(slot));
+            return self.reply_to_read(requester, Some(slot));
         }
         self.read_index.add(requester, slot);
     }
@@ -113,7 +113,7 @@ impl Replica {
 
     /// Tells the requester (this node's event loop or a follower) that it may serve the read once
     /// `slot` is applied. `None` rejects the read, because this node is no longer the leader.
-    pub(super) fn answer_read(&mut self, requester: Requester, slot: Option<Slot>) {
+    pub(super) fn reply_to_read(&mut self, requester: Requester, slot: Option<Slot>) {
         match (requester, slot) {
             (Requester::Own(id), Some(slot)) => self.output.reads.push((id, slot)),
             (Requester::Own(id), None) => self.output.reads_rejected.push(id),

@@ -76,8 +76,8 @@ impl JournalState {
     /// True if a reply to node `to` is already waiting for an fsync, so that a second one is
     /// unnecessary. The node may resend its request many times while the disk is stalled (PITFALLS
     /// 44).
-    pub(super) fn holds_answer(&self, to: NodeId, is_answer: impl Fn(&Message) -> bool) -> bool {
-        self.withheld.iter().any(|withheld| withheld.to == to && is_answer(&withheld.message))
+    pub(super) fn holds_reply(&self, to: NodeId, is_reply: impl Fn(&Message) -> bool) -> bool {
+        self.withheld.iter().any(|withheld| withheld.to == to && is_reply(&withheld.message))
     }
 
     /// For the model checker: hashes the messages that are waiting for an fsync.

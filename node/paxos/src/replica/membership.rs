@@ -81,7 +81,7 @@ impl Replica {
                 _ => replica.configuration.changed(change)?,
             };
             replica.check_settings(change, &next)?;
-            replica.check_answerable(&next)?;
+            replica.check_new_quorum(&next)?;
             let id = replica.new_batch_id();
             if let Some(leading) = replica.proposer.leading_mut() {
                 leading.next_configuration = Some((id, next));
@@ -130,7 +130,7 @@ impl Replica {
 
     /// Checks that every new voter is reachable and caught up, and that a quorum of the new
     /// configuration could make progress immediately (PITFALLS 25).
-    fn check_answerable(&self, next: &Configuration) -> Result<(), ChangeRejection> {
+    fn check_new_quorum(&self, next: &Configuration) -> Result<(), ChangeRejection> {
         let able: BTreeSet<NodeId> = self
             .election
             .connected(self.now.mono_us)
@@ -139,7 +139,7 @@ impl Replica {
             .chain(self.election.health.can_accept.then_some(self.settings.id))
             .collect();
         for node in next.voters().filter(|node| !self.configuration.is_voter(*node)) {
-            if rule!(NewQuorumCanAnswer, !able.contains(&node)) {
+            if rule!(NewQuorumIsAvailable, !able.contains(&node)) {
                 return Err(ChangeRejection::Unreachable(node));
             }
             next.check_can_do(node, self.membership.store_version(node))?;
@@ -159,9 +159,9 @@ impl Replica {
         let mut able: Vec<(u64, NodeId)> =
             able.map(|node| (self.behind_slots(node), node)).collect();
         able.sort();
-        if rule!(NewQuorumCanAnswer, able.len() < needed) {
+        if rule!(NewQuorumIsAvailable, able.len() < needed) {
             let able = able.len();
-            return Err(ChangeRejection::CouldNotAnswer { able, needed, missing });
+            return Err(ChangeRejection::NoQuorum { able, needed, missing });
         }
         if let Some(&(behind_slots, node)) = able.get(needed - 1) {
             let behind_slots_max = BEHIND_WINDOWS_MAX * self.settings.limits.window_slots;

@@ -23,7 +23,7 @@ impl Replica {
         self.take_queued();
         while let Some(reads) = self.read_index.take_confirmed(&self.configuration) {
             for (requester, slot) in reads {
-                self.answer_read(requester, Some(slot));
+                self.reply_to_read(requester, Some(slot));
             }
             self.start_read_round();
         }
@@ -77,8 +77,8 @@ impl Replica {
         }
     }
 
-    pub(super) fn answer_behind(&mut self, to: NodeId, ballot: Ballot) {
-        self.output.notes.push(Note::AnsweredBehind { to });
+    pub(super) fn reply_behind(&mut self, to: NodeId, ballot: Ballot) {
+        self.output.notes.push(Note::RepliedBehind { to });
         if to != self.settings.id {
             let first_kept = self.acceptor.first_kept;
             let first_unchosen = self.learner.first_unchosen;

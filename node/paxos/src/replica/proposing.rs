@@ -78,7 +78,7 @@ impl Replica {
         let Proposer::Preparing(preparing) = &self.proposer else { return };
         let (ballot, from_slot, release) =
             (preparing.ballot, preparing.from_slot, preparing.release);
-        let is_silent = |node: &NodeId| *node != ballot.node && !preparing.has_answered(*node);
+        let is_silent = |node: &NodeId| *node != ballot.node && !preparing.has_replied(*node);
         let members = preparing.configuration.members.keys().copied();
         let silent: Vec<NodeId> = members.filter(is_silent).collect();
         let holds = self.acceptor.holds(from_slot);
@@ -257,7 +257,7 @@ impl Replica {
             _ => true,
         });
         for requester in self.read_index.take_all() {
-            self.answer_read(requester, None);
+            self.reply_to_read(requester, None);
         }
         self.election.on_deposed(reason, led, self.now.mono_us);
         self.output.notes.push(Note::Deposed { ballot, led, reason });

@@ -113,7 +113,7 @@ impl Replica {
     }
 
     /// Resends messages that have no reply yet, and times out phase 1 and read rounds.
-    pub(super) fn resend_unanswered(&mut self) {
+    pub(super) fn resend_unacknowledged(&mut self) {
         let (now_us, resend_us) = (self.now.mono_us, self.settings.timing.resend_us);
         let others = self.others();
         let awaits_promises = self.awaits_promises();
@@ -137,7 +137,7 @@ impl Replica {
             Proposer::Leading(leading) => {
                 let (ballot, chosen_below) = (leading.ballot, leading.chosen_below);
                 self.read_index.give_up_round(now_us, resend_us);
-                for (peer, slot, value) in leading.take_unanswered(&others, now_us, resend_us) {
+                for (peer, slot, value) in leading.take_unacknowledged(&others, now_us, resend_us) {
                     self.send(peer, Message::Accept { ballot, slot, value, chosen_below });
                 }
             }

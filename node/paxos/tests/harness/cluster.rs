@@ -27,7 +27,7 @@ use super::store::Store;
 
 pub use self::reading::Look;
 
-pub type HandoverAnswer = Result<NodeId, TransferRejection>;
+pub type TransferResult = Result<NodeId, TransferRejection>;
 
 /// A node's running process. All of this state is lost in a crash.
 #[derive(Debug)]
@@ -341,7 +341,7 @@ impl Cluster {
         let now = self.now(id);
         let process = self.node(id).process.as_mut()?;
         let mut output = Output::default();
-        let answer = act(&mut process.replica, now, &mut output);
+        let result = act(&mut process.replica, now, &mut output);
         self.absorb(id, output);
         // Deliver all remaining chosen slots now. The real event loop does this in its next
         // iterations.
@@ -352,7 +352,7 @@ impl Cluster {
             process.replica.deliver_next_chunk(now, &mut output);
             self.absorb(id, output);
         }
-        Some(answer)
+        Some(result)
     }
 
     pub fn tick(&mut self, id: NodeId) {
@@ -419,8 +419,8 @@ impl Cluster {
         let now = self.now(id);
         let process = self.node(id).process.as_mut()?;
         let mut output = Output::default();
-        let answer = process.replica.propose(now, payload.to_owned().into(), &mut output);
-        match answer {
+        let result = process.replica.propose(now, payload.to_owned().into(), &mut output);
+        match result {
             Ok(batch) => {
                 let ballot = process.replica.leading().unwrap_or_default();
                 if process.pending.insert(batch, ballot).is_some() {
@@ -431,11 +431,11 @@ impl Cluster {
             Err(Rejection::NotLeading { .. }) => {}
         }
         self.absorb(id, output);
-        Some(answer)
+        Some(result)
     }
 
     /// Asks the leader `id` to transfer its leadership.
-    pub fn hand_over(&mut self, id: NodeId, to: Option<NodeId>) -> Option<HandoverAnswer> {
+    pub fn hand_over(&mut self, id: NodeId, to: Option<NodeId>) -> Option<TransferResult> {
         self.call(id, |replica, now, output| replica.hand_over(now, to, output))
     }
 
@@ -448,8 +448,8 @@ impl Cluster {
         let now = self.now(id);
         let process = self.node(id).process.as_mut()?;
         let mut output = Output::default();
-        let answer = process.replica.change(now, change, &mut output);
-        match &answer {
+        let result = process.replica.change(now, change, &mut output);
+        match &result {
             Ok(batch) => {
                 let ballot = process.replica.leading().unwrap_or_default();
                 process.pending.insert(*batch, ballot);
@@ -457,7 +457,7 @@ impl Cluster {
             Err(_) => self.coverage.count(Rare::ChangeRejected),
         }
         self.absorb(id, output);
-        Some(answer)
+        Some(result)
     }
 
     /// Simulates an operator telling node `id` to fetch newer log entries from `peer`.

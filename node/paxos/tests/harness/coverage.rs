@@ -11,7 +11,7 @@ rare! {
     GapFilled: "a gap was filled with a no-op",
     ChosenByHint: "a follower learned chosen slots from the leader's report",
     ChosenByMessage: "a value was learned from a Chosen message",
-    AnsweredBehind: "a message was rejected because the peer is missing chosen entries",
+    RepliedBehind: "a message was rejected because the peer is missing chosen entries",
     Rejected: "an older ballot was rejected",
     LostBatch: "a batch was not chosen because another value took its slot",
     SettledAfterDeposed: "a client of a deposed leader still got its reply",
@@ -73,7 +73,7 @@ impl Coverage {
                 self.add(Rare::GapFilled, *noops);
             }
             Note::MarkedChosen { count } => self.add(Rare::ChosenByHint, *count),
-            Note::AnsweredBehind { .. } => self.count(Rare::AnsweredBehind),
+            Note::RepliedBehind { .. } => self.count(Rare::RepliedBehind),
             Note::Rejected { .. } => self.count(Rare::Rejected),
             Note::Deposed { reason: Deposed::NewConfiguration, led, .. } => self.count(match led {
                 true => Rare::DeposedConfiguration,

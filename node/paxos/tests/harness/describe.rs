@@ -148,7 +148,7 @@ pub fn note(note: &Note) -> String {
         }
         Note::Following { leader: None, .. } => "follows nobody".to_owned(),
         Note::Rejected { ballot, promised } => format!("refuses {ballot}, promised {promised}"),
-        Note::AnsweredBehind { to } => format!("tells {to} that it is behind"),
+        Note::RepliedBehind { to } => format!("tells {to} that it is behind"),
         Note::MarkedChosen { count } => format!("marks {count} chosen by hint"),
         Note::Tallied { slot, .. } => format!("tallies {slot}"),
         Note::Queued { ballot } => format!("has granted a lease: {ballot} waits"),

@@ -100,24 +100,24 @@ const WAN: Timing = Timing {
 #[derive(Debug)]
 pub struct Block {
     pub commands: Vec<String>,
-    pub answer: Vec<String>,
+    pub output: Vec<String>,
 }
 
 pub fn parse(text: &str) -> Vec<Block> {
     let mut blocks = Vec::new();
-    let mut block = Block { commands: Vec::new(), answer: Vec::new() };
-    let mut in_answer = false;
+    let mut block = Block { commands: Vec::new(), output: Vec::new() };
+    let mut in_output = false;
     for line in text.lines().chain([""]) {
         if line == "---" {
-            in_answer = true;
-        } else if line.is_empty() && in_answer {
+            in_output = true;
+        } else if line.is_empty() && in_output {
             blocks.push(std::mem::replace(
                 &mut block,
-                Block { commands: Vec::new(), answer: Vec::new() },
+                Block { commands: Vec::new(), output: Vec::new() },
             ));
-            in_answer = false;
-        } else if in_answer {
-            block.answer.push(line.to_owned());
+            in_output = false;
+        } else if in_output {
+            block.output.push(line.to_owned());
         } else {
             block.commands.push(line.to_owned());
         }
@@ -140,13 +140,13 @@ pub fn play(blocks: &[Block], bug: Option<HarnessBug>) -> (Vec<Block>, Option<St
                 stage.command(&words);
             }
         }
-        let mut answer = stage.take_lines();
+        let mut output = stage.take_lines();
         let violation =
             stage.cluster.as_ref().and_then(|cluster| cluster.checker.violation.clone());
         if let Some(violation) = &violation {
-            answer.push(format!("VIOLATION: {violation}"));
+            output.push(format!("VIOLATION: {violation}"));
         }
-        played.push(Block { commands: block.commands.clone(), answer });
+        played.push(Block { commands: block.commands.clone(), output });
         if violation.is_some() {
             return (played, violation);
         }
@@ -157,7 +157,7 @@ pub fn play(blocks: &[Block], bug: Option<HarnessBug>) -> (Vec<Block>, Option<St
 pub fn write(blocks: &[Block]) -> String {
     let mut text = String::new();
     for block in blocks {
-        for line in block.commands.iter().chain([&"---".to_owned()]).chain(&block.answer) {
+        for line in block.commands.iter().chain([&"---".to_owned()]).chain(&block.output) {
             text.push_str(line);
             text.push('\n');
         }

@@ -464,11 +464,11 @@ impl Lab {
         let mut sequence = 0;
         for peer in (1..=self.bounds.nodes()).map(NodeId).filter(|peer| *peer != id) {
             replica.connected(now, peer, &mut output);
-            let said = output.now.iter().find_map(|envelope| match &envelope.message {
+            let sent_sequence = output.now.iter().find_map(|envelope| match &envelope.message {
                 Message::Heartbeat(heartbeat) if envelope.to == peer => Some(heartbeat.sequence),
                 _ => None,
             });
-            let Some(echo) = said else { continue };
+            let Some(echo) = sent_sequence else { continue };
             sequence = echo;
             let heartbeat = Heartbeat { sequence: 1, echo, lease_us, ..content(peer) };
             let message = Message::Heartbeat(heartbeat);

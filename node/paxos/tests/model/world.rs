@@ -514,7 +514,7 @@ impl World {
             Some(Ok(step)) => {
                 step.node == self.nodes[to]
                     && step.declared.is_empty()
-                    && step.sent.iter().all(|answer| sent.binary_search(answer).is_ok())
+                    && step.sent.iter().all(|reply| sent.binary_search(reply).is_ok())
             }
         }
     }

@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use super::Verdict;
 use super::model::{self, Value};
-use crate::history::{Action, Answer, Operation, Outcome};
+use crate::history::{Action, Operation, Outcome, Response};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bound {
@@ -37,7 +37,7 @@ struct Definite<'a> {
     operation: &'a Operation,
     steps: Vec<Step>,
     /// The response to each step.
-    answers: Vec<&'a Answer>,
+    responses: Vec<&'a Response>,
 }
 
 /// Operations with an unknown outcome that all have the same effect.
@@ -92,12 +92,12 @@ impl<'a> Search<'a> {
         let (mut definite, mut unknown) = (Vec::new(), Vec::new());
         for &operation in operations {
             match &operation.outcome {
-                Outcome::Ok(answer) => definite.push(Definite {
+                Outcome::Ok(response) => definite.push(Definite {
                     operation,
                     steps: steps(&keys, operation),
-                    answers: match answer {
-                        Answer::All(answers) => answers.iter().collect(),
-                        answer => vec![answer],
+                    responses: match response {
+                        Response::All(responses) => responses.iter().collect(),
+                        response => vec![response],
                     },
                 }),
                 Outcome::Unknown if operation.action != Action::Get => unknown.push(operation),
@@ -153,8 +153,8 @@ impl<'a> Search<'a> {
         let (candidates, horizon_ns) = self.candidates(from);
         let mut successors = Vec::new();
         for index in candidates.into_iter().rev() {
-            let Definite { steps, answers, .. } = &self.definite[index];
-            let Some(values) = apply(&from.values, steps, Some(answers)) else { continue };
+            let Definite { steps, responses, .. } = &self.definite[index];
+            let Some(values) = apply(&from.values, steps, Some(responses)) else { continue };
             if values == from.values {
                 return vec![from.place(index, values)];
             }
@@ -197,13 +197,13 @@ impl<'a> Search<'a> {
     fn explain(&self, deepest: &Configuration) -> String {
         let (candidates, _) = self.candidates(deepest);
         let stuck = candidates.iter().take(4).map(|index| {
-            let Definite { operation, steps, answers } = &self.definite[*index];
-            let steps = steps.iter().zip(answers).map(|((key, action), answer)| {
+            let Definite { operation, steps, responses } = &self.definite[*index];
+            let steps = steps.iter().zip(responses).map(|((key, action), response)| {
                 let key = match self.keys.len() {
                     1 => String::new(),
                     _ => format!("{} ", String::from_utf8_lossy(self.keys[*key])),
                 };
-                format!("{key}{action:?} -> {answer:?}")
+                format!("{key}{action:?} -> {response:?}")
             });
             let (from_us, to_us) = (operation.invoked_ns / 1000, operation.returned_ns / 1000);
             let steps = steps.collect::<Vec<_>>().join(", ");
@@ -226,11 +226,11 @@ impl<'a> Search<'a> {
 
 /// Applies an operation and returns the new values of all keys. Returns `None` if a command would
 /// fail, or if its response would differ from the one the client received.
-fn apply(values: &[Value], steps: &[Step], answers: Option<&[&Answer]>) -> Option<Vec<Value>> {
+fn apply(values: &[Value], steps: &[Step], responses: Option<&[&Response]>) -> Option<Vec<Value>> {
     let mut values = values.to_vec();
     for (index, (key, action)) in steps.iter().enumerate() {
-        let (value, answer) = model::apply(&values[*key], action)?;
-        if answers.is_some_and(|answers| answers.get(index) != Some(&&answer)) {
+        let (value, response) = model::apply(&values[*key], action)?;
+        if responses.is_some_and(|responses| responses.get(index) != Some(&&response)) {
             return None;
         }
         values[*key] = value;
@@ -254,8 +254,8 @@ fn maybes(keys: &[&Bytes], all: &[&Operation], mut unknown: Vec<&Operation>) -> 
     // The keys that an INCR or APPEND changes.
     let mut counted: HashSet<&Bytes> = HashSet::new();
     for operation in all {
-        if let Outcome::Ok(answer) = &operation.outcome {
-            told_apart.extend(read(answer));
+        if let Outcome::Ok(response) = &operation.outcome {
+            told_apart.extend(read(response));
         }
         for (key, action) in operation.steps() {
             match action {
@@ -286,10 +286,10 @@ fn maybes(keys: &[&Bytes], all: &[&Operation], mut unknown: Vec<&Operation>) -> 
     maybes
 }
 
-fn read(answer: &Answer) -> Vec<&Bytes> {
-    match answer {
-        Answer::Value(value) => value.iter().collect(),
-        Answer::All(answers) => answers.iter().flat_map(read).collect(),
-        Answer::Stored | Answer::Number(_) => Vec::new(),
+fn read(response: &Response) -> Vec<&Bytes> {
+    match response {
+        Response::Value(value) => value.iter().collect(),
+        Response::All(responses) => responses.iter().flat_map(read).collect(),
+        Response::Stored | Response::Number(_) => Vec::new(),
     }
 }

@@ -4,7 +4,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::history::{Action, Answer};
+use crate::history::{Action, Response};
 
 /// Creates an operation by `client` on key `k`, invoked at `from` and returning at `to`.
 fn op(client: u32, action: Action, from: u64, to: u64, outcome: Outcome) -> Operation {
@@ -17,15 +17,15 @@ fn value(text: &str) -> Bytes {
 }
 
 fn set(client: u32, text: &str, from: u64, to: u64) -> Operation {
-    op(client, Action::Set(value(text)), from, to, Outcome::Ok(Answer::Stored))
+    op(client, Action::Set(value(text)), from, to, Outcome::Ok(Response::Stored))
 }
 
 fn get(client: u32, text: Option<&str>, from: u64, to: u64) -> Operation {
-    op(client, Action::Get, from, to, Outcome::Ok(Answer::Value(text.map(value))))
+    op(client, Action::Get, from, to, Outcome::Ok(Response::Value(text.map(value))))
 }
 
-fn incr(client: u32, answer: i64, from: u64, to: u64) -> Operation {
-    op(client, Action::Incr, from, to, Outcome::Ok(Answer::Number(answer)))
+fn incr(client: u32, response: i64, from: u64, to: u64) -> Operation {
+    op(client, Action::Incr, from, to, Outcome::Ok(Response::Number(response)))
 }
 
 fn unknown(operation: Operation) -> Operation {
@@ -162,9 +162,9 @@ fn an_observed_failed_write_is_rejected() {
 
 #[test]
 fn deletes_and_appends_are_understood() {
-    let del = |n, from, to| op(1, Action::Del, from, to, Outcome::Ok(Answer::Number(n)));
+    let del = |n, from, to| op(1, Action::Del, from, to, Outcome::Ok(Response::Number(n)));
     let append = |token: &str, length, from, to| {
-        op(1, Action::Append(value(token)), from, to, Outcome::Ok(Answer::Number(length)))
+        op(1, Action::Append(value(token)), from, to, Outcome::Ok(Response::Number(length)))
     };
     holds(vec![set(1, "a", 0, 1), del(1, 2, 3), del(0, 4, 5), get(2, None, 6, 7)]);
     violated(vec![set(1, "a", 0, 1), del(0, 2, 3)]);
@@ -214,10 +214,10 @@ fn all(
     actions: &[(&str, Action)],
     from: u64,
     to: u64,
-    answers: &[Answer],
+    responses: &[Response],
 ) -> Operation {
     let actions = actions.iter().map(|(key, action)| (value(key), action.clone())).collect();
-    let outcome = Outcome::Ok(Answer::All(answers.to_vec()));
+    let outcome = Outcome::Ok(Response::All(responses.to_vec()));
     Operation { key: Bytes::new(), ..op(client, Action::All(actions), from, to, outcome) }
 }
 
@@ -230,7 +230,7 @@ fn on(key: &str, operation: Operation) -> Operation {
 #[test]
 fn a_transaction_that_is_seen_half_done_is_rejected() {
     let both = [("a", Action::Incr), ("b", Action::Incr)];
-    let one = Answer::Number(1);
+    let one = Response::Number(1);
     let write = all(1, &both, 0, 9, &[one.clone(), one]);
     let look = |key, seen, from| on(key, get(2, seen, from, from + 1));
     holds(vec![write.clone(), look("a", None, 2), look("b", Some("1"), 4)]);
@@ -246,18 +246,18 @@ fn a_transaction_that_is_seen_half_done_is_rejected() {
 #[test]
 fn a_transaction_that_missed_a_change_is_rejected() {
     let guarded = [("a", Action::Get), ("a", Action::Set(value("2")))];
-    let answers = [Answer::Value(Some(value("0"))), Answer::Stored];
+    let responses = [Response::Value(Some(value("0"))), Response::Stored];
     let before = || on("a", set(1, "0", 0, 1));
-    holds(vec![before(), all(2, &guarded, 2, 9, &answers)]);
-    violated(vec![before(), on("a", set(1, "1", 2, 3)), all(2, &guarded, 4, 9, &answers)]);
+    holds(vec![before(), all(2, &guarded, 2, 9, &responses)]);
+    violated(vec![before(), on("a", set(1, "1", 2, 3)), all(2, &guarded, 4, 9, &responses)]);
 }
 
 #[test]
 fn compare_and_set_is_understood() {
     let swap = |stored: bool, from_value: &str, to_value: &str, from, to| {
-        let answer = if stored { Answer::Stored } else { Answer::Value(None) };
+        let response = if stored { Response::Stored } else { Response::Value(None) };
         let action = Action::SetIfEq(value(from_value), value(to_value));
-        op(1, action, from, to, Outcome::Ok(answer))
+        op(1, action, from, to, Outcome::Ok(response))
     };
     holds(vec![set(1, "a", 0, 1), swap(true, "a", "b", 2, 3), get(2, Some("b"), 4, 5)]);
     holds(vec![set(1, "a", 0, 1), swap(false, "x", "b", 2, 3), get(2, Some("a"), 4, 5)]);
@@ -283,12 +283,12 @@ fn compare_and_set_is_understood() {
 fn many_unknown_transactions_are_cheap() {
     let write = |i: u32, text: &str, from, to| {
         let both = [("x", Action::Set(value(text))), ("y", Action::Set(value(text)))];
-        all(i, &both, from, to, &[Answer::Stored, Answer::Stored])
+        all(i, &both, from, to, &[Response::Stored, Response::Stored])
     };
     let look = |seen: [&str; 2], from| {
         let both = [("x", Action::Get), ("y", Action::Get)];
-        let answers = seen.map(|text| Answer::Value(Some(value(text))));
-        all(99, &both, from, from + 1, &answers)
+        let responses = seen.map(|text| Response::Value(Some(value(text))));
+        all(99, &both, from, from + 1, &responses)
     };
     let mut operations: Vec<Operation> =
         (0..100).map(|i| unknown(write(i, &format!("lost{i}"), 0, 1))).collect();
@@ -320,10 +320,10 @@ fn honest(seed: Vec<(u8, u64, u64, u8)>) -> Vec<Operation> {
     for (number, (_, client, invoked, returned, kind, result)) in planned.into_iter().enumerate() {
         let happens = result != 0;
         let fresh = value(&number.to_string());
-        let (action, answer, after) = match kind % 4 {
-            0 | 1 => (Action::Get, Answer::Value(state.clone()), state.clone()),
-            2 => (Action::Set(fresh.clone()), Answer::Stored, Some(fresh)),
-            _ => (Action::Del, Answer::Number(i64::from(state.is_some())), None),
+        let (action, response, after) = match kind % 4 {
+            0 | 1 => (Action::Get, Response::Value(state.clone()), state.clone()),
+            2 => (Action::Set(fresh.clone()), Response::Stored, Some(fresh)),
+            _ => (Action::Del, Response::Number(i64::from(state.is_some())), None),
         };
         // `result` selects what happens to the operation:
         // * 0: it is not executed, and the client gets no response.
@@ -332,7 +332,7 @@ fn honest(seed: Vec<(u8, u64, u64, u8)>) -> Vec<Operation> {
         if happens {
             state = after;
         }
-        let outcome = if result < 2 { Outcome::Unknown } else { Outcome::Ok(answer) };
+        let outcome = if result < 2 { Outcome::Unknown } else { Outcome::Ok(response) };
         operations.push(op(client, action, invoked, returned, outcome));
     }
     operations
@@ -352,14 +352,14 @@ fn by_brute_force(operations: &[Operation]) -> bool {
             if next.invoked_ns > horizon {
                 return false;
             }
-            let (answer, after) = match &next.action {
-                Action::Set(value) => (Answer::Stored, Some(value.clone())),
-                Action::Get => (Answer::Value(state.clone()), state.clone()),
-                Action::Del => (Answer::Number(i64::from(state.is_some())), None),
+            let (response, after) = match &next.action {
+                Action::Set(value) => (Response::Stored, Some(value.clone())),
+                Action::Get => (Response::Value(state.clone()), state.clone()),
+                Action::Del => (Response::Number(i64::from(state.is_some())), None),
                 _ => unreachable!("`honest` generates no other actions"),
             };
             let fits = match &next.outcome {
-                Outcome::Ok(seen) => *seen == answer,
+                Outcome::Ok(seen) => *seen == response,
                 _ => true,
             };
             let mut rest = left.to_vec();
@@ -389,7 +389,7 @@ proptest! {
     ) {
         let mut operations = honest(seed);
         let victim = victim % operations.len();
-        if let Outcome::Ok(Answer::Value(seen)) = &mut operations[victim].outcome {
+        if let Outcome::Ok(Response::Value(seen)) = &mut operations[victim].outcome {
             *seen = (lie > 0).then(|| value(&(lie - 1).to_string()));
         }
         let any_known = operations.iter().any(|op| op.outcome != Outcome::Unknown);

@@ -317,7 +317,7 @@ impl Actor {
         if rejection(reply).is_some() {
             self.has_failed = true;
             record.fail(asked, now_ns, true);
-        } else if record.answer(asked, now_ns, reply).is_none() {
+        } else if record.record_reply(asked, now_ns, reply).is_none() {
             record.strange.get_or_insert(format!("{asked:?} got the reply {reply:?}"));
             self.has_failed = true;
             record.fail(asked, now_ns, false);
@@ -406,13 +406,13 @@ impl Record {
     }
 
     /// Records a reply. Returns `None` if the reply is impossible for its command.
-    fn answer(&mut self, asked: Asked, now_ns: u64, reply: &Reply) -> Option<()> {
+    fn record_reply(&mut self, asked: Asked, now_ns: u64, reply: &Reply) -> Option<()> {
         match (asked, reply) {
             (Asked::Push { round, index }, Reply::Integer(1..) | Reply::Bulk(_)) => {
                 self.rounds[round].pushes[index].request.end(now_ns, Outcome::Done(()));
             }
             (Asked::Push { .. }, Reply::Array(replies)) if replies.len() == 1 => {
-                self.answer(asked, now_ns, &replies[0])?;
+                self.record_reply(asked, now_ns, &replies[0])?;
             }
             (Asked::Pop { round, index }, reply) => {
                 let pop = &mut self.rounds[round].pops[index];

@@ -153,7 +153,7 @@ async fn run(
         }
         exchange(&mut connection, &mut out, pipeline, if has_written { wait } else { None })
             .await?;
-        stopwatch.answered(due, pipeline);
+        stopwatch.record_replies(due, pipeline);
         stopwatch.record_by_kind(due, has_written);
     }
     Ok(())
@@ -167,19 +167,19 @@ async fn run_shared(
     caller_count: usize,
     stopwatch: Rc<Stopwatch>,
 ) -> Result<()> {
-    let (mut out, mut unanswered) = (BytesMut::new(), VecDeque::new());
+    let (mut out, mut in_flight) = (BytesMut::new(), VecDeque::new());
     loop {
-        while unanswered.len() < caller_count
+        while in_flight.len() < caller_count
             && let Some(due) = stopwatch.next_due().await
         {
             out.clear();
             requests.append_next(&mut out);
             connection.send(&out).await?;
-            unanswered.push_back(due);
+            in_flight.push_back(due);
         }
-        let Some(due) = unanswered.pop_front() else { return Ok(()) };
+        let Some(due) = in_flight.pop_front() else { return Ok(()) };
         succeeded(connection.receive().await?)?;
-        stopwatch.answered(due, 1);
+        stopwatch.record_replies(due, 1);
     }
 }
 

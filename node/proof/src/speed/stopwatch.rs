@@ -31,7 +31,7 @@ const WARM_UP_MAX: Duration = Duration::from_secs(1);
 
 pub struct Stopwatch {
     count_from: Instant,
-    /// The end of the measured phase. See [`Stopwatch::lacks_an_answer`].
+    /// The end of the measured phase. See [`Stopwatch::needs_first_sample`].
     stop_at: Cell<Instant>,
     ends_early: Arc<AtomicBool>,
     /// `None` in a closed loop. Idle clients queue on this lock.
@@ -101,13 +101,13 @@ impl Stopwatch {
     }
 
     /// Records that `count` requests scheduled for `due` just completed.
-    pub fn answered(&self, due: Instant, count: usize) {
+    pub fn record_replies(&self, due: Instant, count: usize) {
         let now = Instant::now();
-        if self.lacks_an_answer() {
+        if self.needs_first_sample() {
             self.stop_at.set(self.stop_at.get().max(now));
         }
         let (count, mut measured) = (count as u64, self.measured.borrow_mut());
-        measured.answered += count;
+        measured.completed += count;
         if due >= self.count_from {
             measured.latencies.record(now - due, count);
         }
@@ -133,13 +133,13 @@ impl Stopwatch {
 
     /// A closed loop continues until it has measured one request. Otherwise, a server that stalls
     /// during a short measurement would have no throughput and a latency of 0.
-    fn lacks_an_answer(&self) -> bool {
+    fn needs_first_sample(&self) -> bool {
         self.arrivals.is_none() && self.measured.borrow().latencies.count() == 0
     }
 
     fn now_unless_ended(&self) -> Option<Instant> {
         let now = Instant::now();
-        let continues = now < self.stop_at.get() || self.lacks_an_answer();
+        let continues = now < self.stop_at.get() || self.needs_first_sample();
         (continues && !self.ends_early.load(Relaxed)).then_some(now)
     }
 
@@ -208,7 +208,7 @@ mod tests {
             let mut stall = Some(stall);
             while let Some(due) = stopwatch.next_due().await {
                 tokio::time::sleep(stall.take().unwrap_or(Duration::from_millis(10))).await;
-                stopwatch.answered(due, 1);
+                stopwatch.record_replies(due, 1);
             }
             Ok(())
         };
@@ -236,7 +236,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn closed_loop_leaves_out_the_warm_up() {
         let measured = measure(None, Duration::from_millis(400), Duration::from_millis(110)).await;
-        assert_eq!((measured.latencies.count(), measured.answered), (39, 40));
+        assert_eq!((measured.latencies.count(), measured.completed), (39, 40));
     }
 
     #[tokio::test]

@@ -119,7 +119,7 @@ impl DataDir {
             loop {
                 match listener.accept().await {
                     Ok((stream, _)) => {
-                        _ = timeout(REQUEST_WITHIN, answer(stream, &offer, &metrics)).await
+                        _ = timeout(REQUEST_WITHIN, handle_request(stream, &offer, &metrics)).await
                     }
                     Err(_) => tokio::time::sleep(PAUSE_AFTER_ERROR).await,
                 }
@@ -166,7 +166,7 @@ pub(super) fn has_ended(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound)
 }
 
-async fn answer(
+async fn handle_request(
     mut stream: UnixStream,
     offer: &watch::Receiver<Offer>,
     metrics: &impl Fn() -> String,

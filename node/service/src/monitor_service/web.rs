@@ -10,7 +10,7 @@ use monitoring::http;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn get(url: String) -> Result<String> {
     request(Method::GET, &url, String::new()).await
@@ -39,14 +39,14 @@ async fn request(method: Method, url: &str, body: String) -> Result<String> {
     let request = request.header(CONTENT_TYPE, "application/json").body(body)?;
     let host = authority.host().trim_matches(['[', ']']);
     let connect = |default_port| TcpStream::connect((host, url.port_u16().unwrap_or(default_port)));
-    let answer = if url.scheme_str() == Some("https") {
+    let response = if url.scheme_str() == Some("https") {
         let tls = TlsConnector::from(certificate::client_config(certificate::roots(None)));
         let name = host.to_owned().try_into()?;
         let connect = async { tls.connect(name, connect(443).await?).await };
-        http::send(connect, request, ANSWER_WITHIN).await?
+        http::send(connect, request, RESPONSE_TIMEOUT).await?
     } else {
-        http::send(connect(80), request, ANSWER_WITHIN).await?
+        http::send(connect(80), request, RESPONSE_TIMEOUT).await?
     };
-    ensure!((200..300).contains(&answer.code), "{host} responded with status {}", answer.code);
-    Ok(answer.text)
+    ensure!((200..300).contains(&response.code), "{host} responded with status {}", response.code);
+    Ok(response.text)
 }

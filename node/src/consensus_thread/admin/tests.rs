@@ -10,13 +10,13 @@ use super::*;
 async fn echo(mut requests: mpsc::Receiver<AdminRequest>) {
     while let Some(AdminRequest { request, reply }) = requests.recv().await {
         let words = request.words();
-        let answer = match request {
+        let response = match request {
             Request::Stop => return,
             Request::LogLevel { filter } if filter == "bad" => Err(anyhow!("no filter")),
             Request::Transfer { .. } => Err(try_again("not yet")),
             _ => Ok(json!([words[0], words[1..]])),
         };
-        reply.send(answer).expect("the client is waiting for the reply");
+        reply.send(response).expect("the client is waiting for the reply");
     }
 }
 
@@ -39,7 +39,7 @@ fn with_server(dir: &Path, check: impl FnOnce(&Path) + Send + 'static) {
 }
 
 #[test]
-fn a_request_is_answered() {
+fn request_gets_a_reply() {
     let dir = tempfile::tempdir().expect("temporary directory");
     with_server(dir.path(), |dir| {
         let mode = fs::metadata(dir.join(ADMIN_SOCKET)).expect("metadata").mode();

@@ -81,10 +81,11 @@ impl Clients {
         else {
             return;
         };
-        let took_us = self.table.now_us.saturating_sub(client.unanswered(id.sequence).arrived_us);
+        let took_us =
+            self.table.now_us.saturating_sub(client.pending_request(id.sequence).arrived_us);
         let wants_reply = client.wants_reply(id.sequence);
         let code = self.statistics.count_error(reply.error_code());
-        self.statistics.count_answer(op, code, took_us);
+        self.statistics.count_reply(op, code, took_us);
         if !wants_reply {
             reply.truncate(0);
         }

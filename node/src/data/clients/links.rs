@@ -60,7 +60,7 @@ impl Clients {
     }
 
     /// Replies to a gateway's heartbeat. The metrics do not count it as a request.
-    pub(in crate::data) fn answer_heartbeat(&mut self, id: ClientId, status: Status) {
+    pub(in crate::data) fn reply_to_heartbeat(&mut self, id: ClientId, status: Status) {
         let (now_us, frame) = (self.table.now_us, bytes_of(&Frame::Status(Box::new(status))));
         self.table.change(id, |client| {
             client.is_heartbeat |= client.is_new() && !client.connection.is_link();

@@ -153,7 +153,7 @@ impl Clients {
             return false;
         };
         let has_waited =
-            self.table.now_us >= client.unanswered(id.sequence).arrived_us + TIMED_OUT_US;
+            self.table.now_us >= client.pending_request(id.sequence).arrived_us + TIMED_OUT_US;
         if let Some(chunk) = client.chunk_of(id.sequence) {
             if required!(VoidNumberEndsDryRun, store.is_none_or(|it| it.accepts_chunk(chunk.id))) {
                 return true;

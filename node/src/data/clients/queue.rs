@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use store::commands::{Answered, Transaction, Watch};
+use store::commands::{LocalReply, Transaction, Watch};
 use store::resp::number::parse_u64;
 use store::resp::{Command, CommandBuf, Protocol, Reply, put_word};
 
@@ -11,7 +11,7 @@ use super::{Call, Growth, REQUEST_BYTES};
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
     /// Precomputed replies to the commands that do not need the store.
-    pub answered: Vec<Answered>,
+    pub precomputed: Vec<LocalReply>,
     /// The data commands in log encoding: for each command, its argument count followed by its
     /// arguments.
     pub(in crate::data) data: Vec<u8>,
@@ -43,11 +43,11 @@ impl Queue {
 
     /// Queues the reply to a command that was executed immediately. Returns false if the queue
     /// would become larger than `bytes_max`.
-    pub fn push_answered(&mut self, reply: Reply, bytes_max: usize) -> bool {
+    pub fn push_precomputed(&mut self, reply: Reply, bytes_max: usize) -> bool {
         let bytes = REQUEST_BYTES + reply.to_bytes(Protocol::Resp3).len() + items_bytes(&reply);
         let has_room = self.add_bytes(bytes, bytes_max);
         if has_room {
-            self.answered.push(Answered { position: self.command_count, reply });
+            self.precomputed.push(LocalReply { position: self.command_count, reply });
         }
         has_room
     }
@@ -161,8 +161,8 @@ mod tests {
         let ping = Call::of(ping.as_command()).expect("a known command");
         assert!(queue.push(ping, 20));
         assert!(!queue.push(ping, 20));
-        assert!(!queue.push_answered(Reply::bulk([b'x'; 99]), 200));
-        assert!(!queue.push_answered(Reply::Set(vec![Reply::Null; 100]), 1_000));
-        assert_eq!((queue.command_count, queue.answered.len()), (1, 0));
+        assert!(!queue.push_precomputed(Reply::bulk([b'x'; 99]), 200));
+        assert!(!queue.push_precomputed(Reply::Set(vec![Reply::Null; 100]), 1_000));
+        assert_eq!((queue.command_count, queue.precomputed.len()), (1, 0));
     }
 }

@@ -59,7 +59,7 @@ pub(super) struct ReplyQueue {
     /// The node does not read from the connection until `front` reaches this number.
     resumes_at: Sequence,
     /// One past the sequence number of the highest completed request.
-    answered_below: Sequence,
+    completed_below: Sequence,
     /// Number of requests without a reply, for each [`Stage`].
     stages: [u32; 4],
     /// Size of the requests that have no reply yet.
@@ -75,7 +75,7 @@ pub(super) struct ReplyQueue {
 }
 
 impl ReplyQueue {
-    pub(super) fn unanswered_in(&self, stages: &[Stage]) -> impl Iterator<Item = Sequence> {
+    pub(super) fn pending_in(&self, stages: &[Stage]) -> impl Iterator<Item = Sequence> {
         let numbered = self.pending.iter().zip(self.front.0..);
         numbered
             .filter(|(request, _)| request.reply.is_none() && stages.contains(&request.stage))
@@ -110,15 +110,15 @@ impl ReplyQueue {
 
 impl Client {
     pub fn mode(&self, sequence: Sequence) -> Mode {
-        self.unanswered(sequence).mode
+        self.pending_request(sequence).mode
     }
 
     pub(in crate::data) fn may_cache_reply(&self, sequence: Sequence) -> bool {
-        self.unanswered(sequence).may_cache_reply
+        self.pending_request(sequence).may_cache_reply
     }
 
     pub fn wants_reply(&self, sequence: Sequence) -> bool {
-        self.unanswered(sequence).wants_reply
+        self.pending_request(sequence).wants_reply
     }
 
     /// Stops reading requests until this one has completed.
@@ -247,8 +247,8 @@ impl Client {
             return;
         }
         let queue = &mut self.replies;
-        if rule!(MessageFollowsEarlierReplies, queue.answered_below > queue.front) {
-            let last = &mut queue.pending[(queue.answered_below.0 - 1 - queue.front.0) as usize];
+        if rule!(MessageFollowsEarlierReplies, queue.completed_below > queue.front) {
+            let last = &mut queue.pending[(queue.completed_below.0 - 1 - queue.front.0) as usize];
             last.reply.as_mut().expect("this request has completed").extend_from_slice(bytes);
             queue.parked_bytes += bytes.len();
         } else {
@@ -265,7 +265,7 @@ impl Client {
             self.push_verbatim(&header(kind::MESSAGE, POSITION_BYTES + message.as_slice().len()));
             self.push_verbatim(&encoded);
         }
-        if self.drops_replies || self.replies.answered_below > self.replies.front {
+        if self.drops_replies || self.replies.completed_below > self.replies.front {
             return self.push_verbatim(message.as_slice());
         }
         self.replies.ready.push_shared(message);
@@ -275,15 +275,15 @@ impl Client {
     /// earlier one.
     fn park(&mut self, sequence: Sequence, bytes: Vec<u8>) {
         self.set_stage(sequence, Stage::Waiting, 0);
-        self.replies.answered_below = self.replies.answered_below.max(Sequence(sequence.0 + 1));
+        self.replies.completed_below = self.replies.completed_below.max(Sequence(sequence.0 + 1));
         let ReplyQueue { pending, front, stages, request_bytes, parked_bytes, ready, .. } =
             &mut self.replies;
-        let answered = &mut pending[(sequence.0 - front.0) as usize];
-        assert!(answered.reply.is_none(), "request {} completed twice", sequence.0);
+        let completed = &mut pending[(sequence.0 - front.0) as usize];
+        assert!(completed.reply.is_none(), "request {} completed twice", sequence.0);
         stages[Stage::Waiting as usize] -= 1;
-        *request_bytes -= answered.request_bytes as usize;
+        *request_bytes -= completed.request_bytes as usize;
         *parked_bytes += bytes.len();
-        answered.reply = Some(bytes);
+        completed.reply = Some(bytes);
         while let Some(Pending { reply: Some(bytes), .. }) = pending.front_mut() {
             let bytes = std::mem::take(bytes);
             *parked_bytes -= bytes.len();
@@ -304,7 +304,7 @@ impl Client {
         self.replies.front == sequence
     }
 
-    pub(in crate::data) fn unanswered(&self, sequence: Sequence) -> &Pending {
+    pub(in crate::data) fn pending_request(&self, sequence: Sequence) -> &Pending {
         &self.replies.pending[(sequence.0 - self.replies.front.0) as usize]
     }
 

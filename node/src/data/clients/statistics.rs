@@ -57,7 +57,7 @@ impl Statistics {
         }
     }
 
-    pub(super) fn count_answer(&self, op: Op, code: Code, took_us: u64) {
+    pub(super) fn count_reply(&self, op: Op, code: Code, took_us: u64) {
         if let Some(counts) = &self.request_counts {
             counts.observe(op, code, took_us);
         }

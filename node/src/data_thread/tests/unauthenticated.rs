@@ -200,8 +200,8 @@ fn endless_bytes_after_a_protocol_error_are_not_read() {
     const BYTES_MAX: usize = 2 << 20;
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let mut stream = connect(listen_with_user(alone).await).await;
-        let answer = ask(&mut stream, "*x\r\n").await;
-        assert!(answer.starts_with("-ERR Protocol error"), "{answer}");
+        let reply = ask(&mut stream, "*x\r\n").await;
+        assert!(reply.starts_with("-ERR Protocol error"), "{reply}");
         let mut sent_bytes = 0;
         while let Ok(count) = stream.write(&[b'x'; 8 << 10]).await {
             sent_bytes += count;
@@ -411,8 +411,8 @@ fn unauthenticated_clients_learn_nothing_about_other_clients() {
             ("CLIENT LIST ID 1", "-NOAUTH"),
             ("COMMAND INFO", "-NOAUTH"),
         ] {
-            let answer = ask(&mut unauthenticated_client, &format!("{request}\r\n")).await;
-            assert!(answer.starts_with(expected), "{request}: {answer}");
+            let reply = ask(&mut unauthenticated_client, &format!("{request}\r\n")).await;
+            assert!(reply.starts_with(expected), "{request}: {reply}");
         }
         let mut user = log_in(address).await;
         assert!(ask(&mut user, "CLIENT LIST\r\n").await.contains("user=app"));

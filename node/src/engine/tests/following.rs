@@ -90,15 +90,15 @@ fn follower(seed: u64) -> (TestNode, ClientId) {
 /// read index in time.
 #[test]
 fn overdue_read_at_follower_is_rejected() {
-    for answer in [None, Some(Slot(99))] {
+    for read_index in [None, Some(Slot(99))] {
         let (mut node, client) = follower(0);
         let read = node.get(client);
-        answer.into_iter().for_each(|slot| node.give_index(read, slot));
+        read_index.into_iter().for_each(|slot| node.give_index(read, slot));
         node.follow(900_000);
-        assert_eq!(node.read(client), b"", "{answer:?}");
+        assert_eq!(node.read(client), b"", "{read_index:?}");
         node.follow(400_000);
         let reply = node.read_text(client);
-        assert!(reply.starts_with("-CLUSTERDOWN"), "{answer:?}: {reply}");
+        assert!(reply.starts_with("-CLUSTERDOWN"), "{read_index:?}: {reply}");
         node.give_index(node.last_round(), Slot::FIRST);
         assert_eq!(node.read(client), b"", "a late reply has no effect");
     }
@@ -121,7 +121,7 @@ fn no_process_asks_under_the_numbers_of_the_one_before() {
 /// The reply for the second read arrives first, then the key changes, and then the reply for the
 /// first read arrives. The first read must not see newer data than the second.
 #[test]
-fn reads_of_a_connection_stay_in_order_if_answers_are_reordered() {
+fn reads_of_a_connection_stay_in_order_if_replies_are_reordered() {
     let (mut node, client) = follower(0);
     let [first, second] = [node.get(client), node.get(client)];
     node.give_index(second, Slot::FIRST);

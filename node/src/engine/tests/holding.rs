@@ -41,7 +41,11 @@ fn replies_behind_a_waiting_request_do_not_extend_its_time() {
     let client = node.connect();
     node.ask(client, &[b"SET", b"k", b"v"]);
     for _ in 0..2 {
-        node.engine.data.clients.answer(client, Op::Local, &Reply::bulk(vec![b'v'; 5 << 20]));
+        node.engine.data.clients.reply_immediately(
+            client,
+            Op::Local,
+            &Reply::bulk(vec![b'v'; 5 << 20]),
+        );
     }
     node.pass(HOLD_US);
     assert!(node.read_text(client).starts_with("-CLUSTERDOWN"));

@@ -72,8 +72,8 @@ fn long_read_delays_only_its_own_connection() {
         assert_eq!(node.read(client), b"");
         node.engine.data.finish_job(read.run());
         node.turn();
-        let said = node.read_text(client);
-        assert!(said.starts_with(reply) && said.ends_with("\r\n:1\r\n"), "{said:.40}");
+        let replies = node.read_text(client);
+        assert!(replies.starts_with(reply) && replies.ends_with("\r\n:1\r\n"), "{replies:.40}");
     }
 }
 

@@ -22,7 +22,7 @@ impl TestNode {
     }
 
     /// Returns the replies to all requests so far, split into lines.
-    fn answers(&mut self, client: ClientId) -> Vec<String> {
+    fn replies(&mut self, client: ClientId) -> Vec<String> {
         self.turn();
         let replies = String::from_utf8(self.read(client)).expect("valid UTF-8");
         replies.lines().map(str::to_owned).collect()
@@ -36,11 +36,11 @@ impl TestNode {
             let words: Vec<&[u8]> = command.iter().map(|word| &word[..]).collect();
             self.ask(client, &words);
         }
-        let answers = self.answers(client);
-        assert_eq!(answers.len(), commands.len());
-        let rejected = answers.iter().filter(|answer| answer.starts_with('-'));
-        for answer in rejected.clone() {
-            assert!(answer.starts_with("-OOM command not allowed when used memory > 'maxmemory'."));
+        let replies = self.replies(client);
+        assert_eq!(replies.len(), commands.len());
+        let rejected = replies.iter().filter(|reply| reply.starts_with('-'));
+        for reply in rejected.clone() {
+            assert!(reply.starts_with("-OOM command not allowed when used memory > 'maxmemory'."));
         }
         let limit = self.engine.own_bytes_max().unwrap_or(u64::MAX);
         assert!(self.engine.data.store.memory_bytes() as u64 <= limit, "{limit}");
@@ -68,7 +68,7 @@ fn writes_that_return_a_renamed_value_stay_near_the_memory_limit() {
     let other = node.connect();
     node.engine.data.clients.table.memory.limit_bytes(4 * MIB as u64);
     node.ask(greedy, &[b"SET", b"b", &vec![b'v'; MIB]]);
-    assert_eq!(node.answers(greedy), ["+OK"]);
+    assert_eq!(node.replies(greedy), ["+OK"]);
     node.ask(greedy, &[b"RENAME", b"b", b"y"]);
     (0..100).for_each(|_| node.ask(greedy, &[b"SET", b"y", b"x", b"NX", b"GET"]));
     node.ask(other, &[b"INCR", b"n"]);
@@ -76,7 +76,7 @@ fn writes_that_return_a_renamed_value_stay_near_the_memory_limit() {
     let clients = &node.engine.data.clients;
     assert!(clients.table.memory.bytes() < 8 * MIB, "{} bytes", clients.table.memory.bytes());
     assert!(clients.table.get(greedy).unwrap().has_ended());
-    assert_eq!(node.answers(other), [":1"]);
+    assert_eq!(node.replies(other), [":1"]);
 }
 
 fn words(line: &str) -> Vec<Vec<u8>> {
@@ -101,7 +101,7 @@ fn full_store_rejects_short_commands_that_add_a_lot_of_data() {
     // The node still accepts reads and deletions. After the deletions, it accepts writes again.
     node.ask(client, &[b"STRLEN", b"k6"]);
     node.ask(client, &[b"DEL", b"k1", b"k2", b"k3", b"k4", b"k5", b"k6"]);
-    assert_eq!(node.answers(client), [format!(":{LENGTH}"), ":6".to_owned()]);
+    assert_eq!(node.replies(client), [format!(":{LENGTH}"), ":6".to_owned()]);
     assert_eq!(node.done_of(client, &many(|nth| format!("COPY k0 copy{nth}"))), 6);
     assert_eq!(node.done_of(client, &many(|nth| format!("DEL copy{nth}"))), 100);
 
@@ -120,11 +120,11 @@ fn full_store_rejects_short_commands_that_add_a_lot_of_data() {
     node.ask(client, &[b"SETRANGE", b"a", b"4000000", b"x"]);
     node.ask(client, &[b"SETRANGE", b"b", b"4000000", b"x"]);
     node.ask(client, &[b"EXEC"]);
-    let answers = node.answers(client);
+    let replies = node.replies(client);
     let rejected = "-EXECABORT Transaction discarded because of: OOM command not allowed";
-    assert!(answers[3].starts_with(rejected), "{answers:?}");
+    assert!(replies[3].starts_with(rejected), "{replies:?}");
     node.ask(client, &[b"FLUSHALL"]);
-    assert_eq!(node.answers(client), ["+OK"]);
+    assert_eq!(node.replies(client), ["+OK"]);
     (0..10).for_each(|_| node.pass(5_000));
     assert_eq!(node.done_of(client, &[words("SET k v")]), 1);
 }
@@ -156,8 +156,8 @@ fn memory_limit_counts_all_digits_of_a_float() {
     for command in many(|nth| format!("INCRBYFLOAT k{nth} 1e4900")) {
         node.ask(client, &[&command[0], &command[1], &command[2]]);
     }
-    let answers = node.answers(client);
-    let done = answers.iter().filter(|answer| *answer == "$4901").count();
+    let replies = node.replies(client);
+    let done = replies.iter().filter(|reply| *reply == "$4901").count();
     assert_eq!(done, 48, "each value takes 5 KiB, and there is room for 256 KiB");
     let limit = node.engine.own_bytes_max().expect("a limit");
     assert!(node.engine.data.store.memory_bytes() as u64 <= limit, "{limit}");
@@ -185,21 +185,21 @@ fn leader_rejects_data_that_a_follower_has_no_memory_for() {
     };
     hear(&mut node, 1);
     node.ask(client, &[b"SET", b"k", b"v"]);
-    let answers = node.answers(client);
-    assert!(answers[0].starts_with("-OOM command not allowed"), "{answers:?}");
+    let replies = node.replies(client);
+    assert!(replies[0].starts_with("-OOM command not allowed"), "{replies:?}");
     for command in [&[&b"MULTI"[..]][..], &[b"SET", b"in", b"v"], &[b"EXEC"]] {
         node.ask(client, command);
     }
-    let answers = node.answers(client);
-    assert!(answers[2].contains("OOM command not allowed"), "{answers:?}");
+    let replies = node.replies(client);
+    assert!(replies[2].contains("OOM command not allowed"), "{replies:?}");
     node.ask(client, &[b"DEL", b"k"]);
-    assert!(node.answers(client).is_empty(), "a deletion waits for its quorum");
+    assert!(node.replies(client).is_empty(), "a deletion waits for its quorum");
     assert_eq!(node.engine.data.pending_count(), 1);
 
     node.engine.limit_data(Some(2 << 30));
     hear(&mut node, 1 << 30);
     node.ask(client, &[b"SET", b"k", b"v"]);
-    assert!(node.answers(client).is_empty(), "a write waits for its quorum");
+    assert!(node.replies(client).is_empty(), "a write waits for its quorum");
     let limit = node.effects.sends.iter().rev().find_map(|envelope| match &envelope.message {
         Message::Accept { value: Value::Batch { payload, .. }, .. } => {
             Some(Entry::read(payload).expect("an entry").head.limits.data_bytes_max)
@@ -252,15 +252,15 @@ fn length_of_a_value_is_checked_when_the_command_is_applied() {
     let two_mb = vec![b'v'; 2_000_000];
     let append = [&b"APPEND"[..], b"k", &two_mb];
     node.ask(client, &[b"SETRANGE", b"k", b"6999999", b"x"]);
-    assert_eq!(node.answers(client), [":7000000"]);
+    assert_eq!(node.replies(client), [":7000000"]);
     for command in [&[&b"MULTI"[..]][..], &[b"DEL", b"k"], &append, &[b"EXEC"]] {
         node.ask(client, command);
     }
-    assert_eq!(node.answers(client)[3..], ["*2", ":1", ":2000000"]);
+    assert_eq!(node.replies(client)[3..], ["*2", ":1", ":2000000"]);
     (0..4).for_each(|_| node.ask(client, &append));
-    let answers = node.answers(client);
-    assert_eq!(answers[2], ":8000000");
-    assert!(answers[3].starts_with("-ERR string exceeds maximum allowed size"), "{answers:?}");
+    let replies = node.replies(client);
+    assert_eq!(replies[2], ":8000000");
+    assert!(replies[3].starts_with("-ERR string exceeds maximum allowed size"), "{replies:?}");
 }
 
 /// PITFALLS 42: many clients do not read their replies. Each is within its own limit, but together
@@ -313,7 +313,7 @@ fn modest_client_does_not_notice_greedy_ones() {
     let (mut node, modest) = TestNode::single();
     node.engine.data.clients.table.memory.limit_bytes(32 * MIB as u64);
     node.ask(modest, &[b"SET", b"long", &vec![b'v'; 500_000]]);
-    node.answers(modest);
+    node.replies(modest);
     for greedy in [(); 10].map(|()| node.connect()) {
         (0..50).for_each(|_| node.ask(greedy, &[b"GET", b"long"]));
     }
@@ -325,9 +325,9 @@ fn modest_client_does_not_notice_greedy_ones() {
         assert!(node.engine.data.clients.table.has_room(modest));
         node.ask(modest, &[b"INCR", b"n"]);
         node.ask(modest, &[b"EXISTS", b"n"]);
-        assert_eq!(node.answers(modest), [format!(":{count}"), ":1".to_owned()]);
+        assert_eq!(node.replies(modest), [format!(":{count}"), ":1".to_owned()]);
         node.ask(modest, &[b"EXISTS", b"n"]);
-        assert_eq!(node.answers(modest), [":1"]);
+        assert_eq!(node.replies(modest), [":1"]);
     }
     assert!(node.engine.data.clients.table.memory.evictions() > 0);
 }
@@ -447,8 +447,8 @@ fn renamed_values_count_as_additional_data() {
         node.ask(client, &extend);
     }
     node.ask(client, &[b"EXEC"]);
-    let answers = node.answers(client);
-    let last = answers.last().expect("a reply");
+    let replies = node.replies(client);
+    let last = replies.last().expect("a reply");
     assert!(last.starts_with("-EXECABORT Transaction discarded because of: OOM"), "{last}");
 }
 
@@ -491,7 +491,7 @@ fn client_that_leaves_replies_unread_is_closed_after_a_time_limit() {
             clients.table.close_after_replies(id);
         }
         let reply = store::resp::Reply::Bulk(vec![0; 9 << 20].into());
-        node.engine.data.clients.answer(id, crate::status::metrics::Op::Read, &reply);
+        node.engine.data.clients.reply_immediately(id, crate::status::metrics::Op::Read, &reply);
         for (waited_us, has_ended) in [(limit_us - 1_000_000, false), (limit_us, true)] {
             let clients = &mut node.engine.data.clients;
             clients.table.close_if_unread(id, node.now.mono_us + waited_us);
@@ -531,7 +531,7 @@ fn long_requests_fill_a_batch_even_if_they_are_not_in_the_log() {
                 .data
                 .command(node.now, client, store::resp::CommandBuf::of(["ECHO", "x"]).as_command())
                 .unwrap();
-            node.engine.data.answered(
+            node.engine.data.send_local_reply(
                 node.now,
                 client,
                 echo,
@@ -562,7 +562,11 @@ fn unauthenticated_client_that_reads_slowly_takes_no_memory_of_the_users() {
     let reply = store::resp::Reply::error("x".repeat(1_900));
     for _ in 0..5_000 {
         while data.clients.table.has_room(unauthenticated_client) {
-            data.clients.answer(unauthenticated_client, crate::status::metrics::Op::Local, &reply);
+            data.clients.reply_immediately(
+                unauthenticated_client,
+                crate::status::metrics::Op::Local,
+                &reply,
+            );
         }
         assert_eq!(data.clients.table.memory.bytes(), before);
         data.clients.table.update(unauthenticated_client, |client| {

@@ -18,7 +18,7 @@ use store::commands::split_address;
 
 const AGE_MAX: Duration = Duration::from_millis(800);
 /// A peer that does not respond within this time is shown as not responding.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the node compares its status with the previous one, to build the history of the last
 /// hour.
 const OBSERVE_EVERY: Duration = Duration::from_millis(500);
@@ -81,10 +81,10 @@ impl Pages {
         let mut requests = JoinSet::new();
         for sample in samples.iter().filter(|it| it.target.id != own && it.outcome.is_ok()) {
             let address = sample.target.http.clone();
-            requests.spawn(async move { http::get(&address, "/history", ANSWER_MAX).await });
+            requests.spawn(async move { http::get(&address, "/history", RESPONSE_TIMEOUT).await });
         }
-        let answers = requests.join_all().await.into_iter().flatten();
-        let of_others = answers.filter_map(|answer| serde_json::from_str(&answer.text).ok());
+        let responses = requests.join_all().await.into_iter().flatten();
+        let of_others = responses.filter_map(|response| serde_json::from_str(&response.text).ok());
         of_others.chain([self.own_points()]).collect()
     }
 
@@ -100,7 +100,8 @@ impl Pages {
         let members = &own.configuration.members;
         let others =
             members.iter().filter(|member| member.id != own.id).map(target).collect::<Vec<_>>();
-        let mut samples = scrape::scrape_all(&others, Deadlines::within(ANSWER_MAX), None).await;
+        let mut samples =
+            scrape::scrape_all(&others, Deadlines::within(RESPONSE_TIMEOUT), None).await;
         // A removed node is not in the configuration, but still shows its own state.
         let removed = || Target { node: own.name.clone(), id: own.id, ..Target::default() };
         let target = own.configuration.member(own.id).map_or_else(removed, target);

@@ -8,7 +8,7 @@
 
 use borsh::{BorshDeserialize, BorshSerialize};
 
-use crate::commands::{Answered, SubscriberUpdate};
+use crate::commands::{LocalReply, SubscriberUpdate};
 use crate::resp::gateway::{ChunkId, SessionId};
 use crate::resp::{Args, Command, CommandBuf, Protocol, Reply, put_word};
 use crate::state::{Part, UsersRequest};
@@ -40,7 +40,7 @@ pub enum LogCommand<'a> {
 pub struct LoggedChunk<'a> {
     pub head: ChunkHead,
     pub(super) first: Command<'a>,
-    pub(super) answered: Vec<Answered>,
+    pub(super) local_replies: Vec<LocalReply>,
     /// Each argument is the encoded command of a [`Block`](crate::commands::Block).
     pub(super) further: Args<'a>,
 }
@@ -128,13 +128,14 @@ impl<'a> LoggedChunk<'a> {
     fn decode(head: ChunkHead, command: Command<'a>) -> Option<LoggedChunk<'a>> {
         let mut words = command.words_after(2);
         let [replies, further] = words.words().ok()?;
-        let mut answered = Vec::new();
+        let mut local_replies = Vec::new();
         for [position, reply] in Command::decode(replies).words().groups()? {
             let position = u64::from_le_bytes(position.try_into().ok()?) as usize;
-            answered.push(Answered { position, reply: Reply::Encoded(reply.to_vec().into()) });
+            local_replies
+                .push(LocalReply { position, reply: Reply::Encoded(reply.to_vec().into()) });
         }
         let further = Command::decode(further).words();
-        Some(LoggedChunk { head, first: words.rest(), answered, further })
+        Some(LoggedChunk { head, first: words.rest(), local_replies, further })
     }
 }
 
@@ -166,9 +167,14 @@ impl ChunkHead {
 
     /// Returns the arguments that precede the first command. Each argument in `further` is an
     /// encoded command.
-    pub fn command(self, answered: &[Answered], protocol: Protocol, further: &[u8]) -> CommandBuf {
+    pub fn command(
+        self,
+        local_replies: &[LocalReply],
+        protocol: Protocol,
+        further: &[u8],
+    ) -> CommandBuf {
         let mut replies = Vec::new();
-        for Answered { position, reply } in answered {
+        for LocalReply { position, reply } in local_replies {
             put_word(&mut replies, &(*position as u64).to_le_bytes());
             put_word(&mut replies, &reply.to_bytes(protocol));
         }

@@ -10,8 +10,8 @@ use crate::keyspace::Topic;
 use crate::resp::{Command, CommandBuf, Reply};
 use crate::rights::{ALL_RIGHTS, Rights};
 use crate::spec::{
-    CommandContext, ConnectionState, Handler, Spec, SubscriptionChange, TO_ALL_NODES, answer,
-    container, help, shown, wrong_number_of_arguments,
+    CommandContext, ConnectionState, Handler, Spec, SubscriptionChange, TO_ALL_NODES, container,
+    help, local, shown, wrong_number_of_arguments,
 };
 use crate::state::{LoginId, Outcome, Users, View, error};
 
@@ -22,15 +22,15 @@ const UNSUPPORTED_FLAGS: &str = "admin noscript loading stale unsupported";
 pub(super) const COMMANDS: &[Spec] = &[container("acl", SUBCOMMANDS)];
 
 const SUBCOMMANDS: &[Spec] = &[
-    answer("acl|cat", -2, FLAGS, introspect::acl_cat),
-    answer("acl|deluser", -3, UNSUPPORTED_FLAGS, reject_change).tips(TO_ALL_NODES),
-    answer("acl|dryrun", -4, ADMIN_FLAGS, dryrun),
-    answer("acl|getuser", 3, ADMIN_FLAGS, getuser),
+    local("acl|cat", -2, FLAGS, introspect::acl_cat),
+    local("acl|deluser", -3, UNSUPPORTED_FLAGS, reject_change).tips(TO_ALL_NODES),
+    local("acl|dryrun", -4, ADMIN_FLAGS, dryrun),
+    local("acl|getuser", 3, ADMIN_FLAGS, getuser),
     help("acl|help", "loading stale"),
-    answer("acl|list", 2, ADMIN_FLAGS, list),
-    answer("acl|setuser", -3, UNSUPPORTED_FLAGS, reject_change).tips(TO_ALL_NODES).with_secrets(),
-    answer("acl|users", 2, ADMIN_FLAGS, users),
-    answer("acl|whoami", 2, FLAGS, |context, _| Ok(Reply::bulk(context.connection.user_name()))),
+    local("acl|list", 2, ADMIN_FLAGS, list),
+    local("acl|setuser", -3, UNSUPPORTED_FLAGS, reject_change).tips(TO_ALL_NODES).with_secrets(),
+    local("acl|users", 2, ADMIN_FLAGS, users),
+    local("acl|whoami", 2, FLAGS, |context, _| Ok(Reply::bulk(context.connection.user_name()))),
 ];
 
 /// The first part of a command that the user is not permitted to use.

@@ -4,8 +4,8 @@ use super::tracking;
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
 use crate::spec::{
-    CommandContext, ConnectionEffect, ConnectionState, Spec, TO_ALL_NODES, TrackingMode, answer,
-    container, help, keyword, shown, syntax_error,
+    CommandContext, ConnectionEffect, ConnectionState, Spec, TO_ALL_NODES, TrackingMode, container,
+    help, keyword, local, shown, syntax_error,
 };
 
 pub(super) const COMMANDS: &[Spec] = &[container("client", SUBCOMMANDS)];
@@ -14,33 +14,33 @@ const FLAGS: &str = "noscript loading stale @connection";
 const ADMIN_FLAGS: &str = "admin noscript loading stale @connection";
 
 const SUBCOMMANDS: &[Spec] = &[
-    answer("client|caching", 3, FLAGS, tracking::caching).with_effect(ConnectionEffect::Changes),
-    answer("client|getname", 2, FLAGS, getname),
-    answer("client|getredir", 2, FLAGS, tracking::getredir),
-    answer("client|id", 2, FLAGS, |context, _| Ok(Reply::Integer(context.connection.id as i64))),
-    answer("client|info", 2, FLAGS, info).tips("nondeterministic_output"),
-    answer("client|kill", -3, ADMIN_FLAGS, kill).with_effect(ConnectionEffect::Changes),
-    answer("client|list", -2, ADMIN_FLAGS, list).tips("nondeterministic_output"),
-    answer("client|no-evict", 3, ADMIN_FLAGS, no_evict).with_effect(ConnectionEffect::Changes),
-    answer("client|no-touch", 3, FLAGS, no_touch).with_effect(ConnectionEffect::Changes),
-    answer("client|pause", -3, "admin noscript loading stale unsupported @connection", |_, _| {
+    local("client|caching", 3, FLAGS, tracking::caching).with_effect(ConnectionEffect::Changes),
+    local("client|getname", 2, FLAGS, getname),
+    local("client|getredir", 2, FLAGS, tracking::getredir),
+    local("client|id", 2, FLAGS, |context, _| Ok(Reply::Integer(context.connection.id as i64))),
+    local("client|info", 2, FLAGS, info).tips("nondeterministic_output"),
+    local("client|kill", -3, ADMIN_FLAGS, kill).with_effect(ConnectionEffect::Changes),
+    local("client|list", -2, ADMIN_FLAGS, list).tips("nondeterministic_output"),
+    local("client|no-evict", 3, ADMIN_FLAGS, no_evict).with_effect(ConnectionEffect::Changes),
+    local("client|no-touch", 3, FLAGS, no_touch).with_effect(ConnectionEffect::Changes),
+    local("client|pause", -3, "admin noscript loading stale unsupported @connection", |_, _| {
         Err(Reply::error(
             "ERR CLIENT PAUSE is not supported: `paxosctl member lead` moves the leader without a pause",
         ))
     }),
-    answer("client|reply", 3, FLAGS, reply).with_effect(ConnectionEffect::Changes),
-    answer("client|setinfo", 4, FLAGS, setinfo)
+    local("client|reply", 3, FLAGS, reply).with_effect(ConnectionEffect::Changes),
+    local("client|setinfo", 4, FLAGS, setinfo)
         .tips(TO_ALL_NODES)
         .for_unauthenticated()
         .with_effect(ConnectionEffect::Changes),
-    answer("client|setname", 3, FLAGS, setname)
+    local("client|setname", 3, FLAGS, setname)
         .tips(TO_ALL_NODES)
         .for_unauthenticated()
         .with_effect(ConnectionEffect::Changes),
-    answer("client|tracking", -3, FLAGS, tracking::tracking).with_effect(ConnectionEffect::Changes),
-    answer("client|trackinginfo", 2, FLAGS, tracking::info),
-    answer("client|unblock", -3, ADMIN_FLAGS, unblock).with_effect(ConnectionEffect::Changes),
-    answer("client|unpause", 2, ADMIN_FLAGS, |_, _| Ok(Reply::OK)),
+    local("client|tracking", -3, FLAGS, tracking::tracking).with_effect(ConnectionEffect::Changes),
+    local("client|trackinginfo", 2, FLAGS, tracking::info),
+    local("client|unblock", -3, ADMIN_FLAGS, unblock).with_effect(ConnectionEffect::Changes),
+    local("client|unpause", 2, ADMIN_FLAGS, |_, _| Ok(Reply::OK)),
     help("client|help", "loading stale @connection"),
 ];
 

@@ -6,7 +6,7 @@ use super::access::sha256;
 use crate::keyspace::{HASH_SLOTS, hash_slot};
 use crate::resp::{Args, Reply, ReplyWriter};
 use crate::spec::{
-    Access, ClusterView, CommandContext, MemberView, Spec, answer, container, help, read,
+    Access, ClusterView, CommandContext, MemberView, Spec, container, help, local, read,
 };
 use crate::state::{Outcome, View, error};
 
@@ -18,10 +18,10 @@ const MODE_FLAGS: &str = "loading stale fast @connection";
 pub(super) const COMMANDS: &[Spec] = &[
     container("cluster", SUBCOMMANDS).rejected_via_gateway(NO_CLUSTER),
     // `ASKING` has no effect, because hash slots are never migrated.
-    answer("asking", 1, "fast @connection", |_, _| Ok(Reply::OK)),
+    local("asking", 1, "fast @connection", |_, _| Ok(Reply::OK)),
     // These two commands have no effect, because every node serves reads and writes.
-    answer("readonly", 1, MODE_FLAGS, |_, _| Ok(Reply::OK)),
-    answer("readwrite", 1, MODE_FLAGS, |_, _| Ok(Reply::OK)),
+    local("readonly", 1, MODE_FLAGS, |_, _| Ok(Reply::OK)),
+    local("readwrite", 1, MODE_FLAGS, |_, _| Ok(Reply::OK)),
 ];
 
 const VARIES: &str = "nondeterministic_output";
@@ -29,13 +29,13 @@ const VARIES: &str = "nondeterministic_output";
 const SUBCOMMANDS: &[Spec] = &[
     read("cluster|countkeysinslot", 3, "stale", countkeysinslot),
     read("cluster|getkeysinslot", 4, "stale", getkeysinslot).tips(VARIES),
-    answer("cluster|info", 2, "stale", info).tips(VARIES),
-    answer("cluster|keyslot", 3, "stale", keyslot),
-    answer("cluster|myid", 2, "stale", myid),
-    answer("cluster|myshardid", 2, "stale", myshardid).tips(VARIES),
-    answer("cluster|nodes", 2, "stale", nodes).tips(VARIES),
-    answer("cluster|shards", 2, "loading stale", shards).tips(VARIES),
-    answer("cluster|slots", 2, "loading stale", slots).tips(VARIES),
+    local("cluster|info", 2, "stale", info).tips(VARIES),
+    local("cluster|keyslot", 3, "stale", keyslot),
+    local("cluster|myid", 2, "stale", myid),
+    local("cluster|myshardid", 2, "stale", myshardid).tips(VARIES),
+    local("cluster|nodes", 2, "stale", nodes).tips(VARIES),
+    local("cluster|shards", 2, "loading stale", shards).tips(VARIES),
+    local("cluster|slots", 2, "loading stale", slots).tips(VARIES),
     help("cluster|help", "loading stale"),
 ];
 

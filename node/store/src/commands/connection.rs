@@ -4,7 +4,7 @@ use super::{access, client};
 use crate::resp::number::parse_i64;
 use crate::resp::{Args, Protocol, Reply};
 use crate::spec::{
-    AuthenticatedUser, CommandContext, ConnectionEffect, Spec, answer, database, keyword, shown,
+    AuthenticatedUser, CommandContext, ConnectionEffect, Spec, database, keyword, local, shown,
     syntax_error, wrong_number_of_arguments,
 };
 
@@ -12,30 +12,30 @@ const FAST: &str = "loading stale fast @connection";
 const NO_AUTH: &str = "noscript loading stale fast no_auth allow_busy @connection";
 
 pub(super) const COMMANDS: &[Spec] = &[
-    answer("auth", -2, NO_AUTH, auth)
+    local("auth", -2, NO_AUTH, auth)
         .logging_in(credentials_of_auth)
         .for_unauthenticated()
         .with_secrets()
         .with_effect(ConnectionEffect::Changes),
-    answer("echo", 2, FAST, |_, argv| Ok(Reply::bulk(argv[1]))),
-    answer("hello", -1, NO_AUTH, hello)
+    local("echo", 2, FAST, |_, argv| Ok(Reply::bulk(argv[1]))),
+    local("hello", -1, NO_AUTH, hello)
         .logging_in(credentials_of_hello)
         .for_unauthenticated()
         .with_secrets()
         .with_effect(ConnectionEffect::Changes),
-    answer("ping", -1, "fast @connection", ping)
+    local("ping", -1, "fast @connection", ping)
         .tips("request_policy:all_shards response_policy:all_succeeded")
         .for_subscribers()
         .for_unauthenticated(),
-    answer("quit", -1, NO_AUTH, |_, _| Ok(Reply::OK))
+    local("quit", -1, NO_AUTH, |_, _| Ok(Reply::OK))
         .for_subscribers()
         .for_unauthenticated()
         .with_effect(ConnectionEffect::Closes),
-    answer("reset", 1, NO_AUTH, reset)
+    local("reset", 1, NO_AUTH, reset)
         .for_subscribers()
         .for_unauthenticated()
         .with_effect(ConnectionEffect::Resets),
-    answer("select", 2, FAST, select).with_effect(ConnectionEffect::Selects),
+    local("select", 2, FAST, select).with_effect(ConnectionEffect::Selects),
 ];
 
 /// The Redis version that this node reports to clients.

@@ -4,11 +4,11 @@
 use crate::activity::SlowEntry;
 use crate::resp::Reply;
 use crate::resp::number::parse_i64;
-use crate::spec::{CommandContext, ConnectionEffect, Spec, TO_ALL_NODES, answer, container, help};
+use crate::spec::{CommandContext, ConnectionEffect, Spec, TO_ALL_NODES, container, help, local};
 
 pub(super) const COMMANDS: &[Spec] = &[
     container("latency", LATENCY),
-    answer("monitor", 1, "admin noscript loading stale", monitor)
+    local("monitor", 1, "admin noscript loading stale", monitor)
         .with_effect(ConnectionEffect::Changes),
     container("slowlog", SLOWLOG),
 ];
@@ -16,11 +16,11 @@ pub(super) const COMMANDS: &[Spec] = &[
 const FLAGS: &str = "admin loading stale";
 
 const SLOWLOG: &[Spec] = &[
-    answer("slowlog|get", -2, FLAGS, get).tips("request_policy:all_nodes nondeterministic_output"),
+    local("slowlog|get", -2, FLAGS, get).tips("request_policy:all_nodes nondeterministic_output"),
     help("slowlog|help", "loading stale"),
-    answer("slowlog|len", 2, FLAGS, len)
+    local("slowlog|len", 2, FLAGS, len)
         .tips("request_policy:all_nodes response_policy:agg_sum nondeterministic_output"),
-    answer("slowlog|reset", 2, FLAGS, reset).tips(TO_ALL_NODES),
+    local("slowlog|reset", 2, FLAGS, reset).tips(TO_ALL_NODES),
 ];
 
 const LATENCY_FLAGS: &str = "admin noscript loading stale";
@@ -30,13 +30,13 @@ const LATENCY_TIPS: &str =
 /// Replies as if Redis latency monitoring were disabled. Latencies are exported as metrics instead.
 const LATENCY: &[Spec] = &[
     help("latency|help", "loading stale"),
-    answer("latency|histogram", -2, LATENCY_FLAGS, |_, _| Ok(Reply::Map(Vec::new())))
+    local("latency|histogram", -2, LATENCY_FLAGS, |_, _| Ok(Reply::Map(Vec::new())))
         .tips(LATENCY_TIPS),
-    answer("latency|history", 3, LATENCY_FLAGS, |_, _| Ok(Reply::Array(Vec::new())))
+    local("latency|history", 3, LATENCY_FLAGS, |_, _| Ok(Reply::Array(Vec::new())))
         .tips(LATENCY_TIPS),
-    answer("latency|latest", 2, LATENCY_FLAGS, |_, _| Ok(Reply::Array(Vec::new())))
+    local("latency|latest", 2, LATENCY_FLAGS, |_, _| Ok(Reply::Array(Vec::new())))
         .tips(LATENCY_TIPS),
-    answer("latency|reset", -2, LATENCY_FLAGS, |_, _| Ok(Reply::Integer(0)))
+    local("latency|reset", -2, LATENCY_FLAGS, |_, _| Ok(Reply::Integer(0)))
         .tips("request_policy:all_nodes response_policy:agg_sum"),
 ];
 

@@ -4,7 +4,7 @@
 use rules::rule;
 
 use super::execute::{self, check_reply, write_error};
-use super::transaction::{self, Answered, Transaction};
+use super::transaction::{self, LocalReply, Transaction};
 use crate::activity::CallLog;
 use crate::budget::{Budget, Limit};
 use crate::resp::{Args, Command, CommandBuf, Protocol, Reply, ReplyWriter};
@@ -23,17 +23,17 @@ pub struct Cost {
 impl Store {
     /// Applies one request from a log entry to the database `db`. The effect does not depend on the
     /// size limit of `reply`, so nodes that the client is not connected to set the limit to 0.
-    /// `answered` holds the replies to the local commands in a transaction.
+    /// `local_replies` holds the replies to the local commands in a transaction.
     pub fn apply_command(
         &mut self,
         applying: Applying,
         request: (Sender, Command<'_>),
-        answered: &[Answered],
+        local_replies: &[LocalReply],
         log: &CallLog,
         reply: &mut ReplyWriter,
     ) -> Cost {
         let seed = self.begin_command(applying);
-        self.apply_or_postpone(seed, request, usize::MAX, answered, log, reply)
+        self.apply_or_postpone(seed, request, usize::MAX, local_replies, log, reply)
             .expect("a request with the full step budget is never postponed")
     }
 
@@ -44,7 +44,7 @@ impl Store {
         seed: u64,
         (Sender { login, db }, command): (Sender, Command<'_>),
         postponed_at_steps: usize,
-        answered: &[Answered],
+        local_replies: &[LocalReply],
         log: &CallLog,
         reply: &mut ReplyWriter,
     ) -> Option<Cost> {
@@ -56,7 +56,7 @@ impl Store {
         let bytes_before = self.bytes_without_scripts();
         let start = reply.len_bytes();
         let outcome = self.atomically(|store| {
-            store.execute(&execution, command, answered, reply)?;
+            store.execute(&execution, command, local_replies, reply)?;
             store.check_growth(&request, bytes_before)
         });
         match outcome {
@@ -84,12 +84,12 @@ impl Store {
         &mut self,
         execution: &Execution,
         command: Command<'_>,
-        answered: &[Answered],
+        local_replies: &[LocalReply],
         reply: &mut ReplyWriter,
     ) -> Outcome {
         if command.name() == Transaction::NAME {
             Transaction::note_multi(execution.log(), execution.db.get());
-            let outcome = transaction::execute(self, execution, command, answered, reply);
+            let outcome = transaction::execute(self, execution, command, local_replies, reply);
             Transaction::note_exec(execution.log(), execution.db.get());
             return outcome;
         }

@@ -9,10 +9,10 @@ use super::cluster::node_name;
 use super::connection::REDIS_VERSION;
 use crate::activity::{Activity, CommandTotals, Totals};
 use crate::resp::Reply;
-use crate::spec::{ClusterView, CommandContext, ServerStats, Spec, answer, has_option};
+use crate::spec::{ClusterView, CommandContext, ServerStats, Spec, has_option, local};
 use crate::state::{DatabaseStats, Store};
 
-pub(super) const COMMANDS: &[Spec] = &[answer("info", -1, "loading stale @dangerous", info)
+pub(super) const COMMANDS: &[Spec] = &[local("info", -1, "loading stale @dangerous", info)
     .tips("nondeterministic_output request_policy:all_shards response_policy:special")];
 
 /// The data that the sections are rendered from.

@@ -6,20 +6,20 @@ use super::{PATTERN_STEPS, find};
 use crate::resp::glob;
 use crate::resp::{Command, CommandBuf, Reply};
 use crate::rights::Categories;
-use crate::spec::{Begin, CommandContext, Find, Keys, Spec, answer, help, shown, syntax_error};
+use crate::spec::{Begin, CommandContext, Find, Keys, Spec, help, local, shown, syntax_error};
 
 const FLAGS: &str = "loading stale @connection";
 const ANY_ORDER: &str = "nondeterministic_output_order";
 
 pub(super) const COMMANDS: &[Spec] =
-    &[answer("command", -1, FLAGS, info).tips(ANY_ORDER).subcommands(SUBCOMMANDS)];
+    &[local("command", -1, FLAGS, info).tips(ANY_ORDER).subcommands(SUBCOMMANDS)];
 
 const SUBCOMMANDS: &[Spec] = &[
-    answer("command|count", 2, FLAGS, |_, _| Ok(Reply::Integer(super::COMMANDS.len() as i64))),
-    answer("command|getkeys", -3, FLAGS, getkeys),
-    answer("command|getkeysandflags", -3, FLAGS, getkeysandflags),
-    answer("command|info", -2, FLAGS, info).tips(ANY_ORDER),
-    answer("command|list", -2, FLAGS, list).tips(ANY_ORDER),
+    local("command|count", 2, FLAGS, |_, _| Ok(Reply::Integer(super::COMMANDS.len() as i64))),
+    local("command|getkeys", -3, FLAGS, getkeys),
+    local("command|getkeysandflags", -3, FLAGS, getkeysandflags),
+    local("command|info", -2, FLAGS, info).tips(ANY_ORDER),
+    local("command|list", -2, FLAGS, list).tips(ANY_ORDER),
     help("command|help", FLAGS),
 ];
 

@@ -52,12 +52,12 @@ fn lcs(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> O
     }
     view.spend(cells / CELLS_PER_STEP)?;
     view.budget().hold(cells / 8 + other.len() * size_of::<u16>())?;
-    answer(one, other, &query).write(reply);
+    build_reply(one, other, &query).write(reply);
     Ok(())
 }
 
 /// Builds the reply. It is always small, because the shorter value is under 12,000 bytes.
-fn answer(one: &[u8], other: &[u8], query: &Query) -> Reply {
+fn build_reply(one: &[u8], other: &[u8], query: &Query) -> Reply {
     let steps = steps(one, other);
     let integer = |value: usize| Reply::Integer(value as i64);
     if query.with_length {

@@ -1,7 +1,7 @@
 //! The `MEMORY` command.
 
 use super::prelude::*;
-use crate::spec::{CommandContext, answer, container, help};
+use crate::spec::{CommandContext, container, help, local};
 
 pub(super) const COMMANDS: &[Spec] = &[container("memory", SUBCOMMANDS)];
 
@@ -9,11 +9,11 @@ const TIPS: &str = "nondeterministic_output request_policy:all_shards response_p
 
 const SUBCOMMANDS: &[Spec] = &[
     help("memory|help", "loading stale"),
-    answer("memory|malloc-stats", 2, "", |_, _| {
+    local("memory|malloc-stats", 2, "", |_, _| {
         Ok(Reply::Verbatim("Stats not supported for the current allocator".to_owned()))
     })
     .tips(TIPS),
-    answer("memory|stats", 2, "", stats).tips(TIPS),
+    local("memory|stats", 2, "", stats).tips(TIPS),
     read("memory|usage", -3, "readonly", usage).keys_at(&[key(2, "RO")]),
 ];
 

@@ -18,7 +18,7 @@ pub use self::compiled::forget_compiled_scripts;
 use self::run::{Arguments, Callee, run};
 use super::prelude::*;
 use crate::keyspace::{FUNCTIONS, LIBRARIES, SCRIPTS};
-use crate::spec::{Begin, Find, answer, container, help};
+use crate::spec::{Begin, Find, container, help, local};
 use crate::state::{Execution, ScriptCounts, Store};
 
 const WRITES: &str = "noscript stale skip_monitor no_mandatory_keys movablekeys @scripting";
@@ -51,7 +51,7 @@ pub(super) const COMMANDS: &[Spec] = &[
 ];
 
 const SCRIPT: &[Spec] = &[
-    answer("script|debug", 3, "noscript @scripting", |_, _| {
+    local("script|debug", 3, "noscript @scripting", |_, _| {
         Err(Reply::error("ERR scripts cannot be debugged here: debug them on a Redis server"))
     }),
     read("script|exists", -3, "noscript @scripting", exists)
@@ -80,7 +80,7 @@ const FUNCTION: &[Spec] = &[
 
 /// The step budget bounds every script, so none runs long enough to be killed.
 const fn kill(name: &'static str) -> Spec {
-    answer(name, 2, "noscript allow_busy @scripting", |_, _| {
+    local(name, 2, "noscript allow_busy @scripting", |_, _| {
         Err(Reply::error("NOTBUSY No scripts in execution right now."))
     })
     .tips("request_policy:all_shards response_policy:one_succeeded")

@@ -6,7 +6,7 @@
 
 use super::cluster::node_name;
 use crate::resp::Reply;
-use crate::spec::{ClusterView, CommandContext, MemberView, Spec, answer, container, help};
+use crate::spec::{ClusterView, CommandContext, MemberView, Spec, container, help, local};
 
 pub(super) const COMMANDS: &[Spec] =
     &[container("sentinel", SUBCOMMANDS).rejected_via_gateway(NO_SENTINEL)];
@@ -15,12 +15,12 @@ const NO_SENTINEL: &str = "ERR a gateway is no Sentinel: use it like a single Re
 const FLAGS: &str = "admin only_sentinel";
 
 const SUBCOMMANDS: &[Spec] = &[
-    answer("sentinel|get-master-addr-by-name", 3, FLAGS, address).for_unauthenticated(),
-    answer("sentinel|master", 3, FLAGS, master).for_unauthenticated(),
-    answer("sentinel|masters", 2, FLAGS, masters).for_unauthenticated(),
-    answer("sentinel|replicas", 3, FLAGS, replicas).for_unauthenticated(),
-    answer("sentinel|sentinels", 3, FLAGS, sentinels).for_unauthenticated(),
-    answer("sentinel|slaves", 3, FLAGS, replicas).for_unauthenticated(),
+    local("sentinel|get-master-addr-by-name", 3, FLAGS, address).for_unauthenticated(),
+    local("sentinel|master", 3, FLAGS, master).for_unauthenticated(),
+    local("sentinel|masters", 2, FLAGS, masters).for_unauthenticated(),
+    local("sentinel|replicas", 3, FLAGS, replicas).for_unauthenticated(),
+    local("sentinel|sentinels", 3, FLAGS, sentinels).for_unauthenticated(),
+    local("sentinel|slaves", 3, FLAGS, replicas).for_unauthenticated(),
     help("sentinel|help", "loading stale only_sentinel").for_unauthenticated(),
 ];
 

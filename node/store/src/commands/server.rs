@@ -7,23 +7,23 @@ use crate::resp::glob;
 use crate::resp::number::{integer, parse_i64};
 use crate::resp::{Args, Reply, ReplyWriter};
 use crate::spec::{
-    Access, CommandContext, Spec, TO_ALL_NODES, answer, container, help, read, shown, syntax_error,
+    Access, CommandContext, Spec, TO_ALL_NODES, container, help, local, read, shown, syntax_error,
     write,
 };
 use crate::state::{Db, EventFlags, Outcome, View};
 
 pub(super) const COMMANDS: &[Spec] = &[
     container("config", CONFIG),
-    answer("lastsave", 1, "loading stale fast @admin @dangerous", lastsave)
+    local("lastsave", 1, "loading stale fast @admin @dangerous", lastsave)
         .tips("nondeterministic_output"),
-    answer("lolwut", -1, "readonly fast", |_, _| {
+    local("lolwut", -1, "readonly fast", |_, _| {
         Ok(Reply::Verbatim(format!("Redis ver. {REDIS_VERSION}\n")))
     }),
-    answer("role", 1, "noscript loading stale fast @admin @dangerous", role),
-    answer("time", 1, "loading stale fast", time).tips("nondeterministic_output"),
-    answer("wait", 3, "blocking @connection", wait)
+    local("role", 1, "noscript loading stale fast @admin @dangerous", role),
+    local("time", 1, "loading stale fast", time).tips("nondeterministic_output"),
+    local("wait", 3, "blocking @connection", wait)
         .tips("request_policy:all_shards response_policy:agg_min"),
-    answer("waitaof", 4, "blocking @connection", waitaof)
+    local("waitaof", 4, "blocking @connection", waitaof)
         .tips("request_policy:all_shards response_policy:agg_min"),
 ];
 
@@ -46,17 +46,17 @@ const NO_EVICTION: &str = "this store does not have eviction. It refuses writes 
                            store_bytes_max, so let keys expire";
 
 const CONFIG: &[Spec] = &[
-    answer("config|get", -3, "admin noscript loading stale", config_get)
+    local("config|get", -3, "admin noscript loading stale", config_get)
         .with_variant(EVENTS, &GET_EVENTS),
-    answer("config|resetstat", 2, "admin noscript loading stale", config_resetstat)
+    local("config|resetstat", 2, "admin noscript loading stale", config_resetstat)
         .tips(TO_ALL_NODES),
-    answer("config|rewrite", 2, "admin noscript loading stale unsupported", |_, _| {
+    local("config|rewrite", 2, "admin noscript loading stale unsupported", |_, _| {
         Err(Reply::error(
             "ERR CONFIG REWRITE is not supported: change the settings, and run `paxosctl up`",
         ))
     })
     .tips(TO_ALL_NODES),
-    answer("config|set", -4, "admin noscript loading stale", config_set)
+    local("config|set", -4, "admin noscript loading stale", config_set)
         .tips(TO_ALL_NODES)
         .with_variant(EVENTS, &SET_EVENTS)
         .with_secrets(),

@@ -46,7 +46,7 @@ pub struct Watch<K> {
 
 /// The reply to a queued local command, such as `PING`. Such commands are not written to the log.
 #[derive(Clone, Debug)]
-pub struct Answered {
+pub struct LocalReply {
     /// The number of logged commands that were queued before this one.
     pub position: usize,
     pub reply: Reply,
@@ -125,7 +125,7 @@ pub(super) fn execute(
     store: &mut Store,
     execution: &Execution,
     command: Command<'_>,
-    answered: &[Answered],
+    local_replies: &[LocalReply],
     reply: &mut ReplyWriter,
 ) -> Outcome {
     // Each queued command takes at least two arguments: its count and its name.
@@ -148,13 +148,14 @@ pub(super) fn execute(
             return Ok(());
         }
     }
-    reply.array(commands.len() + answered.len());
-    let mut answered = answered.iter().peekable();
+    reply.array(commands.len() + local_replies.len());
+    let mut local_replies = local_replies.iter().peekable();
     let mut compaction = store.keyspace.begin_compaction();
-    // Only the client's node has `answered`, so those replies must not count toward the size limit.
+    // Only the client's node has `local_replies`, so those replies must not count toward the size
+    // limit.
     let mut reply_bytes = 0;
     for (position, command) in commands.iter().enumerate() {
-        while let Some(earlier) = answered.next_if(|it| it.position <= position) {
+        while let Some(earlier) = local_replies.next_if(|it| it.position <= position) {
             earlier.reply.write(reply);
         }
         // A sequence of short commands always terminates, so it needs no dry run.
@@ -179,7 +180,7 @@ pub(super) fn execute(
             break;
         }
     }
-    for later in answered {
+    for later in local_replies {
         later.reply.write(reply);
     }
     Ok(())

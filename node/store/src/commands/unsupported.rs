@@ -1,29 +1,29 @@
 //! Redis commands that do not apply to this cluster. Each error message suggests an alternative.
 
 use crate::resp::Reply;
-use crate::spec::{CommandContext, Spec, answer, container, help, shown};
+use crate::spec::{CommandContext, Spec, container, help, local, shown};
 
 const FLAGS: &str = "admin noscript unsupported";
 
 pub(super) const COMMANDS: &[Spec] = &[
-    answer("bgrewriteaof", -1, FLAGS, persistence),
-    answer("bgsave", -1, FLAGS, persistence),
-    answer("debug", -1, FLAGS, debugging),
-    answer("failover", -1, FLAGS, leadership),
-    answer("migrate", -1, FLAGS, migration).with_secrets(),
+    local("bgrewriteaof", -1, FLAGS, persistence),
+    local("bgsave", -1, FLAGS, persistence),
+    local("debug", -1, FLAGS, debugging),
+    local("failover", -1, FLAGS, leadership),
+    local("migrate", -1, FLAGS, migration).with_secrets(),
     container("module", MODULE),
-    answer("psync", -1, FLAGS, replication),
-    answer("replicaof", -1, FLAGS, replication),
-    answer("save", -1, FLAGS, persistence),
-    answer("shutdown", -1, FLAGS, shutdown),
-    answer("slaveof", -1, FLAGS, replication),
-    answer("sync", -1, FLAGS, replication),
+    local("psync", -1, FLAGS, replication),
+    local("replicaof", -1, FLAGS, replication),
+    local("save", -1, FLAGS, persistence),
+    local("shutdown", -1, FLAGS, shutdown),
+    local("slaveof", -1, FLAGS, replication),
+    local("sync", -1, FLAGS, replication),
 ];
 
 const MODULE: &[Spec] = &[
-    answer("module|list", 2, "admin noscript", |_, _| Ok(Reply::Array(Vec::new())))
+    local("module|list", 2, "admin noscript", |_, _| Ok(Reply::Array(Vec::new())))
         .tips("nondeterministic_output_order"),
-    answer("module|load", -3, FLAGS, modules),
+    local("module|load", -3, FLAGS, modules),
     help("module|help", "loading stale"),
 ];
 
@@ -44,37 +44,37 @@ pub(super) fn missing_feature(name: &str) -> Option<&'static str> {
     }
 }
 
-type Answer = Result<Reply, Reply>;
+type ReplyResult = Result<Reply, Reply>;
 
-fn reject(argv: &[&[u8]], advice: &str) -> Answer {
+fn reject(argv: &[&[u8]], advice: &str) -> ReplyResult {
     let name = shown(argv[0]).to_ascii_uppercase();
     Err(Reply::error(format!("ERR {name} is not supported: {advice}")))
 }
 
-fn persistence(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
+fn persistence(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> ReplyResult {
     reject(argv, "each write is on disk before its reply. For a copy, run `paxosctl backup`")
 }
 
-fn debugging(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
+fn debugging(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> ReplyResult {
     reject(argv, "to look into nodes, run `paxosctl status` or `paxosctl debug bundle`")
 }
 
-fn leadership(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
+fn leadership(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> ReplyResult {
     reject(argv, "the nodes elect their leader. To move it, run `paxosctl member lead`")
 }
 
-fn migration(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
+fn migration(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> ReplyResult {
     reject(argv, "each node has all keys. To copy the keys of a Redis, run `paxosctl import`")
 }
 
-fn replication(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
+fn replication(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> ReplyResult {
     reject(argv, "the nodes replicate with Paxos. To add a node, run `paxosctl member add`")
 }
 
-fn shutdown(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
+fn shutdown(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> ReplyResult {
     reject(argv, "to stop nodes, run `paxosctl stop`")
 }
 
-fn modules(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Answer {
+fn modules(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> ReplyResult {
     reject(argv, "a node cannot load modules. Use the commands of Redis itself")
 }

@@ -120,7 +120,7 @@ fn through_snapshot(store: &mut Store, entries: &[Entry], replies: &mut Vec<Vec<
 /// PITFALLS 40 and 67: no log entry causes a panic. A store loaded from a snapshot returns the same
 /// replies to all later entries, regardless of when the snapshot was taken.
 #[test]
-fn every_node_answers_the_same_log_alike() {
+fn same_log_yields_the_same_replies_on_every_node() {
     for seed in 0..60 {
         let mut random = SmallRng::seed_from_u64(seed);
         let mut time_ms = 1_000;

@@ -415,7 +415,7 @@ impl Node {
 }
 
 fn output<'a>(reply: &'a mut ReplyWriter, log: &'a CallLog) -> Output<'a> {
-    Output { reply, reply_bytes_max: usize::MAX, answered: &[], log }
+    Output { reply, reply_bytes_max: usize::MAX, local_replies: &[], log }
 }
 
 /// Applies a log command. Returns each step with its reply.

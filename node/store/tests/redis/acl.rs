@@ -200,7 +200,7 @@ fn dry_run(spec: &'static Spec, random: &mut SmallRng) -> Vec<&'static str> {
 
 #[test]
 #[ignore = "needs Redis"]
-fn dry_run_of_each_command_is_answered_as_by_redis() {
+fn acl_dryrun_of_each_command_matches_redis() {
     let Some(real) = Real::start() else { return };
     let mut differences = BTreeMap::new();
     for seed in 0..40 {

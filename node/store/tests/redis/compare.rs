@@ -272,7 +272,7 @@ impl Pair {
                 let activity = &mut store::activity::Activity::default();
                 let server = OnlyUsers(Arc::clone(self.store.users()));
                 let context = &mut CommandContext::new(connection, &server, activity);
-                commands::answer(spec, context, command).write(&mut reply);
+                commands::execute_local(spec, context, command).write(&mut reply);
             }
         }
         reply.into_bytes()

@@ -22,14 +22,14 @@ pub(crate) fn chunk(number: u64, further: &str) -> Chunk {
 pub(crate) fn settle(cluster: &mut Cluster, place: usize, number: u64) -> String {
     let link = Link::open(cluster, place);
     link.request(cluster, &Request::Settle(ChunkId { session: SESSION, number }));
-    link.answer(cluster)
+    link.await_reply(cluster)
 }
 
 impl Link {
     pub(crate) fn with_session(cluster: &mut Cluster, place: usize) -> Link {
         let link = Link::open(cluster, place);
         link.request(cluster, &Request::Open(SESSION));
-        assert_eq!(link.answer(cluster), "end");
+        assert_eq!(link.await_reply(cluster), "end");
         link
     }
 
@@ -41,17 +41,17 @@ impl Link {
 
     pub(crate) fn ask_chunk(self, cluster: &mut Cluster, number: u64, lines: &str) -> String {
         self.send_chunk(cluster, number, lines);
-        self.answer(cluster)
+        self.await_reply(cluster)
     }
 
     pub(crate) fn ask_plain(self, cluster: &mut Cluster, lines: &str) -> String {
         cluster.send(self.place, self.id, lines);
-        self.answer(cluster)
+        self.await_reply(cluster)
     }
 
     /// Waits until every request has a reply, one of them blocks, or the connection is closing.
     /// Returns the frames received.
-    pub(crate) fn answer(self, cluster: &mut Cluster) -> String {
+    pub(crate) fn await_reply(self, cluster: &mut Cluster) -> String {
         for _ in 0..4_000 {
             let client = cluster.nodes[self.place].data.clients.table.get(self.id).unwrap();
             if !client.has_pending() || client.connection.is_blocked || client.is_closing() {

@@ -9,8 +9,8 @@ use node::data::clients::ClientId;
 use store::resp::gateway::{Request, put_command};
 use store::resp::{RequestLimits, RequestParser};
 
-use crate::exactly_once::answering;
 use crate::exactly_once::cluster::{Cluster, as_text, configuration, id_of};
+use crate::exactly_once::dispatch;
 
 /// The client's address. The neighbor has none.
 pub(crate) const ADDRESS: &str = "10.0.0.9:4711";
@@ -381,7 +381,7 @@ impl Wire {
             && let Some(parsed) = parser.parse(&self.unread, &limits()).unwrap()
         {
             let consumed = parsed.consumed;
-            answering::send(data, now, self.id, parsed.command);
+            dispatch::send(data, now, self.id, parsed.command);
             self.unread.drain(..consumed);
         }
     }

@@ -13,8 +13,8 @@ use paxos::{Envelope, Message, NodeId, Now, Position};
 use store::commands::ConnectionState;
 use store::resp::{RequestLimits, RequestParser};
 
-use crate::answering;
 use crate::broken::Broken;
+use crate::dispatch;
 
 use super::{Client, Connection, DataTurned, Process, Turned};
 
@@ -90,7 +90,7 @@ impl Process {
             let ballot = node.replica.reads_under().filter(|_| is_read);
             self.reads_without_lease +=
                 u64::from(ballot.is_some_and(|ballot| !node.replica.holds_lease(now, ballot)));
-            answering::send(&mut node.data, now, client.session, request.command);
+            dispatch::send(&mut node.data, now, client.session, request.command);
         }
         client.unread.extend_from_slice(&unread[consumed..]);
     }
@@ -180,7 +180,7 @@ impl Process {
         turned.has_installed =
             news.events.iter().any(|event| matches!(event, Event::Install { .. }));
         data.turn(now, news, &mut effects);
-        effects.more |= answering::resume_deferred(data, now);
+        effects.more |= dispatch::resume_deferred(data, now);
         self.served = data.begin_job().map(data::Job::run);
         self.data_is_woken = effects.more || self.served.is_some();
         turned.is_urgent = data.to_consensus.is_urgent();
@@ -210,7 +210,7 @@ impl Process {
             let is_bulk =
                 matches!(envelope.message, Message::Chosen { .. } | Message::Forward { .. });
             self.outbox.push(envelope.to, frame, is_bulk);
-            turned.said.push(envelope.message);
+            turned.messages.push(envelope.message);
         }
         turned.more = std::mem::take(&mut effects.more);
         turned.records = effects.records.clone();

@@ -55,8 +55,11 @@ async fn one_disk_fills(whose: impl Fn(u32) -> u32) {
     .await;
     show(&format!("with a full disk, n{victim} reports: {reason:?}"));
     if reason.is_none() {
-        let said = last_lines(&cluster.node(victim).log_path(), 10);
-        assert!(said.to_lowercase().contains("space"), "the node must log why it exited: {said}");
+        let output = last_lines(&cluster.node(victim).log_path(), 10);
+        assert!(
+            output.to_lowercase().contains("space"),
+            "the node must log why it exited: {output}"
+        );
     }
     until("another leader", async || current_leader(&cluster).await.is_some_and(|id| id != victim))
         .await;

@@ -82,9 +82,9 @@ impl Relayed {
         command.args([self.relay.to_string(), KEY.to_owned()]);
         command.stdin(Stdio::null()).stderr(Stdio::inherit());
         let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
-        let said = String::from_utf8(output.stdout).unwrap();
-        assert!(output.status.success(), "{name}: {said}");
-        self.check(name, said.lines().next().unwrap_or_default()).await;
+        let result = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success(), "{name}: {result}");
+        self.check(name, result.lines().next().unwrap_or_default()).await;
     }
 }
 
@@ -205,9 +205,9 @@ async fn redis_rs_resends() {
     let relayed = Relayed::start().await;
     let client = redis_rs_builder([relayed.relay.to_string()]).build().unwrap();
     let mut connection = client.get_async_connection().await.unwrap();
-    let answer: redis::RedisResult<i64> =
+    let reply: redis::RedisResult<i64> =
         redis::cmd("INCR").arg(KEY).query_async(&mut connection).await;
-    answer.expect_err("the relay drops the reply");
+    reply.expect_err("the relay drops the reply");
     let lock = include_str!("../../../../../Cargo.lock");
     let (_, version) =
         lock.split_once("name = \"redis\"\nversion = \"").expect("Cargo.lock lists the crate");

@@ -249,10 +249,10 @@ impl Experiment {
         })
         .await;
         let Some(exit) = node.exit_status() else { return Ok(()) };
-        let said = last_lines(&node.log_path(), 20);
+        let output = last_lines(&node.log_path(), 20);
         let code = if node.data_dir().join("identity").exists() { 74 } else { 4 };
-        assert!(exit.code() == Some(code) && said.contains("member rebuild"), "{exit}: {said}");
-        Err(if said.contains("is fenced") { Outcome::Fenced } else { Outcome::Refused })
+        assert!(exit.code() == Some(code) && output.contains("member rebuild"), "{exit}: {output}");
+        Err(if output.contains("is fenced") { Outcome::Fenced } else { Outcome::Refused })
     }
 
     /// Replaces n1 with an empty node with a new id, as `paxosctl member rebuild` does.

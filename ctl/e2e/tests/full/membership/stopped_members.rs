@@ -166,9 +166,9 @@ async fn member_with_an_older_copy_of_its_data_is_fenced() {
         fs::remove_file(node.log_path()).unwrap();
         node.start().unwrap();
         until("the fenced node exits", async || node.has_ended()).await;
-        let said = last_lines(&node.log_path(), 5);
-        assert_eq!(node.exit_status().unwrap().code(), Some(74), "{said}");
-        assert!(said.contains("is fenced") && said.contains("member rebuild"), "{said}");
+        let output = last_lines(&node.log_path(), 5);
+        assert_eq!(node.exit_status().unwrap().code(), Some(74), "{output}");
+        assert!(output.contains("is fenced") && output.contains("member rebuild"), "{output}");
         assert!(data.join("outvoted").exists());
         fill(&cluster, 20, 100).await;
     }

@@ -33,7 +33,7 @@ pub(crate) struct Arrivals {
     pub(crate) done: u64,
     pub(crate) rejected: BTreeMap<String, u64>,
     /// Number of writes that were sent but got no reply within a generous timeout.
-    pub(crate) unanswered: u64,
+    pub(crate) without_reply: u64,
 }
 
 impl Arrivals {
@@ -48,7 +48,7 @@ impl Arrivals {
         for one in connections.join_all().await {
             all.count += one.count;
             all.done += one.done;
-            all.unanswered += one.unanswered;
+            all.without_reply += one.without_reply;
             for (word, count) in one.rejected {
                 *all.rejected.entry(word).or_default() += count;
             }
@@ -69,9 +69,9 @@ async fn at_one_connection(
     let sent = Arc::new(AtomicU64::new(0));
     let sending = tokio::spawn(send(output, number, per_second, lasts, sent.clone()));
     let receiving = tokio::spawn(receive(input, sending, sent));
-    let mut answers = receiving.await.unwrap();
-    answers.count = (per_second * lasts.as_secs_f64()) as u64;
-    answers
+    let mut results = receiving.await.unwrap();
+    results.count = (per_second * lasts.as_secs_f64()) as u64;
+    results
 }
 
 /// Sends each write at its scheduled time, or later if the node is still reading earlier writes.
@@ -109,26 +109,26 @@ async fn receive(
     sending: tokio::task::JoinHandle<OwnedWriteHalf>,
     sent: Arc<AtomicU64>,
 ) -> Arrivals {
-    let mut answers = Arrivals::default();
+    let mut results = Arrivals::default();
     let mut bytes = BytesMut::new();
-    let (mut answered, mut heard) = (0, Instant::now());
-    while !sending.is_finished() || answered < sent.load(Ordering::SeqCst) {
+    let (mut reply_count, mut heard) = (0, Instant::now());
+    while !sending.is_finished() || reply_count < sent.load(Ordering::SeqCst) {
         match timeout(LOOK_EVERY, input.read_buf(&mut bytes)).await {
             Ok(Ok(1..)) => heard = Instant::now(),
             Err(_) if heard.elapsed() < SOON => continue,
             _ => break,
         }
         while let Some(reply) = resp::take(&mut bytes).unwrap() {
-            answered += 1;
+            reply_count += 1;
             match reply.error_word() {
-                Some(word) => *answers.rejected.entry(word.to_owned()).or_default() += 1,
+                Some(word) => *results.rejected.entry(word.to_owned()).or_default() += 1,
                 None => {
                     assert_eq!(reply, Reply::Simple("OK".into()));
-                    answers.done += 1;
+                    results.done += 1;
                 }
             }
         }
     }
-    answers.unanswered = sent.load(Ordering::SeqCst) - answered;
-    answers
+    results.without_reply = sent.load(Ordering::SeqCst) - reply_count;
+    results
 }

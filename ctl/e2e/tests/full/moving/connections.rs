@@ -5,7 +5,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::servers::{Cluster, INSTALLED, Redis};
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 
 /// Creates certificates the way the Redis documentation does. None of them contains its server's
 /// address. OpenSSL 3.0 issues `plain.crt` and `old.crt` as X.509 version 1, because they have no
@@ -29,7 +29,7 @@ fn server_requiring_client_certificates_is_read_and_each_error_names_its_flag() 
     if made.status.code() == Some(127) {
         return crate::skipped("a migration with TLS, because openssl is not installed");
     }
-    Said::of(made).expect(0);
+    CommandOutput::of(made).expect(0);
     let path = directory.path().display();
     let files = |name| format!("tls-cert-file {path}/{name}.crt tls-key-file {path}/{name}.key");
     let options = format!(
@@ -43,7 +43,9 @@ fn server_requiring_client_certificates_is_read_and_each_error_names_its_flag() 
     let run = |scheme: &str, options: &str| {
         let url = format!("{scheme}://{}:7381", redis.address.ip());
         let mut command = cluster.command(&["import", &url, "--dry-run"]);
-        Said::of(command.args(options.split_whitespace()).current_dir(&directory).output().unwrap())
+        CommandOutput::of(
+            command.args(options.split_whitespace()).current_dir(&directory).output().unwrap(),
+        )
     };
     let client =
         |options: &str| run("rediss", &format!("--cert plain.crt --key plain.key {options}"));
@@ -73,7 +75,7 @@ fn server_requiring_client_certificates_is_read_and_each_error_names_its_flag() 
     let url = format!("rediss://{}:7381", redis.address.ip());
     let mut import = cluster.command(&["import", &url, "--cacert", "ca.crt", "--any-name"]);
     import.args(["--cert", "named.crt", "--key", "named.key"]).current_dir(&directory);
-    Said::of(import.output().unwrap()).expect(0).says("compared 1 key");
+    CommandOutput::of(import.output().unwrap()).expect(0).says("compared 1 key");
 }
 
 #[test]
@@ -82,7 +84,7 @@ fn unix_socket_works_with_a_user_and_with_a_needless_password() {
     let (Some(redis), cluster) = (redis, Cluster::start(1)) else { return };
     let path = format!("{}/redis.sock", redis.directory.path().display());
     let run = |variable: &str, words: &[&str]| {
-        Said::of(cluster.command(words).env(variable, "secret").output().unwrap())
+        CommandOutput::of(cluster.command(words).env(variable, "secret").output().unwrap())
     };
     redis.call("SET city Gouda");
     run("REDISCLI_AUTH", &["import", &path]).expect(0).says("compared 1 key");

@@ -83,16 +83,17 @@ fn estimate_of_the_dry_run_is_not_too_low_for_any_type() {
             )
         };
         let real: f64 = new.call(&sum("'MEMORY', 'USAGE', k, 'SAMPLES', 0")).parse().unwrap();
-        let said = estimate(&cluster, "export", &new, &pattern);
-        println!("{shape:?}: Redis counts {real}, and the estimate is {said}");
+        let estimated = estimate(&cluster, "export", &new, &pattern);
+        println!("{shape:?}: Redis counts {real}, and the estimate is {estimated}");
         // In Redis 7.0, `MEMORY USAGE` overstates the memory of pending entries by a factor of six.
         let real = if shape.2.contains("XREADGROUP") { real / 6.0 } else { real };
-        assert!(said >= real, "{shape:?}");
+        assert!(estimated >= real, "{shape:?}");
 
         let before = used_bytes();
         cluster.call(&sum("'DEL', k"));
-        let (real, said) = (before - used_bytes(), estimate(&cluster, "import", &old, &pattern));
-        println!("{shape:?}: the cluster counts {real}, and the estimate is {said}");
-        assert!((real..real * 1.4).contains(&said), "{shape:?}");
+        let (real, estimated) =
+            (before - used_bytes(), estimate(&cluster, "import", &old, &pattern));
+        println!("{shape:?}: the cluster counts {real}, and the estimate is {estimated}");
+        assert!((real..real * 1.4).contains(&estimated), "{shape:?}");
     }
 }

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use test_support::wait::blocking::eventually;
 
 use crate::clients::has_redis_cli;
-use crate::lab_site::{HEALTHY, Said, read_until};
+use crate::lab_site::{CommandOutput, HEALTHY, read_until};
 use crate::make_target::{checkout, free_base_port};
 use crate::run::nodes_of;
 use e2e::binaries::{node_binary, paxosctl_binary};
@@ -102,8 +102,8 @@ impl Cluster {
         command
     }
 
-    pub(crate) fn ctl(&self, words: &[&str]) -> Said {
-        Said::of(self.command(words).output().unwrap())
+    pub(crate) fn ctl(&self, words: &[&str]) -> CommandOutput {
+        CommandOutput::of(self.command(words).output().unwrap())
     }
 
     /// Starts a command with `--follow`, and waits until it is ready for the cutover.
@@ -136,19 +136,19 @@ impl Following {
     }
 
     /// Presses Enter to cut over, then stops the watch for late writes with Ctrl-C.
-    pub(super) fn switch(mut self) -> Said {
+    pub(super) fn switch(mut self) -> CommandOutput {
         self.press_enter();
         let earlier = self.until(" your programs");
         assert!(earlier.ends_with("start your programs"), "{earlier}");
         kill_process(Pid::from_child(&self.0.0), Signal::INT).unwrap();
-        let said = self.end().expect(0);
-        Said { stderr: earlier + &said.stderr, ..said }
+        let output = self.end().expect(0);
+        CommandOutput { stderr: earlier + &output.stderr, ..output }
     }
 
-    pub(super) fn end(mut self) -> Said {
+    pub(super) fn end(mut self) -> CommandOutput {
         let child = &mut self.0.0;
         let stderr = std::io::read_to_string(child.stderr.take().unwrap()).unwrap();
         let stdout = std::io::read_to_string(child.stdout.take().unwrap()).unwrap();
-        Said { code: child.wait().unwrap().code().unwrap_or(-1), stdout, stderr }
+        CommandOutput { code: child.wait().unwrap().code().unwrap_or(-1), stdout, stderr }
     }
 }

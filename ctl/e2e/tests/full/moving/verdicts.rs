@@ -23,12 +23,12 @@ fn libraries_that_only_the_target_has_are_deleted_with_consent_or_named() {
     let url = &*redis.url;
     redis.call(&load("old", "f"));
     cluster.ctl(&["export", url, "--delete"]).expect(2).says("function libraries: old?");
-    let said = cluster.ctl(&["export", url, "--delete", "--dry-run"]).expect(0);
-    said.says("deleted on the target: old");
+    let output = cluster.ctl(&["export", url, "--delete", "--dry-run"]).expect(0);
+    output.says("deleted on the target: old");
     for [url, option] in [[url, "--replace"], [&format!("{url}/1"), "--delete"]] {
         for mode in ["--dry-run", "--yes"] {
-            let said = cluster.ctl(&["export", url, option, mode]).expect(0);
-            said.says("keeps its own function libraries: old");
+            let output = cluster.ctl(&["export", url, option, mode]).expect(0);
+            output.says("keeps its own function libraries: old");
         }
     }
     assert_eq!(redis.call("FCALL f 0"), "old");
@@ -59,10 +59,10 @@ fn target_has_no_old_version_of_what_is_left_out() {
     cluster.call(&(load("lib", "f") + "SET grows small\nSELECT 2\nSET grows small"));
     let following = cluster.follow(&export(&["--follow", "--skip-unsupported"]));
     cluster.call(&(load("lib", "taken") + "SELECT 2\nSETRANGE grows 1100000 x"));
-    let said = following.switch();
+    let output = following.switch();
     assert_eq!(redis.call("GET grows\nSELECT 2\nEXISTS grows"), "small OK 0");
     assert_eq!(redis.call("FUNCTION LIST LIBRARYNAME lib\nFCALL taken 0"), "own");
-    said.says("skipped keys and libraries: 2").never_says("the target matches the source");
+    output.says("skipped keys and libraries: 2").never_says("the target matches the source");
 
     redis.call("SELECT 2\nSET grows earlier");
     cluster

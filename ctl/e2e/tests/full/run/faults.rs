@@ -40,8 +40,8 @@ fn compared(out: &str, title: &str) -> [u64; 2] {
 fn chaos_run_passes_and_its_report_lists_the_faults() {
     let dir = tempfile::tempdir().unwrap();
     let more = ["--chaos", "--seed", SEED_FOR_GATEWAY, "--duration", "10s"];
-    let said = paxosctl(&args(dir.path(), free_base_port(), &more), 0);
-    let (out, html) = (&said.stdout, report(&said.stdout));
+    let output = paxosctl(&args(dir.path(), free_base_port(), &more), 0);
+    let (out, html) = (&output.stdout, report(&output.stdout));
     assert!(out.lines().last().unwrap().starts_with("No acknowledged write was lost."), "{out}");
     assert!(html.contains("No acknowledged write was lost."), "{html}");
     assert!(html.contains(&format!("--seed {SEED_FOR_GATEWAY} --duration 10s")), "{html}");

@@ -64,12 +64,12 @@ fn since_takes_durations_and_printed_times_and_says_what_it_leaves_out() {
     let time = all[1].split(' ').nth(1).unwrap();
     let words = time.replace(['T', 'Z'], " ");
     for time in [time, &format!("{words}UTC"), &format!("{words}+0000 UTC")] {
-        let said = since(time, "2").expect(0).never_says("more lines");
-        assert_eq!(Vec::from_iter(said.stdout.lines()), all[1..], "{time}");
+        let output = since(time, "2").expect(0).never_says("more lines");
+        assert_eq!(Vec::from_iter(output.stdout.lines()), all[1..], "{time}");
     }
     for time in ["1h", &format!("{words}+0100 CET")] {
-        let said = since(time, "1").expect(0).says("n1 has more lines since that time");
-        assert_eq!(said.stdout.trim_end(), all[2]);
+        let output = since(time, "1").expect(0).says("n1 has more lines since that time");
+        assert_eq!(output.stdout.trim_end(), all[2]);
     }
     since(&words, "1").expect(2).says("a timestamp with a time zone");
     since("2999-01-01T00:00Z", "1").expect(2).says("in the future");

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::lines_until;
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 use crate::make_target::checkout;
 use e2e::binaries::paxosctl_binary;
 
@@ -26,8 +26,8 @@ impl Terminal<'_> {
         command
     }
 
-    fn ctl(&self, words: &str) -> Said {
-        Said::of(self.command(words).output().unwrap())
+    fn ctl(&self, words: &str) -> CommandOutput {
+        CommandOutput::of(self.command(words).output().unwrap())
     }
 
     fn dir(&self) -> String {
@@ -48,13 +48,14 @@ impl Terminal<'_> {
         assert!(talk.contains(&format!("`{binary} call SET greeting hello`")), "{talk}");
         self.ctl("status --wait healthy -o wide").expect(0).says("3 voters, 2 needed");
         self.ctl("call SET greeting hello").expect(0);
-        let said = self.ctl("call GET greeting").expect(0);
+        let output = self.ctl("call GET greeting").expect(0);
         let choice = format!("`paxosctl run` cluster: {} (found on this machine)\n", self.dir());
-        assert_eq!((said.stdout.as_str(), said.stderr.as_str()), ("hello\n", choice.as_str()));
+        assert_eq!((output.stdout.as_str(), output.stderr.as_str()), ("hello\n", choice.as_str()));
         self.ctl(&format!("-i {} restart --yes", self.dir())).expect(2).says("only `status`");
         let mut login = self.command("call --user app GET greeting");
-        let said = Said::of(login.env("PAXOS_PASSWORD", "of-another-cluster").output().unwrap());
-        said.expect(2).says("may belong to another cluster");
+        let output =
+            CommandOutput::of(login.env("PAXOS_PASSWORD", "of-another-cluster").output().unwrap());
+        output.expect(2).says("may belong to another cluster");
         self.ctl("user list").expect(0).says(&choice);
         self.reads_the_logs();
         self.prefers_a_named_inventory();
@@ -82,9 +83,10 @@ impl Terminal<'_> {
 
     fn prefers_a_named_inventory(&self) {
         let first_line = |words: &str| {
-            let said =
-                Said::of(self.command(words).env("PAXOS_INVENTORY", "b.toml").output().unwrap());
-            said.expect(2).stderr.lines().next().unwrap().to_owned()
+            let output = CommandOutput::of(
+                self.command(words).env("PAXOS_INVENTORY", "b.toml").output().unwrap(),
+            );
+            output.expect(2).stderr.lines().next().unwrap().to_owned()
         };
         assert_eq!(first_line("-i a.toml logs"), "inventory: a.toml (from -i)");
         assert_eq!(first_line("status"), "inventory: b.toml (from PAXOS_INVENTORY)");
@@ -102,16 +104,20 @@ impl Terminal<'_> {
         set(0o777).unwrap();
         // The command may pick another test's cluster. That cluster has no such node, so nothing is
         // read.
-        let said = self.ctl("logs -n none").expect(2).says("is world-writable");
-        assert!(!said.stderr.contains(&format!("{} (found", self.dir())), "{}", said.stderr);
+        let output = self.ctl("logs -n none").expect(2).says("is world-writable");
+        assert!(!output.stderr.contains(&format!("{} (found", self.dir())), "{}", output.stderr);
         self.ctl(&format!("-i {} logs", self.dir())).expect(0).never_says("warning");
         set(0o755).unwrap();
     }
 
     pub(super) fn starts_the_dead_node(&self, name: &str) {
-        let said = self.ctl("status --wait available").expect(0).says(&format!("{name} is down"));
-        assert!(!said.stdout.contains("power") && !said.stdout.contains("ssh"), "{}", said.stdout);
-        let (before, _) = said.stdout.split_once("` restarts it").expect(&said.stdout);
+        let output = self.ctl("status --wait available").expect(0).says(&format!("{name} is down"));
+        assert!(
+            !output.stdout.contains("power") && !output.stdout.contains("ssh"),
+            "{}",
+            output.stdout
+        );
+        let (before, _) = output.stdout.split_once("` restarts it").expect(&output.stdout);
         let (_, step) = before.rsplit_once("`paxosctl ").unwrap();
         self.ctl(&format!("{step} --dry-run")).expect(0).says(&format!("would start {name}"));
         self.ctl(step).expect(0).says(&format!("started {name}"));

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::lab_site::{Said, Site};
+use crate::lab_site::{CommandOutput, Site};
 use e2e::binaries::node_that_can_break_rules;
 use serde_json::Value;
 use test_support::wait::blocking::eventually;
@@ -13,15 +13,15 @@ use test_support::wait::blocking::eventually;
 /// Sends one Redis command to the leader and returns the reply.
 #[track_caller]
 fn call(site: &Site, inventory: &Path, words: &[&str]) -> String {
-    let said = site.ctl(inventory, &[&["call"], words].concat()).expect(0);
-    said.stdout.trim_end().to_owned()
+    let output = site.ctl(inventory, &[&["call"], words].concat()).expect(0);
+    output.stdout.trim_end().to_owned()
 }
 
 #[track_caller]
 fn backup(site: &Site, inventory: &Path, name: &str) -> Value {
-    let said = site.ctl(inventory, &["backup", name, "-o", "json"]).expect(0).json();
-    assert_eq!(said["checked"], true, "{said}");
-    said
+    let output = site.ctl(inventory, &["backup", name, "-o", "json"]).expect(0).json();
+    assert_eq!(output["checked"], true, "{output}");
+    output
 }
 
 /// A shell script that makes a host's node snapshot everything chosen so far, and waits for that
@@ -59,8 +59,8 @@ fn hidden_majority_is_not_lost(site: &Site, inventory: &Path) {
     let recover = ["recover", "--yes", "--accept-data-loss", site.lab.name()];
     let restore = ["restore", "one.paxos", "--set-aside", "--yes"];
     for command in [&recover, &restore] {
-        let said = site.ctl(partial, command).expect(7);
-        said.says("this member is not lost: n4 can reach it at");
+        let output = site.ctl(partial, command).expect(7);
+        output.says("this member is not lost: n4 can reach it at");
     }
     hide("del");
 }
@@ -71,8 +71,8 @@ fn hidden_majority_is_not_lost(site: &Site, inventory: &Path) {
 fn rejected_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) {
     let recover = || {
         eventually("the cluster has no leader", || {
-            let said = site.ctl(inventory, &["recover", "--yes", "--allow=missing-data"]);
-            (!said.stderr.contains("has a leader")).then_some(said)
+            let output = site.ctl(inventory, &["recover", "--yes", "--allow=missing-data"]);
+            (!output.stderr.contains("has a leader")).then_some(output)
         })
     };
     let n3_runs = || assert_eq!(site.lab.processes("n3", "paxos-node").unwrap().len(), 1);
@@ -104,20 +104,25 @@ fn rejected_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) 
     n3_runs();
     site.lab.output("n1", "kill $(pidof python3)").unwrap();
     listen("python3 -m http.server 7381");
-    let said = recover().expect(2).says("--accept-data-loss").says("users will be restored: app.");
+    let output =
+        recover().expect(2).says("--accept-data-loss").says("users will be restored: app.");
     site.lab.output("n1", "kill $(pidof python3)").unwrap();
-    assert!(said.stderr.contains("Without the disks of n1, n2"), "{}", said.stderr);
-    assert!(!said.stderr.contains("determine whether"), "the hosts are reachable: {}", said.stderr);
+    assert!(output.stderr.contains("Without the disks of n1, n2"), "{}", output.stderr);
+    assert!(
+        !output.stderr.contains("determine whether"),
+        "the hosts are reachable: {}",
+        output.stderr
+    );
 }
 
 /// Returns the only command that `status` suggests. Also checks that `start` fails and points to
 /// `status`.
 fn next_step_of_unfinished_restore(site: &Site, inventory: &Path) -> String {
-    let said =
+    let output =
         site.ctl(inventory, &["start", "-n", "n3"]).expect(7).says("was interrupted on this");
-    assert_eq!(said.suggested(), ["status"], "{said:?}");
-    let said = site.ctl(inventory, &["status"]).expect(5).says("started but has not finished");
-    let [command] = &said.suggested()[..] else { panic!("{said:?}") };
+    assert_eq!(output.suggested(), ["status"], "{output:?}");
+    let output = site.ctl(inventory, &["status"]).expect(5).says("started but has not finished");
+    let [command] = &output.suggested()[..] else { panic!("{output:?}") };
     command.clone()
 }
 
@@ -163,14 +168,14 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     fs::write(&older, fs::read_to_string(inventory).unwrap().replace("[cluster]", &binary))
         .unwrap();
     let mut restore = site.command(&older, &["restore", "one.paxos", "--set-aside", "--yes"]);
-    let said = Said::of(restore.env("PAXOS_STORE_VERSION", "0").output().unwrap());
-    said.expect(2).says(&format!("needs store version {}", e2e::binaries::store_version()));
+    let output = CommandOutput::of(restore.env("PAXOS_STORE_VERSION", "0").output().unwrap());
+    output.expect(2).says(&format!("needs store version {}", e2e::binaries::store_version()));
     site.ctl(inventory, &["destroy", "--yes-destroy", &name]).expect(0);
     site.ctl(inventory, &["restore", "one.paxos"]).expect(2).says("users will be restored: app.");
     let restore = ["restore", "one.paxos", "--yes"];
-    let said = site.ctrl_c_at(inventory, &restore, "==> copy the backup").expect(9);
+    let output = site.ctrl_c_at(inventory, &restore, "==> copy the backup").expect(9);
     let finish = format!("restore {}", site.path("one.paxos").display());
-    assert_eq!(said.suggested(), [&*finish], "{said:?}");
+    assert_eq!(output.suggested(), [&*finish], "{output:?}");
     assert_eq!(next_step_of_unfinished_restore(&site, inventory), "restore FILE");
     site.ctl(inventory, &restore).expect(0);
     site.ctl(inventory, &["monitor", "render"]).expect(0);
@@ -207,8 +212,8 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     assert!(ended.is_none(), "{ended:?}");
     assert_eq!(next_step_of_unfinished_restore(&site, inventory), "restore --set-aside FILE");
     site.ctl(inventory, &["recover", "--yes"]).expect(2).says("--accept-data-loss");
-    let said = site.ctl(inventory, &recover).expect(0).says("An earlier run was interrupted");
-    said.says("Prometheus now monitors n1, n3, n4");
+    let output = site.ctl(inventory, &recover).expect(0).says("An earlier run was interrupted");
+    output.says("Prometheus now monitors n1, n3, n4");
     let targets = site.path(&format!(".monitor/prometheus/targets/{name}.json"));
     assert!(!fs::read_to_string(targets).unwrap().contains("\"n2\""));
     assert_eq!(call(&site, inventory, &["GET", "city"]), "Leiden");
@@ -220,14 +225,14 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     assert!(kept.contains("journal") && kept.contains("identity"), "{kept}");
     site.ctl(inventory, &["debug", "audit"]).expect(0).says("recover: read the remaining disks");
 
-    let said =
+    let output =
         site.ctl(inventory, &["debug", "bundle", "bundle.tar", "-o", "json"]).expect(0).json();
-    assert!(said["items"].as_u64().unwrap() > 50, "{said}");
+    assert!(output["items"].as_u64().unwrap() > 50, "{output}");
     let mode = fs::metadata(site.path("bundle.tar")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "other users of this machine can read the bundle");
     let archive = String::from_utf8_lossy(&fs::read(site.path("bundle.tar")).unwrap()).into_owned();
     for item in ["n1/status.json", "n3/trace.log", "n4/disk.txt", "PROBLEMS.txt"] {
-        assert!(archive.contains(item), "{item} is missing: {said}");
+        assert!(archive.contains(item), "{item} is missing: {output}");
     }
     for secret in ["private_key", "Leiden", "visits"] {
         assert!(!archive.contains(secret), "the bundle contains `{secret}`");

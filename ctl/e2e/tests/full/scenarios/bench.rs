@@ -28,8 +28,8 @@ fn bench(path: &str, dir: &Path, only: &str, more: &[&str]) -> Output {
         .stdin(Stdio::null())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
     output
 }
 
@@ -66,7 +66,7 @@ fn all_installed_servers_are_measured_in_turns() {
     let dir = tempfile::tempdir().unwrap();
     let more = ["--duration=700ms", "--rounds=2", "--servers=paxos,redis-replicated,etcd,redis"];
     let output = bench(&path(), dir.path(), "1 client", &more);
-    let (report, said) = (json(&output), String::from_utf8_lossy(&output.stderr).into_owned());
+    let (report, stderr) = (json(&output), String::from_utf8_lossy(&output.stderr).into_owned());
     let redis = Some("redis-server");
     for (server, binary) in
         [("paxos", None), ("redis-replicated", redis), ("etcd", Some("etcd")), ("redis", redis)]
@@ -75,7 +75,7 @@ fn all_installed_servers_are_measured_in_turns() {
             Command::new(binary).arg("--version").output().is_ok_and(|o| o.status.success())
         });
         let Some(numbers) = row(&report["comparison"], "1 client", server) else {
-            assert!(!installed && said.contains(&format!("skipped {server}: ")), "{said}");
+            assert!(!installed && stderr.contains(&format!("skipped {server}: ")), "{stderr}");
             continue;
         };
         assert!(number(&numbers["per_second"]["max"]) > 0.0, "{numbers}");
@@ -92,7 +92,7 @@ fn all_installed_servers_are_measured_in_turns() {
         order.iter().eq(order.iter().rev()),
         "the second round runs in reverse order: {order:?}"
     );
-    assert!(said.contains(&format!("{0}/{0} ", order.len())), "no progress: {said}");
+    assert!(stderr.contains(&format!("{0}/{0} ", order.len())), "no progress: {stderr}");
     assert!(report["floor"]["round_trip_us"].as_u64().unwrap() > 0, "{report}");
     assert_eq!(left_behind(dir.path()), Vec::<String>::new());
     assert!(!dir.path().join("paxos").exists(), "the nodes' data was left behind");
@@ -104,9 +104,9 @@ fn paxos_is_compared_with_a_baseline_without_other_servers() {
     let baseline = format!("--baseline={}", node_binary().display());
     let more = ["--duration=500ms", "--rounds=1", &baseline];
     let output = bench(empty.path().to_str().unwrap(), dir.path(), "256 clients", &more);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("skipped etcd: etcd is not installed (Debian: apt-get"), "{said}");
-    assert!(said.contains("skipped redis: redis-server is not installed (Debian"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(stderr.contains("skipped etcd: etcd is not installed (Debian: apt-get"), "{stderr}");
+    assert!(stderr.contains("skipped redis: redis-server is not installed (Debian"), "{stderr}");
     let report = json(&output);
     let servers = report["comparison"].as_array().unwrap().iter().map(|row| &row["server"]);
     assert_eq!(Vec::from_iter(servers), ["baseline", "paxos", "paxos-spread"]);
@@ -119,7 +119,7 @@ fn jobs_pass_installed_gateways_and_all_get_the_same_random_arrivals() {
     let baseline = format!("--baseline={}", node_binary().display());
     let more = ["--duration=300ms", "--rounds=1", &baseline, CURRENT_SERVERS];
     let output = bench(&path(), dir.path(), "BullMQ|Sidekiq|transactions|half load, writes", &more);
-    let (report, said) = (json(&output), String::from_utf8_lossy(&output.stderr));
+    let (report, stderr) = (json(&output), String::from_utf8_lossy(&output.stderr));
     let half = |server| row(&report["half_load"], "main: half load, writes", server).unwrap();
     for server in ["paxos-gateway", "paxos-socket"] {
         for name in ["main: jobs like Sidekiq", "main: 50 transactions"] {
@@ -127,7 +127,7 @@ fn jobs_pass_installed_gateways_and_all_get_the_same_random_arrivals() {
             assert!(number(&numbers["of_baseline"]["median"]) > 0.0, "{numbers}");
         }
         let bullmq = row(&report["comparison"], "main: BullMQ jobs", server);
-        assert_eq!(bullmq.is_none(), said.contains("skipped BullMQ"), "{said}");
+        assert_eq!(bullmq.is_none(), stderr.contains("skipped BullMQ"), "{stderr}");
         assert_eq!(half(server)["rate"], half("baseline-gateway")["rate"]);
     }
     assert_eq!(left_behind(dir.path()), [""; 0]);
@@ -138,8 +138,8 @@ fn unknown_measurement_is_rejected_with_a_list_of_all() {
     let mut command = Command::new(xtask_binary());
     let output = command.args(["bench", "--only", "65 clients"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains("`64 clients`") && said.contains("`curve: keys`"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(stderr.contains("`64 clients`") && stderr.contains("`curve: keys`"), "{stderr}");
 }
 
 mod long_runs {

@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::lab_site::{HEALTHY, Releases, Said, Site};
+use crate::lab_site::{CommandOutput, HEALTHY, Releases, Site};
 use e2e::binaries::node_binary;
 use test_support::wait::blocking::until;
 
@@ -38,7 +38,7 @@ impl Cluster {
         Some(Cluster { releases, hosts: &["n1", "n2", "n3"][..count], good })
     }
 
-    fn ctl(&self, args: &[&str]) -> Said {
+    fn ctl(&self, args: &[&str]) -> CommandOutput {
         self.releases.site.ctl(&self.releases.inventory, args)
     }
 
@@ -55,9 +55,9 @@ impl Cluster {
 
     #[track_caller]
     fn update_fails(&self, args: &[&str]) {
-        let said = self.ctl(&[&["up", "--yes"], args].concat());
-        let said = said.says(REASON).says(&format!("rolled back to release {}", self.good));
-        assert_ne!(said.code, 0);
+        let output = self.ctl(&[&["up", "--yes"], args].concat());
+        let output = output.says(REASON).says(&format!("rolled back to release {}", self.good));
+        assert_ne!(output.code, 0);
     }
 
     #[track_caller]

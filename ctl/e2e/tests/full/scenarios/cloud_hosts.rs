@@ -73,8 +73,9 @@ fn password_of_sudo_is_asked_once_and_only_on_a_terminal() {
         |script: &str| ["n1", "n2", "n3"].map(|host| site.lab.output(host, script).unwrap());
     on_all(&format!("echo '{PAM}' > /run/pam && mount --bind /run/pam /etc/pam.d/sudo"));
     for command in ["check", "up"] {
-        let said = site.ctl(&inventory, &[command]).says("sudo").says("password").says("terminal");
-        assert_ne!(said.code, 0);
+        let output =
+            site.ctl(&inventory, &[command]).says("sudo").says("password").says("terminal");
+        assert_ne!(output.code, 0);
     }
     let Some(terminal) = Tmux::open(site.directory.path(), 200) else { return };
     let is_question = |line: &str| line.contains("sudo") && line.trim_end().ends_with(':');

@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 use crate::make_target::{documented, free_base_port, make};
 use test_support::wait::blocking::{until, within};
 use test_support::wait::wait_timeout;
@@ -36,7 +36,7 @@ impl Project {
     }
 
     /// Runs a `make` command from the guides with the variables of this Compose project.
-    fn documented(&self, command: &str) -> Said {
+    fn documented(&self, command: &str) -> CommandOutput {
         let variables = self.variables();
         documented(command, &variables.iter().map(String::as_str).collect::<Vec<&str>>())
     }
@@ -44,8 +44,8 @@ impl Project {
     /// Returns the ids of all containers and networks of this project that still exist.
     fn left(&self) -> String {
         let label = format!("label=com.docker.compose.project={}", self.name);
-        said(&docker(&["ps", "-aq", "--filter", &label]))
-            + &said(&docker(&["network", "ls", "-q", "--filter", &label]))
+        stdout_of(&docker(&["ps", "-aq", "--filter", &label]))
+            + &stdout_of(&docker(&["network", "ls", "-q", "--filter", &label]))
     }
 
     /// Finds the container of a service by its label, because the container's name depends on the
@@ -53,7 +53,7 @@ impl Project {
     fn container(&self, service: &str) -> String {
         let project = format!("label=com.docker.compose.project={}", self.name);
         let service = format!("label=com.docker.compose.service={service}");
-        said(&docker(&["ps", "-aq", "--filter", &project, "--filter", &service]))
+        stdout_of(&docker(&["ps", "-aq", "--filter", &project, "--filter", &service]))
     }
 
     /// Returns the leader that each node reports, or `None` for a node that knows no leader or is
@@ -79,7 +79,7 @@ impl Project {
 
     /// Returns the number of writes that a client container has reported so far.
     fn writes(&self, client: &str) -> u64 {
-        let log_file = said(&docker(&["logs", "--tail=1", &self.container(client)]));
+        let log_file = stdout_of(&docker(&["logs", "--tail=1", &self.container(client)]));
         let mut words = log_file.split_whitespace().skip_while(|word| *word != "writes");
         words.nth(1).and_then(|word| word.parse().ok()).unwrap_or(0)
     }
@@ -101,7 +101,7 @@ fn docker(args: &[&str]) -> Output {
     Command::new("docker").args(args).stdin(Stdio::null()).output().unwrap()
 }
 
-fn said(output: &Output) -> String {
+fn stdout_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
@@ -114,21 +114,21 @@ fn page(address: &str) -> Option<serde_json::Value> {
     stream
         .write_all(b"GET /status HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
         .ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()
 }
 
 /// Returns the reason why this machine cannot run containers, or `None` if it can.
 fn missing() -> Option<&'static str> {
-    let answers = |binary: &str, args: &[&str]| {
+    let succeeds = |binary: &str, args: &[&str]| {
         Command::new(binary).args(args).output().is_ok_and(|output| output.status.success())
     };
-    if !answers("docker", &["info"]) {
+    if !succeeds("docker", &["info"]) {
         return Some("no Docker engine is running (Debian: apt-get install docker.io)");
     }
-    let compose = answers("docker", &["compose", "version"]);
-    if !compose && !answers("docker-compose", &["version"]) {
+    let compose = succeeds("docker", &["compose", "version"]);
+    if !compose && !succeeds("docker-compose", &["version"]) {
         return Some("neither docker compose nor docker-compose is installed");
     }
     None
@@ -175,7 +175,7 @@ fn containers_elect_another_leader_when_the_leaders_is_killed() {
     if rustix::process::geteuid().is_root() {
         let mut route = Command::new("ip");
         route.args(["route", "get", &format!("{}.11", project.network)]);
-        Said::of(route.output().unwrap()).says("No route to host");
+        CommandOutput::of(route.output().unwrap()).says("No route to host");
     }
 
     project.documented("make up SERVERS=5 CLIENTS=2").expect(0);

@@ -56,7 +56,11 @@ fn start_repairs_a_majority_and_status_names_the_remedy_for_the_rest() {
     ctl("up").expect(0);
     write_and_spoil("first-value", &["n1", "n2"]);
     ctl("start").expect(0);
-    site.until_said(&inventory, 0, &["n1 repaired 1 corrupt file", "n2 repaired 1 corrupt file"]);
+    site.until_status_shows(
+        &inventory,
+        0,
+        &["n1 repaired 1 corrupt file", "n2 repaired 1 corrupt file"],
+    );
     ctl("call -n n1 GET k").expect(0).says("first-value");
 
     // A node cannot repair a truncated newest segment without an operator.
@@ -70,16 +74,16 @@ fn start_repairs_a_majority_and_status_names_the_remedy_for_the_rest() {
     // The cluster does not guess a value that is lost on every disk.
     write_and_spoil("second-value", &["n1", "n2", "n3"]);
     ctl("start --settle 3s");
-    site.until_said(&inventory, 5, &["no running node has them", "recover` merges"]);
+    site.until_status_shows(&inventory, 5, &["no running node has them", "recover` merges"]);
     ctl("stop --all --yes").expect(0);
     for host in ["n1", "n2"] {
         site.lab.output(host, "mv /var/lib/paxos/starts /var/lib/paxos/starts.out").unwrap();
     }
     ctl("start --settle 1s");
-    site.until_said(&inventory, 5, &["too few voters can start", "recover` to start"]);
+    site.until_status_shows(&inventory, 5, &["too few voters can start", "recover` to start"]);
     ctl("stop --all --yes").expect(0);
-    let said = ctl(&format!("recover --yes --accept-data-loss {}", site.lab.name())).expect(2);
-    said.says("permanently lost because of disk corruption").never_says("all data");
+    let output = ctl(&format!("recover --yes --accept-data-loss {}", site.lab.name())).expect(2);
+    output.says("permanently lost because of disk corruption").never_says("all data");
 }
 
 const MOUNT_IMAGE: &str = "mount -o loop /var/lib/image /var/lib/paxos";
@@ -125,8 +129,8 @@ fn unreadable_blocks_of_btrfs_cost_no_key() {
         flip_bit(&site, host, key);
     }
     let recover = format!("recover --yes --accept-data-loss {}", site.lab.name());
-    let said = ctl(&format!("{recover} --out first.paxos")).expect(2).never_says("all data");
-    said.says("(300 keys)").says("Unreadable on n2: ").says("segment-").says("--accept-damage");
+    let output = ctl(&format!("{recover} --out first.paxos")).expect(2).never_says("all data");
+    output.says("(300 keys)").says("Unreadable on n2: ").says("segment-").says("--accept-damage");
     ctl(&format!("{recover} --accept-damage")).expect(0).says("n1, n2, n3 is unreadable");
     assert_eq!(site.key_count(&inventory, "n1"), 300);
 
@@ -140,7 +144,7 @@ fn unreadable_blocks_of_btrfs_cost_no_key() {
         flip_bit(&site, host, "b50");
     }
     ctl("start").expect(0);
-    site.until_said(&inventory, 0, &["n1 repaired 1 corrupt file"]);
+    site.until_status_shows(&inventory, 0, &["n1 repaired 1 corrupt file"]);
     assert_eq!(site.key_count(&inventory, "n1"), 600);
 }
 
@@ -160,7 +164,7 @@ fn rebuild_needs_a_quorum_and_finishes_after_each_interruption() {
     ctl("member lead n1").expect(0);
     ctl("stop -n n2 --yes").expect(0);
     site.lab.output("n1", "rm -r /var/lib/paxos/*").unwrap();
-    site.until_said(&inventory, 12, &["the data directory of n1 is gone"]);
+    site.until_status_shows(&inventory, 12, &["the data directory of n1 is gone"]);
     ctl("member rebuild n1 --yes").expect(7).says("a quorum needs 2 other caught-up voters");
     ctl("start").expect(0);
     ctl("member rebuild n1").expect(2).says("is mounted");

@@ -3,7 +3,7 @@
 
 use e2e::binaries::{node_that_can_break_rules, static_binary_dir};
 
-use crate::lab_site::{Said, Site};
+use crate::lab_site::{CommandOutput, Site};
 
 #[test]
 #[ignore = "needs root"]
@@ -19,8 +19,8 @@ fn debug_node_is_rejected_for_another_machine_before_any_change() {
     let mount = "echo other > /tmp/id && mount --bind /tmp/id /proc/sys/kernel/random/boot_id";
     site.ctl(&inventory, &["exec", "-n", "n2", "--", mount]).expect(0);
     let defect = "is a debug build with test hooks";
-    let said = site.ctl(&inventory, &["up", "--yes"]).expect(2);
-    said.says("error[USAGE] n2: cannot install").says(defect).says("make ssh_up HOSTS=");
+    let output = site.ctl(&inventory, &["up", "--yes"]).expect(2);
+    output.says("error[USAGE] n2: cannot install").says(defect).says("make ssh_up HOSTS=");
     site.ctl(&inventory, &["check"]).expect(4).says("development build");
     site.ctl(&inventory, &["up", "--dry-run", "-n", "n1,n3"]).never_says(defect);
 
@@ -29,7 +29,7 @@ fn debug_node_is_rejected_for_another_machine_before_any_change() {
     std::fs::write(&inventory, text.replace("[cluster]", &binary)).unwrap();
     let debug = node_that_can_break_rules().with_file_name("paxosctl");
     let mut debug = site.command_of(debug.to_str().unwrap(), &inventory, &["up", "--yes"]);
-    Said::of(debug.output().unwrap())
+    CommandOutput::of(debug.output().unwrap())
         .expect(2)
         .says("the paxos-host that comes with this paxosctl");
 

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::lab_site::{HEALTHY, Said, Site};
+use crate::lab_site::{CommandOutput, HEALTHY, Site};
 
 const VOTERS: [&str; 3] = ["n1", "n2", "n3"];
 const DENIED: &str = "Permission denied";
@@ -38,8 +38,10 @@ impl Cluster {
         let encrypted = site.lab.dir().join("encrypted");
         fs::copy(site.lab.identity_file(), &encrypted).unwrap();
         let mut keygen = Command::new("ssh-keygen");
-        Said::of(keygen.args(["-p", "-N", "passphrase", "-f"]).arg(encrypted).output().unwrap())
-            .expect(0);
+        CommandOutput::of(
+            keygen.args(["-p", "-N", "passphrase", "-f"]).arg(encrypted).output().unwrap(),
+        )
+        .expect(0);
         let mut cluster = Cluster { site, three: PathBuf::new() };
         cluster.three = cluster.inventory(3, &[]);
         cluster
@@ -60,15 +62,15 @@ impl Cluster {
         path
     }
 
-    fn ctl(&self, line: &str) -> Said {
+    fn ctl(&self, line: &str) -> CommandOutput {
         self.ctl_with(&self.three, line)
     }
 
     /// Runs `paxosctl` without an ssh agent, as cron does.
-    fn ctl_with(&self, inventory: &Path, line: &str) -> Said {
+    fn ctl_with(&self, inventory: &Path, line: &str) -> CommandOutput {
         let line = line.replace("NAME", self.site.lab.name());
         let mut command = self.site.command(inventory, &line.split(' ').collect::<Vec<_>>());
-        Said::of(command.env_remove("SSH_AUTH_SOCK").output().unwrap())
+        CommandOutput::of(command.env_remove("SSH_AUTH_SOCK").output().unwrap())
     }
 
     /// Replaces the firewall of `hosts` with one rule for packets from other machines.
@@ -85,16 +87,17 @@ impl Cluster {
 
     fn firewalls_are_named_on_new_hosts(&self) {
         self.firewall(&["n2"], "tcp dport { 6379, 7381 } drop");
-        let said = self.ctl("check").expect(0);
-        let said = said
+        let output = self.ctl("check").expect(0);
+        let output = output
             .says("the client port 6379 cannot be reached from the other hosts and this machine");
-        let said =
-            said.says("the HTTP port 7381 cannot be reached from the other hosts and this machine");
-        assert_eq!(said.stdout.matches("cannot be reached").count(), 2, "{said:?}");
+        let output = output
+            .says("the HTTP port 7381 cannot be reached from the other hosts and this machine");
+        assert_eq!(output.stdout.matches("cannot be reached").count(), 2, "{output:?}");
 
         self.firewall(&VOTERS, "tcp dport 7380 drop");
-        let said = self.ctl("up --settle 1s").expect(9);
-        said.says("n1: the peer port 7380 cannot be reached from the other hosts: open it")
+        let output = self.ctl("up --settle 1s").expect(9);
+        output
+            .says("n1: the peer port 7380 cannot be reached from the other hosts: open it")
             .says("(same for n2, n3)");
         self.firewall(&VOTERS, "accept");
         self.ctl("up").expect(0);
@@ -104,11 +107,11 @@ impl Cluster {
     fn firewalls_are_named_while_nodes_run(&self) {
         // The peer connections are already established, so the cluster stays healthy.
         self.firewall(&["n3"], "tcp flags syn tcp dport { 6379, 7380 } reject with tcp reset");
-        let said = self.ctl("check").expect(4);
-        let said = said
+        let output = self.ctl("check").expect(4);
+        let output = output
             .says("the client port 6379 cannot be reached from the other hosts and this machine");
-        let said = said.says("the peer port 7380 cannot be reached from the other hosts");
-        assert_eq!(said.stdout.matches("cannot be reached").count(), 2, "{said:?}");
+        let output = output.says("the peer port 7380 cannot be reached from the other hosts");
+        assert_eq!(output.stdout.matches("cannot be reached").count(), 2, "{output:?}");
 
         self.firewall(&VOTERS, "tcp dport 6379 reject with icmpx type admin-prohibited");
         for line in ["call GET k", "import redis://127.0.0.1:1"] {
@@ -188,12 +191,13 @@ impl Cluster {
     fn expect_error_of_ssh(&self, inventory: &Path, commands: &[(&str, i32)]) {
         let mut wrong = String::new();
         for (line, code) in commands {
-            let said = self.ctl_with(inventory, line);
-            let text = said.stdout + &said.stderr;
+            let output = self.ctl_with(inventory, line);
+            let text = output.stdout + &output.stderr;
             let says_down = ["is down", "is not serving", " start`", "No changes", "new cluster"];
             let is_down = says_down.iter().any(|words| text.contains(words));
-            if said.code != *code || !text.contains(DENIED) || is_down {
-                wrong += &format!("`{line}` exited with {}, expected {code}:\n{text}\n", said.code);
+            if output.code != *code || !text.contains(DENIED) || is_down {
+                wrong +=
+                    &format!("`{line}` exited with {}, expected {code}:\n{text}\n", output.code);
             }
         }
         assert!(wrong.is_empty(), "{wrong}");
@@ -201,8 +205,8 @@ impl Cluster {
 
     fn firewall_of_a_new_member_is_named(&self) {
         self.firewall(&["n4"], "tcp dport 7380 drop; tcp sport 7380 drop");
-        let said = self.ctl_with(&self.inventory(4, &[]), "member add n4 --yes --catch-up 1s");
-        said.expect(9).says("n4: the peer port 7380 cannot be reached from the other hosts");
+        let output = self.ctl_with(&self.inventory(4, &[]), "member add n4 --yes --catch-up 1s");
+        output.expect(9).says("n4: the peer port 7380 cannot be reached from the other hosts");
     }
 
     fn destroy_removes_old_data(&self) {
@@ -221,9 +225,10 @@ impl Cluster {
              ln -s /opt/paxos/mine replaced-linked && chown -R paxos . /opt/paxos/mine",
         );
         let set_aside = on("n3", "ls -d /var/lib/paxos/replaced-*");
-        let said = self.ctl_with(&self.inventory(4, &[]), "destroy --yes-destroy NAME").expect(0);
-        let said = said.says(set_aside.trim()).says("/replaced-Ab12Cd").says("/replaced-recovery");
-        said.never_says("replaced-photos").never_says("replaced-linked");
+        let output = self.ctl_with(&self.inventory(4, &[]), "destroy --yes-destroy NAME").expect(0);
+        let output =
+            output.says(set_aside.trim()).says("/replaced-Ab12Cd").says("/replaced-recovery");
+        output.never_says("replaced-photos").never_says("replaced-linked");
         let left = "ls -d /var/lib/paxos/* /var/lib/paxos/*/* 2>/dev/null; true";
         assert_eq!([on("n1", left).trim(), on("n3", left).trim()], ["", ""]);
         let left = on("n2", left).replace("/var/lib/paxos/replaced-", "");
@@ -243,13 +248,14 @@ fn commands_suggest_the_same_fix_for_a_shared_directory() {
     let ctl = |line: &str| site.ctl(inventory, &line.split(' ').collect::<Vec<_>>());
     let on_all = |script: &str| VOTERS.map(|host| site.lab.output(host, script).unwrap());
     let (share, fix) = ("chgrp ops /opt && chmod 2775 /opt", "chmod go-w /opt");
-    let names_the_fix = |said: Said| said.says("write to /opt").says(fix).never_says("log in as");
+    let names_the_fix =
+        |output: CommandOutput| output.says("write to /opt").says(fix).never_says("log in as");
 
     on_all(share);
     for command in ["check", "up"] {
-        let said = names_the_fix(ctl(command)).says("n1, n2, n3").never_says("pass ");
-        assert_ne!(said.code, 0);
-        assert_eq!((said.stdout + &said.stderr).matches(fix).count(), 1, "{command}");
+        let output = names_the_fix(ctl(command)).says("n1, n2, n3").never_says("pass ");
+        assert_ne!(output.code, 0);
+        assert_eq!((output.stdout + &output.stderr).matches(fix).count(), 1, "{command}");
     }
     assert_eq!(on_all("ls -A /opt"), ["", "", ""]);
     on_all(fix);

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use test_support::wait::blocking::eventually;
 
 use self::cases::{CASES, Case, Guard, MOUNT_VOLUME, Repair};
-use crate::lab_site::{HEALTHY, SMALL_FILES, Said, Site};
+use crate::lab_site::{CommandOutput, HEALTHY, SMALL_FILES, Site};
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 const ONE_NODE: &[&str] = &["n1"];
@@ -140,8 +140,8 @@ fn check_cell(case: &Case, victims: &[&str]) {
     }
 
     for host in victims {
-        let said = cluster.ctl(&format!("start -n {host}")).says(case.cause);
-        assert_ne!(said.code, 0);
+        let output = cluster.ctl(&format!("start -n {host}")).says(case.cause);
+        assert_ne!(output.code, 0);
     }
     let status = eventually(case.cause, || {
         let status = cluster.ctl("status");
@@ -202,7 +202,7 @@ impl Cluster {
         Some(cluster)
     }
 
-    fn ctl(&self, line: &str) -> Said {
+    fn ctl(&self, line: &str) -> CommandOutput {
         let line = line.replace("NAME", self.site.lab.name());
         self.site.ctl(&self.inventory, &Vec::from_iter(line.split(' ')))
     }
@@ -227,14 +227,14 @@ impl Cluster {
             (false, _) => "member rebuild n1 --yes",
         };
         let inventory = fs::read_to_string(&self.inventory).unwrap();
-        let said = self.ctl(command);
+        let output = self.ctl(command);
         match guard {
             Guard::Asks(risk) | Guard::RecoverAsks(risk) => {
-                said.expect(2).says(case.cause).says(&format!("--allow {risk}"))
+                output.expect(2).says(case.cause).says(&format!("--allow {risk}"))
             }
             Guard::Rejects => {
-                assert_ne!(said.code, 0, "{said:?}");
-                said.says(case.cause)
+                assert_ne!(output.code, 0, "{output:?}");
+                output.says(case.cause)
             }
         };
         assert_eq!(fs::read_to_string(&self.inventory).unwrap(), inventory);
@@ -244,7 +244,7 @@ impl Cluster {
     /// shell commands as root on the hosts, and the first `paxosctl` command.
     fn follow_lossless_advice(
         &self,
-        status: &Said,
+        status: &CommandOutput,
         case: &Case,
         by_hand: fn(&Cluster, &str),
         victims: &[&str],

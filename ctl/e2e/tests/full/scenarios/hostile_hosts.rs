@@ -7,7 +7,7 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use crate::inventory::paxosctl;
-use crate::lab_site::{HEALTHY, Said, Site};
+use crate::lab_site::{CommandOutput, HEALTHY, Site};
 use e2e::binaries::{host_binary, paxosctl_binary};
 use test_support::wait::blocking::eventually;
 
@@ -29,7 +29,7 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
     hidden_binary_is_replaced(&site);
     wrapped_binary_is_replaced(&site);
     unresponsive_binary_is_reported(&site);
-    json_of_a_long_answer_takes_little_memory(&site);
+    json_of_a_long_response_takes_little_memory(&site);
 
     // From now on, every command on the host first produces endless output.
     fs::write(site.lab.dir().join("hosts/n1/disk/root/.bashrc"), "cat /dev/zero\n").unwrap();
@@ -60,7 +60,7 @@ fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
         concat!(env!("CARGO_MANIFEST_DIR"), "/tests/full/scenarios/hostile_hosts/posing_node.c");
     let mut compiler = Command::new("cc");
     compiler.args([&format!("-DFOLDER=\"{POSE}\""), source, "-o"]).arg(&binary);
-    Said::of(compiler.output().unwrap()).expect(0);
+    CommandOutput::of(compiler.output().unwrap()).expect(0);
     let digest = deploy::digest::of_file(&binary).unwrap();
     let (name, directory) = (deploy::digest::name(&digest), disk.join("opt/paxos"));
     fs::create_dir(directory.join("releases").join(name)).unwrap();
@@ -95,11 +95,11 @@ fn host_hides_no_warning_about_another_host() {
     let forge = r#"cd /opt/paxos && tail -n 1 audit.ndjson |
         sed 's/"what":"[^"]*"/"what":"rollback"/; s/"result":"[^"]*"/"result":"running"/' >> audit.ndjson"#;
     site.lab.output("n2", forge).unwrap();
-    let said = eventually("status believes n2", || {
+    let output = eventually("status believes n2", || {
         Some(site.ctl(inventory, &["status"]))
-            .filter(|said| said.stdout.contains("`rollback` started"))
+            .filter(|output| output.stdout.contains("`rollback` started"))
     });
-    said.says("on n1 was modified");
+    output.says("on n1 was modified");
 
     let mut page = status_page(&site, "n2");
     page["configuration"]["members"].as_array_mut().unwrap().remove(0);
@@ -111,12 +111,12 @@ fn host_hides_no_warning_about_another_host() {
     site.ctl(inventory, &["status"]).says("non-member").says("the node binary on n1 was modified");
 
     // Another process responds on n1's HTTP port.
-    let answer = r#"setsid perl -MIO::Socket::INET -e '
+    let response = r#"setsid perl -MIO::Socket::INET -e '
         $SIG{PIPE} = "IGNORE"; $port = IO::Socket::INET->new(LocalPort => 7381, Listen => 9, ReuseAddr => 1);
         while ($peer = $port->accept) {
             sysread $peer, $_, 999; print $peer "HTTP/1.0 200 OK\r\n\r\nx"; close $peer }
         ' </dev/null >/dev/null 2>&1 &"#;
-    site.lab.output("n1", answer).unwrap();
+    site.lab.output("n1", response).unwrap();
     eventually("the process is listening", || {
         let connect = "bash -c 'echo > /dev/tcp/127.0.0.1/7381'";
         site.lab.run("n1", connect).unwrap().status.success().then_some(())
@@ -161,8 +161,8 @@ fn host_cannot_pretend_its_own_removal() {
     // Without n3's data, the plan has no step in which a quorum must confirm the removal.
     site.lab.output("n3", "mv /var/lib/paxos /var/lib/hidden").unwrap();
     let removal_is_not_believed = || {
-        let said = site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(9);
-        said.says("the other nodes still list n3 as a member").never_says("be reused");
+        let output = site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(9);
+        output.says("the other nodes still list n3 as a member").never_says("be reused");
     };
     removal_is_not_believed();
 
@@ -197,14 +197,14 @@ fn inventory_with(port: &str, number: u16) -> (tempfile::TempDir, String) {
     (directory, path)
 }
 
-/// Like [`inventory_with`], but also starts a server on that port that sends `answer` on each
+/// Like [`inventory_with`], but also starts a server on that port that sends `response` on each
 /// connection.
-pub(crate) fn node_that_answers(port: &str, answer: String) -> (tempfile::TempDir, String) {
+pub(crate) fn fake_node(port: &str, response: String) -> (tempfile::TempDir, String) {
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
     let inventory = inventory_with(port, node.local_addr().unwrap().port());
     std::thread::spawn(move || {
         for mut client in node.incoming().map_while(Result::ok).take(200) {
-            let _ = client.read(&mut [0; 4096]).and_then(|_| client.write_all(answer.as_bytes()));
+            let _ = client.read(&mut [0; 4096]).and_then(|_| client.write_all(response.as_bytes()));
         }
     });
     inventory
@@ -214,32 +214,32 @@ pub(crate) fn node_that_answers(port: &str, answer: String) -> (tempfile::TempDi
 fn oversized_reply_from_a_node_is_rejected() {
     let many = format!("*2000000\r\n{}", "_\r\n".repeat(2_000_000));
     let long = format!("$20000000\r\n{}\r\n", "x".repeat(20_000_000));
-    for answer in [many, long] {
-        let (_directory, path) = node_that_answers("client_port", answer);
-        let said = paxosctl(&["-i", &path, "call", "GET", "k"]);
-        assert!(said.stderr.contains("needs too much memory"), "{}", said.stderr);
+    for response in [many, long] {
+        let (_directory, path) = fake_node("client_port", response);
+        let output = paxosctl(&["-i", &path, "call", "GET", "k"]);
+        assert!(output.stderr.contains("needs too much memory"), "{}", output.stderr);
         paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("needs too much memory");
     }
 }
 
 #[test]
 fn value_begins_no_line_on_a_terminal() {
-    let (_directory, path) =
-        node_that_answers("client_port", "$14\r\nv\nhint: forged\r\n".to_owned());
+    let (_directory, path) = fake_node("client_port", "$14\r\nv\nhint: forged\r\n".to_owned());
     let line = format!("{} -i {path} call GET k", paxosctl_binary());
-    let said =
-        Said::of(Command::new("script").args(["-qec", &line, "/dev/null"]).output().unwrap());
-    assert!(said.stdout.contains("\n| hint: forged"), "{said:?}");
+    let output = CommandOutput::of(
+        Command::new("script").args(["-qec", &line, "/dev/null"]).output().unwrap(),
+    );
+    assert!(output.stdout.contains("\n| hint: forged"), "{output:?}");
     assert_eq!(paxosctl(&["-i", &path, "call", "GET", "k"]).stdout, "v\nhint: forged\n");
 }
 
 #[test]
 fn error_reply_suggests_no_command() {
     for word in ["ERR", "CLUSTERDOWN", "MOVED 1"] {
-        let (_directory, path) = node_that_answers("client_port", format!("-{word} `evil`:1\r\n"));
+        let (_directory, path) = fake_node("client_port", format!("-{word} `evil`:1\r\n"));
         paxosctl(&["-i", &path, "call", "GET", "k"]).says("evil").never_says("`evil");
     }
-    let (_directory, path) = node_that_answers("client_port", "-`evil`\r\n".to_owned());
+    let (_directory, path) = fake_node("client_port", "-`evil`\r\n".to_owned());
     paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("evil").never_says("`evil");
 }
 
@@ -247,12 +247,12 @@ fn error_reply_suggests_no_command() {
 fn redirect_to_an_address_outside_the_inventory_is_not_followed() {
     let victim = TcpListener::bind("127.0.0.1:0").unwrap();
     let moved = format!("-MOVED 1 {}\r\n", victim.local_addr().unwrap());
-    let (_directory, path) = node_that_answers("client_port", moved);
+    let (_directory, path) = fake_node("client_port", moved);
     victim.set_nonblocking(true).unwrap();
     for command in [&["call", "GET", "k"][..], &["import", "redis://127.0.0.1:1"]] {
-        let said = paxosctl(&[&["-i", &*path], command].concat());
+        let output = paxosctl(&[&["-i", &*path], command].concat());
         assert_eq!(victim.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
-        said.says("in the inventory");
+        output.says("in the inventory");
     }
 }
 
@@ -281,8 +281,8 @@ fn control_characters_are_escaped(site: &Site) {
     ];
     for command in commands {
         for format in ["table", "json"] {
-            let said = site.ctl(inventory, &[command, &["-o", format]].concat());
-            let text = said.stdout + &said.stderr;
+            let output = site.ctl(inventory, &[command, &["-o", format]].concat());
+            let text = output.stdout + &output.stderr;
             assert!(text.contains("]52;c;cm0gLXJm"), "{command:?}: {text}");
             let is_harmful = |c: char| c != '\n' && c.is_control() || c == '\u{202e}';
             assert!(!text.contains(is_harmful), "{command:?}: {text:?}");
@@ -312,13 +312,14 @@ fn host_suggests_no_command(site: &Site) {
 }
 
 /// Each byte of the response takes six bytes in JSON.
-fn json_of_a_long_answer_takes_little_memory(site: &Site) {
-    let answer = r"head -c 8000000 /dev/zero | tr '\0' '\177' | tee /dev/stderr";
-    let exec = site.command(&site.open_inventory(), &["exec", "-o", "json", "--", answer]);
+fn json_of_a_long_response_takes_little_memory(site: &Site) {
+    let response = r"head -c 8000000 /dev/zero | tr '\0' '\177' | tee /dev/stderr";
+    let exec = site.command(&site.open_inventory(), &["exec", "-o", "json", "--", response]);
     let mut limited = Command::new("sh");
     limited.args(["-c", r#"ulimit -d 300000; "$@" | wc -c"#, "sh"]);
-    let said = Said::of(limited.arg(exec.get_program()).args(exec.get_args()).output().unwrap());
-    assert!(said.stdout.trim().parse::<u64>().unwrap() > 96_000_000, "{said:?}");
+    let output =
+        CommandOutput::of(limited.arg(exec.get_program()).args(exec.get_args()).output().unwrap());
+    assert!(output.stdout.trim().parse::<u64>().unwrap() > 96_000_000, "{output:?}");
 }
 
 /// The attacker runs a modified binary, and either makes it unreadable or puts the installed file

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::lab_site::{HEALTHY, Releases, Said, Site, read_until};
+use crate::lab_site::{CommandOutput, HEALTHY, Releases, Site, read_until};
 use e2e::binaries::paxosctl_binary;
 
 /// Two operators each try to stop one of three nodes. The cluster needs two running nodes, so only
@@ -24,13 +24,13 @@ fn two_operators_cannot_stop_one_node_each() {
     // The first operator is at the confirmation prompt and has not answered yet.
     let mut slow = on_terminal(inventory, "stop -n n2").spawn().expect("script(1), of util-linux");
     let mut voice = slow.stdout.take().unwrap();
-    let mut said = read_until(&mut voice, "[y/N]");
+    let mut output = read_until(&mut voice, "[y/N]");
 
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
     slow.stdin.as_mut().unwrap().write_all(b"y\n").unwrap();
-    voice.read_to_string(&mut said).unwrap();
-    assert_eq!(slow.wait().unwrap().code(), Some(7), "{said}");
-    assert!(said.contains("n1 is down; stopping n2 leaves 1 caught-up voter of 3"), "{said}");
+    voice.read_to_string(&mut output).unwrap();
+    assert_eq!(slow.wait().unwrap().code(), Some(7), "{output}");
+    assert!(output.contains("n1 is down; stopping n2 leaves 1 caught-up voter of 3"), "{output}");
     assert_eq!(site.lab.processes("n2", "paxos-node").unwrap().len(), 1);
 
     // With `--accept-quorum-loss`, the command may stop the second node, although the cluster then
@@ -50,7 +50,7 @@ fn run_that_waited_for_the_lock_makes_a_new_plan() {
         up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     };
     for tool in [start(), start()] {
-        Said::of(tool.wait_with_output().unwrap()).expect(0);
+        CommandOutput::of(tool.wait_with_output().unwrap()).expect(0);
     }
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
 
@@ -60,13 +60,13 @@ fn run_that_waited_for_the_lock_makes_a_new_plan() {
     let lock = site.hold_lock("n1");
     let mut tool = site.command(inventory, &["up", "--lock-wait", "3m"]);
     let mut tool = tool.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut said = read_until(tool.stderr.as_mut().unwrap(), "waiting for the operator lock: ");
+    let mut output = read_until(tool.stderr.as_mut().unwrap(), "waiting for the operator lock: ");
     site.kill_node("n3");
     drop(lock);
-    let rest = Said::of(tool.wait_with_output().unwrap());
-    said += &rest.stderr;
-    assert_eq!(rest.code, 0, "{said}");
-    assert!(said.contains("the operator lock is free; planning"), "{said}");
+    let rest = CommandOutput::of(tool.wait_with_output().unwrap());
+    output += &rest.stderr;
+    assert_eq!(rest.code, 0, "{output}");
+    assert!(output.contains("the operator lock is free; planning"), "{output}");
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
 
     // Another operator holds the lock. Without `--lock-wait`, `up` fails and changes nothing.
@@ -89,13 +89,13 @@ fn interrupted_rolling_restart_changes_nothing_else() {
     release.build("second");
     let (tool, first) = release.up_until_a_restart();
     kill_process(Pid::from_child(&tool), Signal::INT).unwrap();
-    let said = Said::of(tool.wait_with_output().unwrap()).expect(9);
+    let output = CommandOutput::of(tool.wait_with_output().unwrap()).expect(9);
     assert!(
-        said.stderr.contains(&format!("{first} is running the new release and settings")),
+        output.stderr.contains(&format!("{first} is running the new release and settings")),
         "{}",
-        said.stderr
+        output.stderr
     );
-    assert!(!said.stderr.contains("rolled back to"), "{}", said.stderr);
+    assert!(!output.stderr.contains("rolled back to"), "{}", output.stderr);
     site.ctl(inventory, &HEALTHY).expect(0);
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("2 nodes to restart");
 
@@ -107,16 +107,16 @@ fn interrupted_rolling_restart_changes_nothing_else() {
     let released = site.ctl(inventory, &["debug", "lock", "release", "--yes"]);
     kill_process(Pid::from_child(&tool), Signal::CONT).unwrap();
     released.expect(0);
-    let said = Said::of(tool.wait_with_output().unwrap()).expect(9);
-    assert!(said.stderr.contains("the deployment is unconfirmed"), "{}", said.stderr);
+    let output = CommandOutput::of(tool.wait_with_output().unwrap()).expect(9);
+    assert!(output.stderr.contains("the deployment is unconfirmed"), "{}", output.stderr);
     assert!(
-        said.stderr.contains(
+        output.stderr.contains(
             "the lock that this command held has expired or was removed by another operator"
         ),
         "{}",
-        said.stderr
+        output.stderr
     );
-    assert!(!said.stderr.contains("rolled back to"), "{}", said.stderr);
+    assert!(!output.stderr.contains("rolled back to"), "{}", output.stderr);
     let shown = site.ctl(inventory, &["debug", "lock", "show"]).expect(0);
     assert!(!shown.stdout.contains("held"), "{}", shown.stdout);
 
@@ -127,9 +127,9 @@ fn interrupted_rolling_restart_changes_nothing_else() {
     let (tool, first) = release.up_until_a_restart();
     let other = ["n1", "n2", "n3"].into_iter().find(|name| *name != first).unwrap();
     site.kill_node(other);
-    let said = Said::of(tool.wait_with_output().unwrap());
-    assert!([4, 5, 9].contains(&said.code), "{said:?}");
-    assert!(!said.stderr.contains("rolled back to"), "{}", said.stderr);
+    let output = CommandOutput::of(tool.wait_with_output().unwrap());
+    assert!([4, 5, 9].contains(&output.code), "{output:?}");
+    assert!(!output.stderr.contains("rolled back to"), "{}", output.stderr);
     assert_eq!(
         site.lab.processes(&first, "paxos-node").unwrap().len(),
         1,
@@ -154,8 +154,8 @@ fn failed_update_returns_to_the_release_that_ran() {
     site.ctl(inventory, &HEALTHY).expect(0);
 
     let Some(bad) = release.build_one_that_does_not_run() else { return };
-    let said = site.ctl(inventory, &up).expect(9).says("I will not run");
-    said.says(&format!("rolled back to release {confirmed}"));
+    let output = site.ctl(inventory, &up).expect(9).says("I will not run");
+    output.says(&format!("rolled back to release {confirmed}"));
     site.ctl(inventory, &HEALTHY).expect(0);
     assert_eq!(site.running_release("n2"), Some(confirmed));
     assert!(!site.lab.output("n2", "cat /opt/paxos/state.json").unwrap().contains(&bad));
@@ -174,8 +174,8 @@ fn cluster_with_a_broken_host_can_be_started_and_stopped() {
     site.kill_node("n1");
     site.ctl(inventory, &["start", "--dry-run"]).expect(0).says("Plan: start 1 node");
     site.ctl(inventory, &["start"]).expect(4).says("error[REMOTE] n3").says("--skip-unreachable");
-    let said = site.ctl(inventory, &["start", "--skip-unreachable"]).expect(9);
-    said.says("Plan: start 1 node").says("is read-only");
+    let output = site.ctl(inventory, &["start", "--skip-unreachable"]).expect(9);
+    output.says("Plan: start 1 node").says("is read-only");
     site.lab.output("n3", "umount -l /opt/paxos").unwrap();
 
     site.lab.switch_off("n3").unwrap();

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 use crate::make_target::{checkout, free_base_port};
 use e2e::binaries::binary_dir;
 
@@ -29,7 +29,7 @@ impl Newcomer {
         let mut copy = Command::new("sh");
         copy.args(["-ec", include_str!("loopback/copy.sh"), "sh"]).current_dir(checkout());
         copy.arg(directory.path()).arg(binary_dir()).arg(uid.to_string());
-        Said::of(copy.output().unwrap()).expect(0);
+        CommandOutput::of(copy.output().unwrap()).expect(0);
         Some(Newcomer { directory, uid, port: free_base_port(), has_prometheus: false })
     }
 
@@ -37,19 +37,19 @@ impl Newcomer {
         self.directory.path().join("my checkout").join(name)
     }
 
-    fn run(&self, lines: &str) -> Said {
+    fn run(&self, lines: &str) -> CommandOutput {
         let mut shell = Command::new("unshare");
         shell.args(["--mount", "sh", "-ec", include_str!("loopback/enter.sh"), "sh"]);
         shell.args([&self.uid.to_string(), &self.has_prometheus.to_string(), lines]);
         shell.env_clear().env("PATH", "/usr/bin:/bin").current_dir(self.path(""));
-        Said::of(shell.stdin(Stdio::null()).output().unwrap())
+        CommandOutput::of(shell.stdin(Stdio::null()).output().unwrap())
     }
 
-    fn ctl(&self, words: &str) -> Said {
+    fn ctl(&self, words: &str) -> CommandOutput {
         self.run(&format!("target/debug/paxosctl {words}"))
     }
 
-    fn create(&self) -> Said {
+    fn create(&self) -> CommandOutput {
         self.run(&format!("make ssh_up BASE_PORT={}", self.port))
     }
 
@@ -66,12 +66,13 @@ impl Drop for Newcomer {
 
 /// Returns the pids of all processes whose command line mentions this directory.
 fn pids(machine: &str) -> String {
-    Said::of(Command::new("pgrep").args(["-d", " ", "-f", machine]).output().unwrap()).stdout
+    CommandOutput::of(Command::new("pgrep").args(["-d", " ", "-f", machine]).output().unwrap())
+        .stdout
 }
 
-fn printed_commands(said: &Said) -> &str {
-    let start = said.stdout.find("  export PATH").expect(&said.stdout);
-    said.stdout[start..].split('`').next().unwrap()
+fn printed_commands(output: &CommandOutput) -> &str {
+    let start = output.stdout.find("  export PATH").expect(&output.stdout);
+    output.stdout[start..].split('`').next().unwrap()
 }
 
 #[test]
@@ -86,10 +87,10 @@ fn user_gets_a_cluster_and_commands_that_work_as_printed() {
     user.create().expect(2).says(&taken).says("`make ssh_up BASE_PORT=");
     drop(holder);
 
-    let said =
+    let output =
         user.create().expect(0).says("3/3 up").says("it needs Prometheus").says("debug build");
     // The last command is `status`, which may still see the killed node.
-    user.run(printed_commands(&said)).says("OK\nhello\n").says("LEADER");
+    user.run(printed_commands(&output)).says("OK\nhello\n").says("LEADER");
     let readme = fs::read_to_string(checkout().join("README.md")).unwrap();
     crate::run::connect_as_in_readme(&readme, user.port);
 
@@ -107,10 +108,10 @@ fn neither_variables_nor_a_copy_of_the_checkout_reach_another_cluster() {
     let Some(user) = Newcomer::new(USER + 1) else { return };
     // A command that read this inventory would fail.
     let exported = "export PAXOS_INVENTORY=production.toml HOSTS=production.toml";
-    let said = user.run(&format!("{exported}; make ssh_up BASE_PORT={}", user.port)).expect(0);
-    let said = said.never_says("next: paxosctl status");
+    let output = user.run(&format!("{exported}; make ssh_up BASE_PORT={}", user.port)).expect(0);
+    let output = output.never_says("next: paxosctl status");
     user.run(&format!("{exported}; make ssh_show")).expect(0).says("loopback");
-    user.run(&format!("{exported}\n{}", printed_commands(&said))).says("OK\nhello\n");
+    user.run(&format!("{exported}\n{}", printed_commands(&output))).says("OK\nhello\n");
 
     let in_copy =
         |lines: &str| user.run(&format!("rm -rf ../copy; cp -a . ../copy; cd ../copy; {lines}"));
@@ -120,16 +121,16 @@ fn neither_variables_nor_a_copy_of_the_checkout_reach_another_cluster() {
     in_copy("make ssh_down").expect(0).says("nothing was stopped");
     in_copy("make ssh_show").expect(2).says("no cluster yet");
     for selection in [String::new(), format!("-i {INVENTORY}")] {
-        let said = in_copy(&format!("target/debug/paxosctl {selection} stop --all --yes"));
-        said.expect(2).says("copied from another checkout");
+        let output = in_copy(&format!("target/debug/paxosctl {selection} stop --all --yes"));
+        output.expect(2).says("copied from another checkout");
     }
     user.ctl("status --wait healthy").expect(0);
     user.ctl("call GET greeting").expect(0).says("hello");
 
     let machine = user.machine();
     // `CARGO=false` simulates sources that do not compile.
-    let said = user.run(&format!("{exported}; make ssh_down CARGO=false"));
-    said.expect(0).never_says("with signals");
+    let output = user.run(&format!("{exported}; make ssh_down CARGO=false"));
+    output.expect(0).never_says("with signals");
     assert_eq!(pids(&machine), "");
 }
 

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 use crate::make_target::{checkout, documented, documented_xtask, free_base_port, make};
 use crate::skipped;
 use e2e::binaries::{binary_dir, node_binary, paxosctl_binary, static_binary_dir};
@@ -146,11 +146,11 @@ fn lab_commands_create_and_remove_a_cluster() {
 }
 
 /// Runs `make ssh_down` in a terminal, and types `answer`.
-fn in_terminal(hosts: &str, answer: &str) -> Said {
+fn in_terminal(hosts: &str, answer: &str) -> CommandOutput {
     let make = format!("make -o compile ssh_down {hosts} BIN={}", binary_dir().display());
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("echo {answer} | script -qec '{make}' /dev/null")]);
-    Said::of(shell.current_dir(checkout()).output().unwrap())
+    CommandOutput::of(shell.current_dir(checkout()).output().unwrap())
 }
 
 /// Starts Prometheus for the lab's cluster, checks that it can scrape the metrics, and stops it.
@@ -163,7 +163,7 @@ fn watch(inventory: &str, directory: &std::path::Path) {
         let mut command = Command::new(paxosctl_binary());
         command.args(["-i", inventory, "monitor", action, "--dir"]).arg(directory);
         command.args([format!("--prometheus-port={port}"), format!("--grafana-port={}", port + 1)]);
-        Said::of(command.output().unwrap()).expect(0)
+        CommandOutput::of(command.output().unwrap()).expect(0)
     };
     monitor("up").says("prometheus   ready").never_says("cannot scrape the metrics");
     monitor("down").says("stopped prometheus");

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::lab_site::{HEALTHY, Said, Site};
+use crate::lab_site::{CommandOutput, HEALTHY, Site};
 use crate::show;
 use e2e::local_cluster::{SOON, light_load};
 use proof::check::{Limits, Verdict};
@@ -46,7 +46,7 @@ impl Cluster {
         Some(cluster)
     }
 
-    fn ctl(&self, args: &[&str]) -> Said {
+    fn ctl(&self, args: &[&str]) -> CommandOutput {
         self.site.ctl(&self.inventory, args)
     }
 
@@ -132,8 +132,8 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
     for id in 2..=5 {
         let name = format!("n{id}");
         cluster.write_host(&name, id, &name, "");
-        let said = cluster.ctl(&["member", "add", &name, "--yes"]).expect(0);
-        said.says(&format!("redundancy: {id} of {id} voters caught up")).says("audit ");
+        let output = cluster.ctl(&["member", "add", &name, "--yes"]).expect(0);
+        output.says(&format!("redundancy: {id} of {id} voters caught up")).says("audit ");
         writes_go_on(&load).await;
         pause(&format!("add {name}"));
     }
@@ -142,9 +142,9 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
     writes_go_on(&load).await;
     pause("member lead n5");
     for (name, left) in [("n5", 4), ("n4", 3)] {
-        let said = cluster.ctl(&["member", "remove", name, "--yes"]).expect(0);
-        let said = said.says(&format!("redundancy: {left} of {left} voters caught up"));
-        said.says("will never be reused").says("commented out the [[host]]");
+        let output = cluster.ctl(&["member", "remove", name, "--yes"]).expect(0);
+        let output = output.says(&format!("redundancy: {left} of {left} voters caught up"));
+        output.says("will never be reused").says("commented out the [[host]]");
         writes_go_on(&load).await;
         pause(&format!("remove {name}"));
         let left = cluster.site.lab.output(name, "cat /var/lib/paxos/tombstone").unwrap();
@@ -177,10 +177,10 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     writes_go_on(&load).await;
 
     // `up` must not restart n2 with its old id, and its error must suggest the fix.
-    let said = cluster.ctl(&["up"]).expect(7);
-    said.says("error[GUARD] n2").says(" member rebuild n2`");
-    let said = cluster.ctl(&["member", "add", "n2", "--yes"]).expect(7);
-    said.says("could vote twice").says(" member rebuild n2`");
+    let output = cluster.ctl(&["up"]).expect(7);
+    output.says("error[GUARD] n2").says(" member rebuild n2`");
+    let output = cluster.ctl(&["member", "add", "n2", "--yes"]).expect(7);
+    output.says("could vote twice").says(" member rebuild n2`");
     assert!(!lab.run("n2", "test -e /var/lib/paxos/identity").unwrap().status.success());
 
     // Give the host the new name n6 and the new id 6 in the inventory. Then one command replaces
@@ -188,11 +188,11 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     let text = cluster.text().replace("name = \"n2\"\nid = 2\n", "name = \"n6\"\nid = 6\n");
     fs::write(&cluster.inventory, text).unwrap();
     cluster.ctl(&["member", "add", "n6", "--yes"]).expect(7).says("member replace n2 n6");
-    let said = cluster.ctl(&["member", "replace", "n2", "n6", "--dry-run"]).expect(0);
-    said.says("change the voters from n1, n2, n3 to n1, n3, n6").says("dry run");
-    let said = cluster.ctl(&["member", "replace", "n2", "n6", "--yes"]).expect(0);
-    let said = said.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
-    said.says("was not changed: it has no host with the name n2 and id 2");
+    let output = cluster.ctl(&["member", "replace", "n2", "n6", "--dry-run"]).expect(0);
+    output.says("change the voters from n1, n2, n3 to n1, n3, n6").says("dry run");
+    let output = cluster.ctl(&["member", "replace", "n2", "n6", "--yes"]).expect(0);
+    let output = output.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
+    output.says("was not changed: it has no host with the name n2 and id 2");
     assert_eq!(cluster.voters(), ["n1", "n6", "n3"]);
     assert_eq!(cluster.members()["configuration"]["removed"], serde_json::json!([2]));
     writes_go_on(&load).await;
@@ -251,11 +251,11 @@ async fn pitfall_113_member_returns_after_all_others_were_replaced() {
 async fn pitfall_113_two_members_that_do_not_know_each_other_form_a_quorum() {
     let Some(cluster) = replaced_while_one_slept("outsiders") else { return };
     cluster.site.lab.switch_off("n4").unwrap();
-    let said = cluster.ctl(&["up", "--skip-unreachable", "--allow=undo-stop"]);
-    said.says("was given the address of n5");
+    let output = cluster.ctl(&["up", "--skip-unreachable", "--allow=undo-stop"]);
+    output.says("was given the address of n5");
     let read = eventually("a reply", || {
-        let said = cluster.ctl(&["call", "GET", "k"]);
-        (said.code == 0).then_some(said.stdout)
+        let output = cluster.ctl(&["call", "GET", "k"]);
+        (output.code == 0).then_some(output.stdout)
     });
     assert_eq!(read, "v\n");
 }
@@ -267,8 +267,8 @@ fn replaced_while_one_slept(lab: &str) -> Option<Cluster> {
     cluster.ctl(&["stop", "-n", "n3", "--yes"]).expect(0);
     for (old, new, id) in [("n1", "n4", 4), ("n2", "n5", 5)] {
         cluster.write_host(new, id, new, "");
-        let said = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
-        said.says("2 of 3 voters caught up").says("n3 is down");
+        let output = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
+        output.says("2 of 3 voters caught up").says("n3 is down");
     }
     assert_eq!(cluster.voters(), ["n3", "n4", "n5"]);
     // n3 knows only n1, n2 and itself. Check that the removed nodes n1 and n2 have stopped, so that
@@ -286,8 +286,8 @@ fn replaced_while_one_slept(lab: &str) -> Option<Cluster> {
 fn pitfall_25_unsafe_change_is_rejected_with_a_suggested_fix() {
     let Some(cluster) = Cluster::new("shared", 4, 3) else { return };
     // The inventory does not contain n4, so the error shows the lines to add.
-    let said = cluster.ctl(&["member", "add", "n4", "--yes"]).expect(2);
-    said.says("error[USAGE] n4").says("[[host]]").says("id = 4");
+    let output = cluster.ctl(&["member", "add", "n4", "--yes"]).expect(2);
+    output.says("error[USAGE] n4").says("[[host]]").says("id = 4");
     cluster.ctl(&["member", "remove", "n9", "--yes"]).expect(2).says("n3 (id 3)");
     cluster.ctl(&["member", "remove", "n3"]).expect(2).says("--yes");
 
@@ -313,8 +313,8 @@ fn pitfall_25_unsafe_change_is_rejected_with_a_suggested_fix() {
     cluster.ctl(&["member", "lead", "n2"]).expect(0);
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
     cluster.site.kill_node("n3");
-    let said = cluster.ctl(&["member", "remove", "n1", "--yes"]).expect(7);
-    said.says("n3 is down; removing n1 leaves 1 caught-up voter of 2, but a quorum needs 2");
+    let output = cluster.ctl(&["member", "remove", "n1", "--yes"]).expect(7);
+    output.says("n3 is down; removing n1 leaves 1 caught-up voter of 2, but a quorum needs 2");
     cluster.ctl(&["member", "add", "n4", "--yes"]).expect(0).says("n3 is down");
     cluster
         .ctl(&["member", "lead", "n4"])
@@ -328,8 +328,8 @@ fn pitfall_25_unsafe_change_is_rejected_with_a_suggested_fix() {
 
     // A dead voter may be removed. Its host is still reachable, but the node must not start again.
     let with_n3 = cluster.text();
-    let said = cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0);
-    said.says("redundancy: 3 of 3 voters caught up").says("id 3 will never be reused");
+    let output = cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0);
+    output.says("redundancy: 3 of 3 voters caught up").says("id 3 will never be reused");
     // Another operator still has n3 in the inventory.
     fs::write(&cluster.inventory, &with_n3).unwrap();
     let tombstone = cluster.site.lab.output("n3", "cat /var/lib/paxos/tombstone").unwrap();
@@ -380,10 +380,10 @@ fn removal_warns_if_it_is_not_on_the_disk_of_a_learner() {
         cluster.ctl(&["exec", "-n", "n3", "--as-node", "--", &line]).expect(0).stdout
     };
     admin("chaos disk 10000 600");
-    let said = cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0);
+    let output = cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0);
     // On a slow machine, the fsync may finish before the command does.
     if admin("member list").replace(' ', "").contains(r#""change_under_way":true"#) {
-        said.says("a member that missed the removal");
+        output.says("a member that missed the removal");
     }
 }
 
@@ -410,8 +410,8 @@ mod long_runs {
             }
             cluster.write_host(new, id, new, "");
             stats.reset_gap();
-            let said = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
-            said.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
+            let output = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
+            output.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
             writes_go_on(&load).await;
             show(&format!(
                 "replace {old} by {new}: longest time without an acknowledged write {:?}",

@@ -8,10 +8,10 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use super::hostile_hosts::node_that_answers;
+use super::hostile_hosts::fake_node;
 use crate::gateway::process::Gateway;
 use crate::inventory::paxosctl;
-use crate::lab_site::{HEALTHY, Said, Site};
+use crate::lab_site::{CommandOutput, HEALTHY, Site};
 use crate::make_target::free_base_port;
 use crate::skipped;
 use e2e::binaries::paxosctl_binary;
@@ -82,17 +82,17 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
     }
 
     let dark = format!("warning: Prometheus cannot scrape the metrics of {leader}");
-    let said = watched.monitor("up").expect(0).says("prometheus is already running").says(&dark);
-    let (link, _) = said.stderr.split_once(" shows the firing alerts").unwrap();
+    let output = watched.monitor("up").expect(0).says("prometheus is already running").says(&dark);
+    let (link, _) = output.stderr.split_once(" shows the firing alerts").unwrap();
     let (address, path) = address_and_path(link);
     assert_eq!(exchange(address, path).0, 200, "{link}");
     let mut browser = TcpStream::connect(("127.0.0.1", watched.prometheus_port)).unwrap();
     let request = "GET /api/v1/query?query=up HTTP/1.0\r\nOrigin: https://example.com\r\n\r\n";
     std::io::Write::write_all(&mut browser, request.as_bytes()).unwrap();
-    let answer = std::io::read_to_string(browser).unwrap();
+    let response = std::io::read_to_string(browser).unwrap();
     assert!(
-        !answer.contains("Access-Control-Allow-Origin"),
-        "any website could read this: {answer}"
+        !response.contains("Access-Control-Allow-Origin"),
+        "any website could read this: {response}"
     );
     drop(load.stop().await);
     status_page_and_overview_show_the_same_stats(&watched, &leader);
@@ -239,8 +239,8 @@ impl Watched<'_> {
         let rules = site.path(".monitor/prometheus/rules");
         std::fs::create_dir_all(&rules).unwrap();
         std::fs::write(rules.join("early.yml"), early).unwrap();
-        let said = watched.monitor("up").expect(0).says("prometheus   ready");
-        assert!(!said.stderr.contains("cannot scrape the metrics"), "{}", said.stderr);
+        let output = watched.monitor("up").expect(0).says("prometheus   ready");
+        assert!(!output.stderr.contains("cannot scrape the metrics"), "{}", output.stderr);
         watched
     }
 
@@ -265,7 +265,7 @@ impl Watched<'_> {
         })
     }
 
-    fn monitor(&self, what: &str) -> Said {
+    fn monitor(&self, what: &str) -> CommandOutput {
         let port = format!("--prometheus-port={}", self.prometheus_port);
         self.site.ctl(&self.inventory, &["monitor", what, &port])
     }
@@ -333,8 +333,8 @@ impl Watched<'_> {
             return Vec::new();
         }
         assert_eq!(code, 200, "{expression}: {body}");
-        let answer: Value = serde_json::from_str(&body).unwrap();
-        answer["data"]["result"].as_array().expect("a vector").clone()
+        let response: Value = serde_json::from_str(&body).unwrap();
+        response["data"]["result"].as_array().expect("a vector").clone()
     }
 }
 
@@ -349,9 +349,9 @@ pub(super) fn exchange(address: &str, path: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a response has headers");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").expect("a response has headers");
     let code = head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status code");
     (code, body.to_owned())
 }
@@ -379,9 +379,9 @@ fn port_in_use_is_reported_with_its_process() {
     let inventory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../hosts/inventories/loopback.toml");
     let mut command = Command::new(paxosctl_binary());
     command.args(["-i", inventory, "monitor", "up", "--prometheus-port", &port.to_string()]);
-    let said = Said::of(command.current_dir(dir.path()).output().unwrap()).expect(2);
+    let output = CommandOutput::of(command.current_dir(dir.path()).output().unwrap()).expect(2);
     let expect = format!("error[USAGE]: cannot start prometheus: 127.0.0.1:{port} is used by ");
-    said.says(&expect).says(&format!("(pid {})", std::process::id())).says("--prometheus-port");
+    output.says(&expect).says(&format!("(pid {})", std::process::id())).says("--prometheus-port");
     assert!(!dir.path().join(".monitor/prometheus.log").exists(), "nothing was started");
 }
 
@@ -400,7 +400,7 @@ fn hostile_node_chooses_no_text_and_no_label_of_an_alert() {
                 paxos_limit_refusals_total{limit=\"run `evil`\"} 1\n\
                 paxos_log_holes{severity=\"evil\",alertname=\"evil\"} 1\n\
                 ALERTS{alertname=\"evil\"} 1\n";
-    let (directory, inventory) = node_that_answers("http_port", page.to_owned());
+    let (directory, inventory) = fake_node("http_port", page.to_owned());
     let port = free_base_port().to_string();
     let dir = directory.path().join("monitor").display().to_string();
     let monitor = |what| {
@@ -422,7 +422,7 @@ fn several_monitor_up_at_once_start_one_prometheus() {
     if Command::new("prometheus").arg("--version").output().is_err() {
         return skipped("prometheus is not installed (Debian: prometheus)");
     }
-    let (directory, inventory) = node_that_answers("http_port", String::new());
+    let (directory, inventory) = fake_node("http_port", String::new());
     let port = free_base_port().to_string();
     let dir = directory.path().join("monitor").display().to_string();
     let monitor = |what| {
@@ -432,6 +432,6 @@ fn several_monitor_up_at_once_start_one_prometheus() {
         [(); 4].map(|()| scope.spawn(|| monitor("up"))).map(|run| run.join().unwrap())
     });
     monitor("down").expect(0).says("stopped prometheus");
-    let starters = all.iter().filter(|said| said.stderr.contains("prometheus   ready")).count();
-    assert!(starters == 1 && all.iter().all(|said| said.code == 0), "{all:#?}");
+    let starters = all.iter().filter(|output| output.stderr.contains("prometheus   ready")).count();
+    assert!(starters == 1 && all.iter().all(|output| output.code == 0), "{all:#?}");
 }

@@ -112,8 +112,9 @@ fn history_is_linearizable_under_all_faults() {
     fleet.eventually("full replication of the last write", || replicated(&fleet));
     runtime.block_on(read_back(&shared, &target, &mut history));
     let compared = equal_states(&fleet);
-    let said: BTreeMap<u32, String> = fleet.all.keys().map(|id| (*id, fleet.said(*id))).collect();
-    let led = ballots_led(&said).unwrap_or_else(|found| panic!("{found}"));
+    let outputs: BTreeMap<u32, String> =
+        fleet.all.keys().map(|id| (*id, fleet.output(*id))).collect();
+    let led = ballots_led(&outputs).unwrap_or_else(|found| panic!("{found}"));
 
     let succeeded = judge::succeeded(&history);
     let is_unknown = |one: &&Operation| one.outcome == Outcome::Unknown;

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::lab_site::{HEALTHY, Said, Site};
+use crate::lab_site::{CommandOutput, HEALTHY, Site};
 use crate::skipped;
 use test_support::wait::blocking::eventually;
 
@@ -50,9 +50,10 @@ fn cluster_works_on_unusual_hosts() {
     on("n3", "mkdir -m 700 /var/lib/paxos/lost+found; mount -o remount,ro /var/lib/paxos");
     on("n2", &format!("ip address add {}/24 dev eth0", moved(&site, "n2", 31)));
     let twice = renamed(&site, "twice.toml", &[("n1", "n2", 31)]);
-    let said = site.ctl(&twice, &["check"]).expect(4);
-    let said = said.says("/opt is mounted with the option `noexec`").says("with the option `ro`");
-    said.says("refer to the same machine");
+    let output = site.ctl(&twice, &["check"]).expect(4);
+    let output =
+        output.says("/opt is mounted with the option `noexec`").says("with the option `ro`");
+    output.says("refer to the same machine");
     site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n2").says("`noexec`");
     on("n2", "mount -o remount,bind,exec /opt");
     site.ctl(&twice, &["up"]).expect(7).says("refer to the same machine");
@@ -73,8 +74,8 @@ fn cluster_works_on_unusual_hosts() {
     site.ctl(inventory, &["logs", "--lines", "3"]).expect(0).says("n1");
 
     // So far, this cluster's clients need no password. Adding a user does not change that.
-    let said = site.ctl(inventory, &["user", "add", "app"]).expect(0);
-    let password = said.says("this cluster is open").stdout.trim().to_owned();
+    let output = site.ctl(inventory, &["user", "add", "app"]).expect(0);
+    let password = output.says("this cluster is open").stdout.trim().to_owned();
     site.ctl(inventory, &["status"]).expect(0).says("clients=open");
 
     // All hosts get new addresses while the cluster is down, and clients must now authenticate.
@@ -87,14 +88,14 @@ fn cluster_works_on_unusual_hosts() {
     let moved_inventory = renamed(&site, "moved.toml", &new);
     let closed = fs::read_to_string(&moved_inventory).unwrap().replace("\"open\"", "\"auth\"");
     fs::write(&moved_inventory, closed).unwrap();
-    let said = site.ctl(&moved_inventory, &["up", "--dry-run"]).expect(0);
-    said.says(&format!("{}:7380 -> {}:7380", site.address("n1"), moved(&site, "n1", 41)));
+    let output = site.ctl(&moved_inventory, &["up", "--dry-run"]).expect(0);
+    output.says(&format!("{}:7380 -> {}:7380", site.address("n1"), moved(&site, "n1", 41)));
     site.ctl(&moved_inventory, &["up", "--allow=lockout"]).expect(0);
     site.ctl(&moved_inventory, &["up"]).expect(0).says("No changes");
     let status = site.ctl(&moved_inventory, &HEALTHY).expect(0);
     assert!(!status.stdout.contains("clients=open"), "{}", status.stdout);
     let mut get = site.command(&moved_inventory, &["call", "--user", "app", "GET", "k"]);
-    let got = Said::of(get.env("PAXOS_PASSWORD", &password).output().unwrap()).expect(0);
+    let got = CommandOutput::of(get.env("PAXOS_PASSWORD", &password).output().unwrap()).expect(0);
     assert_eq!(got.stdout, "kept\n");
 
     hosts_move_to_ipv6(&site, &moved_inventory, &password);
@@ -135,7 +136,7 @@ fn hosts_move_to_ipv6(site: &Site, inventory: &Path, password: &str) {
             .output(host, &format!("nft 'table ip gone {{ chain out {{ {rule} }}; }}'"))
             .unwrap();
     }
-    site.until_said(inventory, 5, &[]);
+    site.until_status_shows(inventory, 5, &[]);
     fs::write(inventory, ipv6).unwrap();
     eventually("no node knows a leader", || {
         let plan = site.ctl(inventory, &["up", "--dry-run"]).expect(0).stdout;
@@ -144,7 +145,7 @@ fn hosts_move_to_ipv6(site: &Site, inventory: &Path, password: &str) {
     site.ctl(inventory, &["up", "--yes"]).expect(0).says(&format!("[fd77:{lab}::3]:7380"));
     site.ctl(inventory, &HEALTHY).expect(0);
     let mut get = site.command(inventory, &["call", "--user", "app", "GET", "k"]);
-    Said::of(get.env("PAXOS_PASSWORD", password).output().unwrap()).expect(0).says("kept");
+    CommandOutput::of(get.env("PAXOS_PASSWORD", password).output().unwrap()).expect(0).says("kept");
 }
 
 /// Returns an unused address in the network of the lab: the address of `host` plus `offset`.

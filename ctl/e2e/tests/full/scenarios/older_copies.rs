@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::lab_site::{HEALTHY, SMALL_FILES, Said, Site};
+use crate::lab_site::{CommandOutput, HEALTHY, SMALL_FILES, Site};
 
 struct Cluster {
     site: Site,
@@ -23,7 +23,7 @@ fn fenced_nodes_come_back_with_all_keys() {
 }
 
 impl Cluster {
-    fn ctl(&self, line: &str) -> Said {
+    fn ctl(&self, line: &str) -> CommandOutput {
         let line = line.replace("NAME", self.site.lab.name());
         self.site.ctl(&self.inventory, &Vec::from_iter(line.split(' ')))
     }
@@ -60,12 +60,16 @@ impl Cluster {
         self.site.write_keys("n2", "a", 100);
         self.put_copy_back("n1");
         self.site.start_node("n1");
-        self.site.until_said(&self.inventory, 5, &["n1 does not count toward the quorum, because"]);
+        self.site.until_status_shows(
+            &self.inventory,
+            5,
+            &["n1 does not count toward the quorum, because"],
+        );
         self.ctl("start -n n3").expect(0);
 
-        let said = self.ctl("status").expect(12).says("can lose 0 more");
-        assert_eq!(said.suggested(), ["member rebuild n1"]);
-        assert_eq!(said.stdout.matches("member rebuild").count(), 1);
+        let output = self.ctl("status").expect(12).says("can lose 0 more");
+        assert_eq!(output.suggested(), ["member rebuild n1"]);
+        assert_eq!(output.stdout.matches("member rebuild").count(), 1);
         self.ctl("stop -n n3 --yes").expect(7);
         self.ctl("logs -n n1").says("not restarting, because that would not help");
         for command in ["start", "up"] {
@@ -88,7 +92,7 @@ impl Cluster {
         self.put_copy_back("n1");
         self.put_copy_back("n3");
         self.ctl("start").says("is fenced");
-        self.site.until_said(
+        self.site.until_status_shows(
             &self.inventory,
             5,
             &["too few voters can start", "recover` to start"],
@@ -108,7 +112,7 @@ impl Cluster {
         self.ctl("start -n n1,n3").expect(0);
         self.site.write_keys("n3", "d", 150);
         self.ctl("start -n n2 --settle 5s");
-        self.site.until_said(
+        self.site.until_status_shows(
             &self.inventory,
             5,
             &["n1 ran on a stale disk", "recover --from NODE"],

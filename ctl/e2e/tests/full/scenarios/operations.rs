@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::lab_site::{HEALTHY, Releases, Said, Site, read_until};
+use crate::lab_site::{CommandOutput, HEALTHY, Releases, Site, read_until};
 use e2e::binaries::paxosctl_binary;
 use e2e::local_cluster::LONG_TIMEOUTS_PRESET;
 use test_support::wait::blocking::eventually;
@@ -25,8 +25,8 @@ fn pitfall_89_failed_step_is_reported_with_its_host() {
     let inventory = &site.open_inventory();
     // Create a file at the path of n2's deploy directory, so that the directory cannot be created.
     site.lab.output("n2", "mkdir -p /opt && touch /opt/paxos").unwrap();
-    let said = site.ctl(inventory, &["up"]).expect(4);
-    assert!(said.stderr.contains("error[REMOTE] n2:"), "{}", said.stderr);
+    let output = site.ctl(inventory, &["up"]).expect(4);
+    assert!(output.stderr.contains("error[REMOTE] n2:"), "{}", output.stderr);
     site.lab.output("n2", "rm /opt/paxos").unwrap();
 
     // Another process uses the node's port, so the node exits with a message. The command must show
@@ -37,13 +37,13 @@ fn pitfall_89_failed_step_is_reported_with_its_host() {
                       >/dev/null 2>&1 </dev/null &";
         site.lab.output("n3", holder).unwrap();
         eventually("the port is in use", || {
-            let said = site.ctl(inventory, &["check", "-n", "n3"]);
-            said.stdout.contains("7380 is used by").then_some(())
+            let output = site.ctl(inventory, &["check", "-n", "n3"]);
+            output.stdout.contains("7380 is used by").then_some(())
         });
-        let said = site.ctl(inventory, &["up", "--settle", "120s"]).expect(9);
-        assert!(said.stderr.contains("n3"), "{}", said.stderr);
-        assert!(said.stderr.contains("7380"), "the node's message is missing: {}", said.stderr);
-        said.says("the completed steps stay in effect").says("the same command");
+        let output = site.ctl(inventory, &["up", "--settle", "120s"]).expect(9);
+        assert!(output.stderr.contains("n3"), "{}", output.stderr);
+        assert!(output.stderr.contains("7380"), "the node's message is missing: {}", output.stderr);
+        output.says("the completed steps stay in effect").says("the same command");
         site.lab.output("n3", "kill $(pidof python3)").unwrap();
     } else {
         crate::skipped("a port in use, because python3 is not installed");
@@ -60,11 +60,11 @@ fn pitfall_92_lock_names_its_holder_and_expires() {
     let Some(site) = Site::new("locked", 3) else { return };
     let inventory = &site.open_inventory();
     let _lock = site.hold_lock("n2");
-    let said = site.ctl(inventory, &["up"]).expect(8);
+    let output = site.ctl(inventory, &["up"]).expect(8);
     for word in
         ["error[LOCK] n2", "ann@desk", "\"upgrade\"", "2026-01-02T03:04:05Z", "lock release"]
     {
-        assert!(said.stderr.contains(word), "no {word} in {}", said.stderr);
+        assert!(output.stderr.contains(word), "no {word} in {}", output.stderr);
     }
     // This run had already taken the lock on n1, and must have released it.
     assert!(!site.is_locked("n1"));
@@ -92,7 +92,7 @@ fn pitfall_92_lock_of_a_silent_operator_expires() {
     let other = site.ctl(inventory, &["up", "--lock-wait", "5m"]);
     kill_process(Pid::from_child(&up), Signal::CONT).unwrap();
     other.expect(0).says("waiting for the operator lock");
-    assert_ne!(Said::of(up.wait_with_output().unwrap()).code, 0);
+    assert_ne!(CommandOutput::of(up.wait_with_output().unwrap()).code, 0);
     site.ctl(inventory, &["up"]).expect(0).says("No changes");
 }
 
@@ -108,7 +108,7 @@ fn pitfall_95_two_runs_never_overlap() {
         up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     };
     let (one, two) = (start(), start());
-    let both = [one, two].map(|tool| Said::of(tool.wait_with_output().unwrap()));
+    let both = [one, two].map(|tool| CommandOutput::of(tool.wait_with_output().unwrap()));
     let codes = [both[0].code, both[1].code];
     assert!(codes.contains(&0), "{both:?}");
     assert!(codes.iter().all(|code| [0, 7, 8].contains(code)), "{both:?}");
@@ -125,9 +125,9 @@ fn pitfall_95_two_runs_never_overlap() {
 fn ctrl_c_finishes_the_current_step_and_releases_the_lock() {
     let Some(site) = Site::new("ctrlc", 3) else { return };
     let inventory = &site.open_inventory();
-    let said = site.ctrl_c_at(inventory, &["up"], "select releases and settings").expect(9);
-    let said = said.says("stopping after the current step").says("error[PARTLY]");
-    said.says("run the same command again");
+    let output = site.ctrl_c_at(inventory, &["up"], "select releases and settings").expect(9);
+    let output = output.says("stopping after the current step").says("error[PARTLY]");
+    output.says("run the same command again");
     site.ctl(inventory, &["debug", "lock", "show"]).expect(0).says("free");
     site.ctl(inventory, &["debug", "audit"]).expect(0).says("Partly");
     site.ctl(inventory, &["up"]).expect(0);
@@ -147,7 +147,7 @@ fn pitfall_94_secrets_appear_in_no_output() {
     site.ctl(inventory, &["up"]).expect(0);
     let added = site.ctl(inventory, &["-vv", "user", "add", "app"]).expect(0);
     let password = added.stdout.trim().to_owned();
-    let mut said = added.stderr;
+    let mut output = added.stderr;
     let verbs: [&[&str]; 6] = [
         &["-vv", "user", "list"],
         &["-vv", "call", "--user", "app", "SET", "k", "v"],
@@ -158,12 +158,13 @@ fn pitfall_94_secrets_appear_in_no_output() {
     ];
     for verb in verbs {
         let mut command = site.command(inventory, verb);
-        let answer = Said::of(command.env("PAXOS_PASSWORD", &password).output().unwrap());
-        said += &answer.stdout;
-        said += &answer.stderr;
+        let run_output =
+            CommandOutput::of(command.env("PAXOS_PASSWORD", &password).output().unwrap());
+        output += &run_output.stdout;
+        output += &run_output.stderr;
     }
-    assert!(said.contains("OK"), "the command succeeded: {said}");
-    assert!(!said.contains(&password), "the output contains the password");
+    assert!(output.contains("OK"), "the command succeeded: {output}");
+    assert!(!output.contains(&password), "the output contains the password");
     let files = "cat /opt/paxos/*.ndjson /opt/paxos/*.toml; \
                  find /var/lib/paxos/trace -type f -exec cat {} +; cat /proc/[0-9]*/cmdline";
     let found = site.lab.run("n1", files).unwrap();
@@ -216,8 +217,8 @@ fn pitfall_97_command_that_would_lose_quorum_or_data_is_rejected() {
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["call", "SET", "k", "v"]).expect(0);
 
-    let said = site.ctl(inventory, &["stop", "-n", "n1,n2", "--yes"]).expect(7);
-    said.says("leaves 1 caught-up voter of 3, but a quorum needs 2");
+    let output = site.ctl(inventory, &["stop", "-n", "n1,n2", "--yes"]).expect(7);
+    output.says("leaves 1 caught-up voter of 3, but a quorum needs 2");
     site.ctl(inventory, &["destroy", "--yes"]).expect(2).says(&format!("--yes-destroy {name}"));
     site.ctl(inventory, &["destroy", "--yes-destroy", "other"]).expect(2);
     site.ctl(inventory, &["destroy", "-n", "n1", "--yes-destroy", &name]).expect(7);
@@ -226,14 +227,14 @@ fn pitfall_97_command_that_would_lose_quorum_or_data_is_rejected() {
     let labelled = site.lab.dir().join("labelled.toml");
     let text = fs::read_to_string(inventory).unwrap();
     fs::write(&labelled, text.replace("[[host]]", "[[host]]\nlabels.rack = \"r1\"")).unwrap();
-    let said = site.ctl(&labelled, &["stop", "-l", "rack=r1", "--yes"]).expect(7);
-    said.says("leaves 0 caught-up voters of 3").says("--accept-quorum-loss");
+    let output = site.ctl(&labelled, &["stop", "-l", "rack=r1", "--yes"]).expect(7);
+    output.says("leaves 0 caught-up voters of 3").says("--accept-quorum-loss");
 
     // One of three nodes may be stopped. Stopping a second one is rejected, because the quorum
     // needs two.
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
-    let said = site.ctl(inventory, &["stop", "-n", "n2", "--yes"]).expect(7);
-    said.says("n1 is down; stopping n2 leaves 1 caught-up voter of 3, but a quorum needs 2");
+    let output = site.ctl(inventory, &["stop", "-n", "n2", "--yes"]).expect(7);
+    output.says("n1 is down; stopping n2 leaves 1 caught-up voter of 3, but a quorum needs 2");
     // The plan is recomputed under the operator lock, so the quorum check must be part of planning,
     // and not just run before the confirmation prompt.
     site.ctl(inventory, &["stop", "-n", "n2", "--dry-run"]).expect(7);
@@ -248,8 +249,8 @@ fn pitfall_97_command_that_would_lose_quorum_or_data_is_rejected() {
 
     // n1 has lost its data, and with it its promises. `up` must refuse to reformat the disk.
     site.lab.output("n1", "rm -rf /var/lib/paxos").unwrap();
-    let said = site.ctl(inventory, &["up"]).expect(7);
-    said.says("error[GUARD] n1").says("member rebuild n1");
+    let output = site.ctl(inventory, &["up"]).expect(7);
+    output.says("error[GUARD] n1").says("member rebuild n1");
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
 }
 
@@ -265,12 +266,13 @@ fn voter_that_cannot_send_does_not_count_towards_the_quorum() {
     let rule = "type filter hook output priority 0; tcp dport 7380 reject with tcp reset;";
     site.lab.output("n2", &format!("nft 'table ip mute {{ chain out {{ {rule} }}; }}'")).unwrap();
     eventually("a degraded cluster", || {
-        let said = site.ctl(inventory, &["status"]).stdout;
-        (said.contains("degraded") && said.contains("n2 is running, but cannot reach any other"))
-            .then_some(())
+        let output = site.ctl(inventory, &["status"]).stdout;
+        (output.contains("degraded")
+            && output.contains("n2 is running, but cannot reach any other"))
+        .then_some(())
     });
-    let said = site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(7);
-    said.says("n2 has no contact with the leader; stopping n3 leaves 1 caught-up voter of 3");
+    let output = site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(7);
+    output.says("n2 has no contact with the leader; stopping n3 leaves 1 caught-up voter of 3");
 
     site.lab.output("n2", "nft delete table ip mute").unwrap();
     site.ctl(inventory, &HEALTHY).expect(0);
@@ -291,8 +293,8 @@ fn unreadable_host_blocks_only_commands_that_select_it() {
     site.ctl(inventory, &["start", "-n", "n3"]).expect(0).says("Plan: start 1 node");
     site.ctl(inventory, &["start"]).expect(4).says("error[REMOTE] n2").says("--skip-unreachable");
     site.kill_node("n3");
-    let said = site.ctl(inventory, &["start", "--skip-unreachable"]).expect(9);
-    said.says("Plan: start 1 node").says("done, except on n2");
+    let output = site.ctl(inventory, &["start", "--skip-unreachable"]).expect(9);
+    output.says("Plan: start 1 node").says("done, except on n2");
 
     site.kill_node("n3");
     site.ctl(inventory, &["up", "--dry-run"])
@@ -300,12 +302,12 @@ fn unreadable_host_blocks_only_commands_that_select_it() {
         .says("n3  start the node")
         .says("error[REMOTE] n2");
     site.ctl(inventory, &["up", "-n", "n3"]).expect(0).says("n3  start the node");
-    let said = site.ctl(inventory, &["up", "--dry-run"]).expect(9);
-    said.says("No changes").never_says("The hosts match the inventory");
+    let output = site.ctl(inventory, &["up", "--dry-run"]).expect(9);
+    output.says("No changes").never_says("The hosts match the inventory");
     site.kill_node("n3");
     site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n2").says("--skip-unreachable");
-    let said = site.ctl(inventory, &["up", "--skip-unreachable"]).expect(9);
-    said.says("n3  start the node").says("done, except on n2");
+    let output = site.ctl(inventory, &["up", "--skip-unreachable"]).expect(9);
+    output.says("n3  start the node").says("done, except on n2");
 }
 
 /// PITFALLS 96: `up` must compare the running process with the release, not just the files. If a
@@ -345,34 +347,34 @@ fn a_new_release_replaces_the_running_one_node_by_node() {
     if release.build_one_that_does_not_run().is_none() {
         return;
     }
-    let said = site.ctl(inventory, &["up"]).expect(9);
-    assert!(said.stderr.contains("rolled back to"), "{}", said.stderr);
-    assert_eq!(said.stderr.matches("command again").count(), 1, "{}", said.stderr);
+    let output = site.ctl(inventory, &["up"]).expect(9);
+    assert!(output.stderr.contains("rolled back to"), "{}", output.stderr);
+    assert_eq!(output.stderr.matches("command again").count(), 1, "{}", output.stderr);
     assert!(
-        said.stderr.contains("I will not run"),
+        output.stderr.contains("I will not run"),
         "the output of the failed node is missing: {}",
-        said.stderr
+        output.stderr
     );
     site.ctl(inventory, &HEALTHY).expect(0);
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
 }
 
 fn interrupted_rollback_is_the_next_step(site: &Site, inventory: &Path) {
-    let said =
+    let output =
         site.ctrl_c_at(inventory, &["rollback", "--yes", "--settle=10m"], " started ").expect(9);
-    assert_eq!(said.suggested(), ["rollback"], "{said:?}");
-    let said = site.ctl(inventory, &HEALTHY).expect(0).says("`rollback` started but has not");
+    assert_eq!(output.suggested(), ["rollback"], "{output:?}");
+    let output = site.ctl(inventory, &HEALTHY).expect(0).says("`rollback` started but has not");
     // On a busy machine, hints about slow disks may follow.
-    assert_eq!(said.suggested()[0], "rollback", "{said:?}");
+    assert_eq!(output.suggested()[0], "rollback", "{output:?}");
     site.ctl(inventory, &["rollback", "--yes"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0).never_says("hint: a `rollback`");
 }
 
 fn plan_warns_of_a_restart_that_would_lose_the_quorum(site: &Site, inventory: &Path) {
     site.kill_node("n2");
-    let said = site.ctl(inventory, &["restart", "-n", "n1", "--yes"]).expect(7);
-    let said = said.says("This is not currently possible: n2 is down; stopping n1 leaves 1");
-    said.says("cannot stop nodes without losing the quorum").never_says("The quorum is kept");
+    let output = site.ctl(inventory, &["restart", "-n", "n1", "--yes"]).expect(7);
+    let output = output.says("This is not currently possible: n2 is down; stopping n1 leaves 1");
+    output.says("cannot stop nodes without losing the quorum").never_says("The quorum is kept");
     // This plan starts n2 before it restarts the others.
     site.ctl(inventory, &["restart", "--dry-run"]).expect(0).says("The quorum is kept");
 }
@@ -381,7 +383,7 @@ fn plan_warns_of_a_restart_that_would_lose_the_quorum(site: &Site, inventory: &P
 /// responding.
 #[test]
 #[ignore = "needs root"]
-fn status_answers_with_a_dead_host() {
+fn status_finishes_despite_a_dead_host() {
     let Some(site) = Site::new("dead", 3) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
@@ -392,22 +394,24 @@ fn status_answers_with_a_dead_host() {
     let [stdout, stderr] = [theirs.try_clone().unwrap(), theirs].map(OwnedFd::from);
     site.command(inventory, &["status"]).stdout(stdout).stderr(stderr).status().unwrap();
     ours.set_nonblocking(true).unwrap();
-    let mut said = String::new();
-    ours.read_to_string(&mut said).expect("the output is closed when the command exits");
+    let mut output = String::new();
+    ours.read_to_string(&mut output).expect("the output is closed when the command exits");
     // `status` prints one of two messages about n3. It prints the second one if the leader heard
     // from n3 a moment ago: n3 is then known to be alive, although this machine cannot reach it.
-    let is_partial = |said: &str| {
-        ["1 node not responding", "1 node not readable from here"].iter().any(|t| said.contains(t))
+    let is_partial = |output: &str| {
+        ["1 node not responding", "1 node not readable from here"]
+            .iter()
+            .any(|t| output.contains(t))
     };
-    assert!(is_partial(&said), "{said}");
+    assert!(is_partial(&output), "{output}");
     site.heal("n3");
 
     site.lab.switch_off("n3").unwrap();
     let began = Instant::now();
-    let said = site.ctl(inventory, &["status"]);
+    let output = site.ctl(inventory, &["status"]);
     let took = began.elapsed();
-    assert!([12, 5].contains(&said.code), "{said:?}");
-    assert!(is_partial(&said.stdout), "{}", said.stdout);
+    assert!([12, 5].contains(&output.code), "{output:?}");
+    assert!(is_partial(&output.stdout), "{}", output.stdout);
     assert!(took < Duration::from_secs(60), "`status` took {took:?}");
     eventually("the other nodes serve requests", || {
         (site.ctl(inventory, &["status"]).code == 12).then_some(())
@@ -433,14 +437,14 @@ fn outdated_saved_plan_is_rejected() {
     site.ctl(inventory, &["up", "--dry-run", "--out", file]).expect(0);
     site.ctl(inventory, &["up", "--plan", file]).expect(0);
     // `up` has changed the hosts, so the saved plan no longer matches their state.
-    let said = site.ctl(inventory, &["up", "--plan", file]).expect(7);
-    said.says("host n1, host n2, host n3").says("nothing was done");
+    let output = site.ctl(inventory, &["up", "--plan", file]).expect(7);
+    output.says("host n1, host n2, host n3").says("nothing was done");
 
     site.kill_node("n2");
     site.lab.switch_off("n3").unwrap();
     site.ctl(inventory, &["up"]).expect(3).says("--skip-unreachable");
-    let said = site.ctl(inventory, &["up", "--skip-unreachable"]).expect(9);
-    said.says("error[PARTLY]").says("error[SSH] n3");
+    let output = site.ctl(inventory, &["up", "--skip-unreachable"]).expect(9);
+    output.says("error[PARTLY]").says("error[SSH] n3");
     eventually("two of three nodes serve requests", || {
         (site.ctl(inventory, &["status"]).code == 12).then_some(())
     });
@@ -460,7 +464,7 @@ fn an_inventory_cannot_run_code() {
     );
     fs::write(&inventory, text).unwrap();
     for verb in ["check", "up --dry-run", "up", "status -o wide", "check --trust"] {
-        let said = Said::of(
+        let output = CommandOutput::of(
             std::process::Command::new(paxosctl_binary())
                 .arg("-i")
                 .arg(&inventory)
@@ -469,7 +473,7 @@ fn an_inventory_cannot_run_code() {
                 .output()
                 .unwrap(),
         );
-        said.expect(2);
+        output.expect(2);
         assert!(!mark.exists());
     }
 }

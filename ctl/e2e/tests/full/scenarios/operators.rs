@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::lab_site::{Said, Site};
+use crate::lab_site::{CommandOutput, Site};
 use test_support::wait::blocking::eventually;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
@@ -48,12 +48,12 @@ impl Team {
         Some(Team { site, inventory })
     }
 
-    fn ctl(&self, who: &str, inventory: &Path, args: &[&str]) -> Said {
+    fn ctl(&self, who: &str, inventory: &Path, args: &[&str]) -> CommandOutput {
         let mut command = self.site.command(inventory, args);
-        Said::of(command.env_remove("SUDO_USER").env("USER", who).output().unwrap())
+        CommandOutput::of(command.env_remove("SUDO_USER").env("USER", who).output().unwrap())
     }
 
-    fn ann(&self, args: &[&str]) -> Said {
+    fn ann(&self, args: &[&str]) -> CommandOutput {
         self.ctl("ann", &self.inventory, args)
     }
 
@@ -68,15 +68,15 @@ impl Team {
         HOSTS.map(|host| self.site.lab.processes(host, "paxos-node").unwrap())
     }
 
-    fn page_opens_as_printed(&self, installed: &Said) {
+    fn page_opens_as_printed(&self, installed: &CommandOutput) {
         read_through_tunnel(installed);
         let [n1, n2, n3] = HOSTS.map(|host| self.site.address(host));
         let behind_jump_hosts = self.copy("jump.toml", |text| {
             let ssh = format!("ssh = {{ port = 22, jump = [\"root@{n3}:22\", \"root@{n2}\"] }}");
             text.replace("id = 1\n", &format!("id = 1\n{ssh}\n"))
         });
-        let said = self.ctl("ann", &behind_jump_hosts, &["monitor", "page"]).expect(0);
-        read_through_tunnel(&said.says("ProxyCommand"));
+        let output = self.ctl("ann", &behind_jump_hosts, &["monitor", "page"]).expect(0);
+        read_through_tunnel(&output.says("ProxyCommand"));
 
         let page = format!("{n1}:7381");
         let line = printed(installed, "scrape_from = ");
@@ -112,29 +112,29 @@ impl Team {
 }
 
 /// Returns the line on stderr that starts with `start`.
-fn printed<'a>(said: &'a Said, start: &str) -> &'a str {
-    let line = said.stderr.lines().map(str::trim).find(|line| line.starts_with(start));
-    line.unwrap_or_else(|| panic!("no `{start}` in:\n{}", said.stderr))
+fn printed<'a>(output: &'a CommandOutput, start: &str) -> &'a str {
+    let line = output.stderr.lines().map(str::trim).find(|line| line.starts_with(start));
+    line.unwrap_or_else(|| panic!("no `{start}` in:\n{}", output.stderr))
 }
 
 /// Requests the status page's data. Returns the response, including its headers.
 fn get_cluster(address: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
     write!(stream, "GET /cluster HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).map(|_| answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).map(|_| response)
 }
 
 /// Runs the ssh command that `up` printed, and reads the page at the printed address.
-fn read_through_tunnel(said: &Said) {
-    let address = printed(said, "status page: ").split('/').nth(2).unwrap();
-    let script = format!("exec {}", printed(said, "ssh "));
+fn read_through_tunnel(output: &CommandOutput) {
+    let address = printed(output, "status page: ").split('/').nth(2).unwrap();
+    let script = format!("exec {}", printed(output, "ssh "));
     let mut ssh = Command::new("sh").args(["-c", &script]).stdin(Stdio::null()).spawn().unwrap();
-    let answer = eventually("a response through the tunnel", || {
+    let response = eventually("a response through the tunnel", || {
         assert!(ssh.try_wait().unwrap().is_none(), "{script}");
         get_cluster(address).ok()
     });
     ssh.kill().unwrap();
     ssh.wait().unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("\"n3\""), "{answer}");
+    assert!(response.starts_with("HTTP/1.1 200") && response.contains("\"n3\""), "{response}");
 }

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::lab_site::{HEALTHY, Said, Site};
+use crate::lab_site::{CommandOutput, HEALTHY, Site};
 use crate::make_target::{checkout, free_base_port, shown};
 use crate::skipped;
 use e2e::binaries::{node_that_can_break_rules, static_binary_dir};
@@ -28,7 +28,7 @@ fn copy_binaries(directory: &Path) -> Option<String> {
 }
 
 /// Packs the result of [`copy_binaries`] into `folder/dist`.
-fn pack(directory: &Path) -> Said {
+fn pack(directory: &Path) -> CommandOutput {
     let at = directory.display();
     crate::dev_tools::xtask(&[
         "dist",
@@ -157,9 +157,12 @@ fn shipped_crate_without_a_notice_is_an_error() {
     sh(&format!("cd {} && cargo generate-lockfile --offline", directory.path().display()));
     let mut notices = Command::new(checkout().join("ctl/xtask/scripts/notices"));
     notices.arg(ARCH).current_dir(&directory);
-    Said::of(notices.output().unwrap()).expect(1).says("crate bare").says("no licence notice");
+    CommandOutput::of(notices.output().unwrap())
+        .expect(1)
+        .says("crate bare")
+        .says("no licence notice");
     write("bare/COPYING", "Copyright Ann");
-    Said::of(notices.output().unwrap()).expect(0).says("Copyright Ann");
+    CommandOutput::of(notices.output().unwrap()).expect(0).says("Copyright Ann");
 }
 
 /// With `cargo xtask test-dist`, the host that joins has the other architecture.
@@ -175,7 +178,7 @@ fn release_has_one_name_on_all_hosts_through_join_update_and_rollback() {
     let ctl = |args: &[&str]| {
         let mut command = Command::new(site.path(&format!("paxosctl-{ARCH}")));
         command.env("XDG_CACHE_HOME", site.path("cache")).current_dir(&site.directory);
-        Said::of(command.arg("-i").arg(&inventory).args(args).output().unwrap()).expect(0)
+        CommandOutput::of(command.arg("-i").arg(&inventory).args(args).output().unwrap()).expect(0)
     };
     let pack = || {
         sh(&format!("{}/ctl/xtask/scripts/carry {at}/programs {at}", checkout().display()));
@@ -201,8 +204,8 @@ fn release_has_one_name_on_all_hosts_through_join_update_and_rollback() {
     ctl(&["call", "SET", "greeting", "hello"]);
     fs::write(&inventory, three_hosts).unwrap();
     if other.is_some() {
-        let said = site.ctl(&inventory, &["member", "add", "n3", "--yes"]);
-        said.says("built without binaries for it").says("make dist");
+        let output = site.ctl(&inventory, &["member", "add", "n3", "--yes"]);
+        output.says("built without binaries for it").says("make dist");
     }
     ctl(&["member", "add", "n3", "--yes"]).says("is now a voter");
     hosts_run([&first, &first, &first]);

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::ssh_logins::with_home;
-use crate::lab_site::{HEALTHY, Said, Site};
+use crate::lab_site::{CommandOutput, HEALTHY, Site};
 use crate::make_target::free_base_port;
 use crate::moving::servers::{INSTALLED, Redis};
 use crate::skipped;
@@ -27,8 +27,8 @@ fn commands_reach_nodes_at_their_public_addresses() {
     let n1 = cloud.site.address("n1");
     cloud.ctl("up").expect(0).says(&format!("status page: http://{n1}:7381/\n"));
     cloud.ctl(&(HEALTHY.join(" ") + " --no-ssh")).expect(0);
-    let said = cloud.ctl("check").never_says("cannot be reached");
-    said.says(
+    let output = cloud.ctl("check").never_says("cannot be reached");
+    output.says(
         "n1, n2, n3 (reach): the client port 6379 is reachable from this machine at `address`, but \
          not",
     );
@@ -90,7 +90,7 @@ impl Cloud {
         Cloud { site, inventory }
     }
 
-    fn ctl(&self, line: &str) -> Said {
+    fn ctl(&self, line: &str) -> CommandOutput {
         let command = self.site.command(&self.inventory, &Vec::from_iter(line.split(' ')));
         with_home(&self.site.path("home"), &command)
     }
@@ -100,7 +100,7 @@ impl Cloud {
         self.ctl("up").expect(0).says("No changes");
         let mut grep = Command::new("grep");
         grep.args(["-rh", ":7381"]).arg(self.site.path("home/.monitor"));
-        let targets = Said::of(grep.output().unwrap());
+        let targets = CommandOutput::of(grep.output().unwrap());
         targets.says(&format!("{}:7381", in_lab(&self.site, 101)));
     }
 

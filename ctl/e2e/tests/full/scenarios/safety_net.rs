@@ -15,7 +15,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::lab_site::{Breaks, CUT_FIRST, EVERY_OTHER_STEP, KILL_FIRST, Said};
+use crate::lab_site::{Breaks, CUT_FIRST, CommandOutput, EVERY_OTHER_STEP, KILL_FIRST};
 use crate::show;
 use mixed_hosts::{HostKind, MIXES, MixedHosts};
 use test_support::wait::blocking::eventually;
@@ -169,17 +169,17 @@ impl Net {
 
     /// Interrupts the command at each step, and calls `check` after each interruption. Returns the
     /// output of the last, uninterrupted run. The command must have at least `steps_min` steps.
-    fn break_off(&self, args: &[&str], steps_min: usize, mut check: impl FnMut()) -> Said {
+    fn break_off(&self, args: &[&str], steps_min: usize, mut check: impl FnMut()) -> CommandOutput {
         let (site, inventory) = (self.hosts.site(), &self.hosts.releases.inventory);
         let mut count = 0;
-        let said = site.break_at_each_step(inventory, args, self.breaks, |how, step| {
+        let output = site.break_at_each_step(inventory, args, self.breaks, |how, step| {
             show(&format!("{}: {how:?} at `{step}`", args[0]));
             count += 1;
             check();
         });
         let count_min = self.breaks.iter().cycle().take(steps_min).flatten().count();
-        assert!(count >= count_min, "{args:?} was interrupted only {count} times: {said:?}");
-        said
+        assert!(count >= count_min, "{args:?} was interrupted only {count} times: {output:?}");
+        output
     }
 
     fn break_each_step(&self, args: &[&str], steps_min: usize, check: impl FnMut()) {
@@ -194,7 +194,7 @@ impl Net {
         });
         self.writes.set(self.writes.get() + 1);
         let count = eventually("a read succeeds", || {
-            Some(self.hosts.ctl(&["call", "SCARD", "written"])).filter(|said| said.code == 0)
+            Some(self.hosts.ctl(&["call", "SCARD", "written"])).filter(|output| output.code == 0)
         });
         assert_eq!(count.stdout.trim(), next);
     }
@@ -203,18 +203,18 @@ impl Net {
     /// `command`, or until `needs_no_step` returns true. The wait gives the hosts time to finish
     /// their last request.
     #[track_caller]
-    fn status_names(&self, command: &str, needs_no_step: impl Fn(&Said) -> bool) {
+    fn status_names(&self, command: &str, needs_no_step: impl Fn(&CommandOutput) -> bool) {
         let mut last = String::new();
         eventually(&format!("`status` suggests `{command}`"), || {
-            let said = self.hosts.ctl(&["status"]);
-            if next_step(&said).is_some_and(|step| step.starts_with(command))
-                || needs_no_step(&said)
+            let output = self.hosts.ctl(&["status"]);
+            if next_step(&output).is_some_and(|step| step.starts_with(command))
+                || needs_no_step(&output)
             {
                 return Some(());
             }
-            let hints = said.suggested().join(", ");
+            let hints = output.suggested().join(", ");
             if hints != last {
-                show(&format!("`status` does not suggest `{command}` yet:\n{}", said.stdout));
+                show(&format!("`status` does not suggest `{command}` yet:\n{}", output.stdout));
                 last = hints;
             }
             None
@@ -237,7 +237,7 @@ impl Net {
         let mut identities = BTreeSet::new();
         self.break_each_step(&["up", "--yes"], 8, || {
             identities.extend(FIRST_HOSTS.iter().filter_map(|host| self.identity(host)));
-            self.status_names("up", |said| said.code == 0);
+            self.status_names("up", |output| output.code == 0);
         });
         assert_eq!(identities.len(), 3, "each disk was formatted once");
         self.up_has_nothing_to_do();
@@ -255,16 +255,16 @@ impl Net {
 
     fn change_release(&self, command: &[&str], wanted: &str) {
         let releases = || BTreeSet::from(FIRST_HOSTS.map(|host| self.hosts.release_of(host)));
-        let said = self.break_off(command, 4, || {
+        let output = self.break_off(command, 4, || {
             self.hosts.until_healthy();
             self.writes_go_on();
-            self.status_names(command[0], |said| {
-                next_step(said).is_none() && releases().len() == 1
+            self.status_names(command[0], |output| {
+                next_step(output).is_none() && releases().len() == 1
             });
         });
         // A run may have finished before it was interrupted. In that case, no previous release is
         // left.
-        assert!(said.code == 0 || said.stderr.contains("no previous release"), "{said:?}");
+        assert!(output.code == 0 || output.stderr.contains("no previous release"), "{output:?}");
         // Only a confirmed release is restarted after a crash.
         for host in FIRST_HOSTS {
             self.hosts.site().crash_node(host);
@@ -286,14 +286,14 @@ impl Net {
     fn start_new_cluster(&self, command: &[&str]) {
         let identities = || FIRST_HOSTS.map(|host| self.identity(host));
         let before = identities();
-        let said = self.break_off(command, 8, || {
-            self.status_names("restore --set-aside", |said| {
-                said.code == 0 || identities() == before
+        let output = self.break_off(command, 8, || {
+            self.status_names("restore --set-aside", |output| {
+                output.code == 0 || identities() == before
             });
         });
         // If all nodes were started before the interruption, another run must not replace their
         // data.
-        assert!([0, 7].contains(&said.code), "{said:?}");
+        assert!([0, 7].contains(&output.code), "{output:?}");
         self.hosts.until_healthy();
         self.writes_go_on();
         // Only the copies of the inventory may be missing.
@@ -304,10 +304,10 @@ impl Net {
 
 /// Returns the first suggested command that would change hosts. Ignores the advice to choose
 /// another leader, which a busy machine can trigger.
-fn next_step(said: &Said) -> Option<String> {
+fn next_step(output: &CommandOutput) -> Option<String> {
     let changes = |command: &String| {
         CHANGING.contains(&command.split(' ').next().unwrap())
             && !command.starts_with("member lead")
     };
-    said.suggested().into_iter().find(changes)
+    output.suggested().into_iter().find(changes)
 }

@@ -14,7 +14,7 @@ use serde_json::Value;
 use test_support::wait::blocking::{eventually, until};
 
 use super::monitor::exchange;
-use crate::lab_site::{Said, Site};
+use crate::lab_site::{CommandOutput, Site};
 use crate::make_target::{checkout, free_base_port};
 use crate::skipped;
 use e2e::binaries::paxosctl_binary;
@@ -75,8 +75,8 @@ impl<'a> Operator<'a> {
     }
 
     #[track_caller]
-    fn sh(&self, line: &str) -> Said {
-        Said::of(self.shell(line).output().unwrap()).never_says(PASSWORD)
+    fn sh(&self, line: &str) -> CommandOutput {
+        CommandOutput::of(self.shell(line).output().unwrap()).never_says(PASSWORD)
     }
 
     fn write_table(&self, table: &str) {

@@ -74,8 +74,8 @@ fn lost_cluster_needs_a_restore(site: &Site, inventory: &Path) {
             (&["up", "--yes"], exit_of_up),
         ];
         for (command, code) in commands {
-            let said = site.ctl(inventory, command).expect(code);
-            assert_eq!(said.suggested(), [restore, "destroy"], "{said:?}");
+            let output = site.ctl(inventory, command).expect(code);
+            assert_eq!(output.suggested(), [restore, "destroy"], "{output:?}");
         }
     }
 }
@@ -88,8 +88,8 @@ fn local_repository_gets_a_cause_and_a_remedy(site: &Site, inventory: &Path, uni
     let table = format!("[backup]\nevery = '744h'\nsend = ['sh', '-c', '{send}']\n");
     let with_backups = &site.lab.dir().join("backups.toml");
     fs::write(with_backups, fs::read_to_string(inventory).unwrap() + &table).unwrap();
-    let said = site.ctl(with_backups, &["up", "-n", "n1"]).says("Read-only file system");
-    said.says(&format!("`systemctl edit {unit}`")).says("ReadWritePaths=");
+    let output = site.ctl(with_backups, &["up", "-n", "n1"]).says("Read-only file system");
+    output.says(&format!("`systemctl edit {unit}`")).says("ReadWritePaths=");
     site.ctl(inventory, &["logs", "-n", "n1"]).says("Read-only file system");
 
     let edit = format!(
@@ -157,8 +157,8 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     site.lab.output("n2", "rm /opt/paxos/paxos-host").unwrap();
     site.lab.output("n3", "echo '[' > /opt/paxos/access.toml").unwrap();
     for verb in ["status", "check"] {
-        let said = site.ctl(inventory, &[verb]).says("(unit or crontab) on n1 was modified");
-        said.says("agent on n2 was modified").says("access.toml on n3 was modified");
+        let output = site.ctl(inventory, &[verb]).says("(unit or crontab) on n1 was modified");
+        output.says("agent on n2 was modified").says("access.toml on n3 was modified");
     }
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["up"]).expect(0).says("No changes");

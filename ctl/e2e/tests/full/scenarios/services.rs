@@ -17,7 +17,7 @@ use test_support::wait::blocking::until;
 
 use self::system::{AS_NOBODY, System};
 use super::monitor::exchange;
-use crate::lab_site::{Said, Site, read_until};
+use crate::lab_site::{CommandOutput, Site, read_until};
 use crate::skipped;
 
 #[test]
@@ -85,7 +85,7 @@ fn whole_system_runs(system: &System) {
     until("the draining process has exited", || site.running_release("n4").is_some());
     site.crash_node("n4");
     system.connect("n4");
-    assert!(system.socket_answers("n4"));
+    assert!(system.socket_responds("n4"));
     failures_reach_alertmanager(system);
 
     for host in site.lab.host_names() {
@@ -97,7 +97,7 @@ fn whole_system_runs(system: &System) {
     system.await_status(&["monitor: ready", "scrapes all 5 targets"]);
     system.connect("n1");
     system.connect("n4");
-    assert!(system.socket_answers("n4"));
+    assert!(system.socket_responds("n4"));
 
     system.ctl("stop --all --yes").expect(0);
     for (host, binary) in [("n1", "paxos-node"), ("n4", "paxos-node"), ("n5", "prometheus")] {
@@ -186,8 +186,8 @@ fn gateway_supports_the_rollback_and_commands_of_a_node() {
     until("the status shows the draining process", || {
         system.ctl("status").stdout.contains("draining")
     });
-    let said = system.ctl("restart --yes").expect(0).says("not restarted because it has clients");
-    said.says("still to do: ").says("-n gw --allow disconnect");
+    let output = system.ctl("restart --yes").expect(0).says("not restarted because it has clients");
+    output.says("still to do: ").says("-n gw --allow disconnect");
     system.ctl("restart -n gw --yes").expect(0);
     assert!(client.exists::<_, bool>("k").is_err());
     assert_eq!(site.running_release("n2"), Some(second));
@@ -202,8 +202,8 @@ fn gateway_supports_the_rollback_and_commands_of_a_node() {
     system.ctl("start").expect(0);
     restart_waits_for_the_lock(&system);
     system.ctl("logs -n gw").expect(0).says("serving HTTP endpoints");
-    let said = system.ctl("logs -n gw --since 9h --lines 1").expect(0).never_says("log_gap");
-    said.says("gw has no lines from before").says("gw has more lines since that time");
+    let output = system.ctl("logs -n gw --since 9h --lines 1").expect(0).never_says("log_gap");
+    output.says("gw has no lines from before").says("gw has more lines since that time");
 
     system.write_inventory(&[1], "");
     system.ctl(&format!("destroy --gateway {} --yes", site.address("n2"))).expect(0);
@@ -224,7 +224,7 @@ fn restart_waits_for_the_lock(system: &System) {
         site.command(&system.releases.inventory, &words).stderr(Stdio::piped()).spawn().unwrap();
     read_until(waiting.stderr.as_mut().unwrap(), "waiting for the operator lock");
     drop(lock);
-    Said::of(waiting.wait_with_output().unwrap()).expect(0);
+    CommandOutput::of(waiting.wait_with_output().unwrap()).expect(0);
 }
 
 #[test]
@@ -257,10 +257,10 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     let gateway = gateway.replace("60s", "59s");
     system.write_inventory(&[2], &format!("{gateway}socket = true\n"));
     system.ctl("up -n gw --yes").expect(0).says("redis.sock");
-    assert!(system.socket_answers("n3"));
+    assert!(system.socket_responds("n3"));
     system.write_inventory(&[2], &gateway);
     system.ctl("up -n gw --yes").expect(0).says("without closing connections");
-    until("the socket is closed", || !system.socket_answers("n3"));
+    until("the socket is closed", || !system.socket_responds("n3"));
 
     system.head = system.head.replace("first.", "second.");
     system.write_inventory(&[2], &gateway);

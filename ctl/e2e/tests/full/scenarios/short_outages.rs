@@ -33,17 +33,17 @@ async fn clients_of_a_follower_get_no_error_while_its_link_flaps() {
             let site = Arc::clone(&site);
             move || flap(&site, host, down_ms, repeats)
         });
-        let mut answered = Vec::new();
+        let mut reply_times = Vec::new();
         while !faults.is_finished() {
             count += 1;
             assert_eq!(client.call(&[b"INCR", b"n"]).await.unwrap(), Reply::Integer(count));
             let value = client.call(&[b"GET", b"n"]).await.unwrap();
             assert_eq!(value, Reply::Bulk(count.to_string().into()));
-            answered.push(Instant::now());
+            reply_times.push(Instant::now());
         }
         let back_at = faults.await.unwrap();
         let first_after =
-            |back: &Instant| answered.iter().find(|at| *at >= back).map(|at| *at - *back);
+            |back: &Instant| reply_times.iter().find(|at| *at >= back).map(|at| *at - *back);
         waits.extend(back_at.iter().filter_map(first_after));
     }
     let log_file = site.lab.output("n1", "cat /var/lib/paxos/trace/*").unwrap();

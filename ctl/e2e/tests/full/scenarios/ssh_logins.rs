@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::lab_site::{HEALTHY, Said, Site, read_until};
+use crate::lab_site::{CommandOutput, HEALTHY, Site, read_until};
 use e2e::binaries::paxosctl_binary;
 use test_support::wait::blocking::eventually;
 
@@ -21,13 +21,15 @@ fn under_ssh_config(config: &Path) -> Command {
     command
 }
 
-fn with_ssh_config(config: &Path, inventory: &Path, args: &[&str]) -> Said {
+fn with_ssh_config(config: &Path, inventory: &Path, args: &[&str]) -> CommandOutput {
     let mut command = under_ssh_config(config);
-    Said::of(command.arg(paxosctl_binary()).arg("-i").arg(inventory).args(args).output().unwrap())
+    CommandOutput::of(
+        command.arg(paxosctl_binary()).arg("-i").arg(inventory).args(args).output().unwrap(),
+    )
 }
 
 /// Runs `command` with an /etc/passwd in which root's home directory is `home`.
-pub(crate) fn with_home(home: &Path, command: &Command) -> Said {
+pub(crate) fn with_home(home: &Path, command: &Command) -> CommandOutput {
     let accounts = home.with_extension("passwd");
     fs::write(&accounts, format!("root:x:0:0::{}:/bin/sh\n", home.display())).unwrap();
     let mut moved = Command::new("unshare");
@@ -36,7 +38,7 @@ pub(crate) fn with_home(home: &Path, command: &Command) -> Said {
         .arg(accounts);
     moved.arg(command.get_program()).args(command.get_args()).current_dir(home);
     moved.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    Said::of(moved.output().unwrap())
+    CommandOutput::of(moved.output().unwrap())
 }
 
 /// Every command rejects a host whose key has changed.
@@ -73,9 +75,10 @@ fn pitfall_93_changed_host_key_is_rejected_by_every_command() {
         &["check"],
     ];
     for verb in verbs {
-        let said = site.ctl(inventory, verb).expect(3);
+        let output = site.ctl(inventory, verb).expect(3);
         assert!(
-            format!("{}{}", said.stdout, said.stderr).contains("key differs from the recorded one"),
+            format!("{}{}", output.stdout, output.stderr)
+                .contains("key differs from the recorded one"),
             "{verb:?}"
         );
     }
@@ -201,9 +204,9 @@ fn commands_work_through_a_jump_host() {
     site.ctl(inventory, &["up", "--dry-run"]).expect(3);
     unchecked_hosts_get_nothing(&site, inventory);
     jump_host_chooses_no_key_of_another_host(&site, inventory);
-    let said = site.ctl(inventory, &["check", "--trust", "--yes"]).expect(0);
+    let output = site.ctl(inventory, &["check", "--trust", "--yes"]).expect(0);
     for host in ["n1", "n2"] {
-        assert!(said.stdout.contains(&site.address(host)), "{}", said.stdout);
+        assert!(output.stdout.contains(&site.address(host)), "{}", output.stdout);
     }
     ctrl_c_does_not_close_the_connection(&site, inventory);
     site.ctl(inventory, &["up"]).expect(0);
@@ -287,8 +290,8 @@ fn ctrl_c_does_not_close_the_connection(site: &Site, inventory: &Path) {
     let is_locked = || site.is_locked("n2");
     eventually("`up` takes the lock", || is_locked().then_some(()));
     kill_process_group(Pid::from_child(&up), Signal::INT).unwrap();
-    let said = Said::of(up.wait_with_output().unwrap());
-    said.says("stopping after the current step").never_says("connection was lost");
+    let output = CommandOutput::of(up.wait_with_output().unwrap());
+    output.says("stopping after the current step").never_says("connection was lost");
     assert!(!is_locked());
 }
 
@@ -305,7 +308,7 @@ fn usual_ssh_setup_of_an_operator_works() {
     fs::create_dir(&binaries).unwrap();
     std::os::unix::fs::symlink("/usr/bin/ssh", binaries.join("ssh")).unwrap();
     let mut exec = site.command(inventory, &["exec", "true"]);
-    Said::of(exec.env("PATH", binaries).output().unwrap()).expect(0);
+    CommandOutput::of(exec.env("PATH", binaries).output().unwrap()).expect(0);
 }
 
 fn keys_of_the_operator_reach_a_colleague(site: &Site, inventory: &Path) {
@@ -336,8 +339,8 @@ fn proxy_command_has_the_terminal_and_its_memory(site: &Site, inventory: &Path) 
     terminal.args(["script", "-qec", &typed, "/dev/null"]);
     let mut terminal = terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut screen = terminal.stdout.take().unwrap();
-    let mut said = read_until(&mut screen, "code? ");
+    let mut output = read_until(&mut screen, "code? ");
     terminal.stdin.as_mut().unwrap().write_all(b"1234\n").unwrap();
-    screen.read_to_string(&mut said).unwrap();
-    assert!(terminal.wait().unwrap().success(), "{said}");
+    screen.read_to_string(&mut output).unwrap();
+    assert!(terminal.wait().unwrap().success(), "{output}");
 }

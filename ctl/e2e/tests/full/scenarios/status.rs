@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::lab_site::{HEALTHY, START_AGENT, Said, Site};
+use crate::lab_site::{CommandOutput, HEALTHY, START_AGENT, Site};
 use e2e::local_cluster::within;
 use serde_json::Value;
 use test_support::wait::blocking::eventually;
@@ -52,16 +52,16 @@ impl Cluster {
         fs::write(&self.inventory, text + &host).unwrap();
     }
 
-    fn ctl(&self, args: &[&str]) -> Said {
+    fn ctl(&self, args: &[&str]) -> CommandOutput {
         self.site.ctl(&self.inventory, args)
     }
 
-    fn status_with(&self, inventory: &Path, args: &[&str]) -> Said {
+    fn status_with(&self, inventory: &Path, args: &[&str]) -> CommandOutput {
         self.site.ctl(inventory, &[&["status"], args].concat())
     }
 
     fn until(&self, code: i32, words: &[&str]) {
-        self.site.until_said(&self.inventory, code, words);
+        self.site.until_status_shows(&self.inventory, code, words);
     }
 
     fn leader(&self) -> String {
@@ -172,21 +172,21 @@ fn what_cannot_be_read_is_not_called_dead(cluster: &Cluster) {
     // Use the wrong key for one host only.
     let one = text.replace("name = \"n2\"", &format!("name = \"n2\"\nssh = {{ {line} }}"));
     fs::write(&theirs, one).unwrap();
-    let said = cluster.status_with(&theirs, &[]).expect(12);
-    said.says("3/3 up").says("1 node not readable from here").says("n2 is alive, but");
+    let output = cluster.status_with(&theirs, &[]).expect(12);
+    output.says("3/3 up").says("1 node not readable from here").says("n2 is alive, but");
 }
 
 fn a_dead_host_and_a_dead_node_need_different_help(cluster: &Cluster) {
     cluster.site.cut("n2");
     let began = Instant::now();
-    let said = eventually("n2 is unreachable", || {
-        let said = cluster.status_with(&cluster.inventory, &[]);
-        said.stdout.contains("responds to neither HTTP nor ssh").then_some(said)
+    let output = eventually("n2 is unreachable", || {
+        let output = cluster.status_with(&cluster.inventory, &[]);
+        output.stdout.contains("responds to neither HTTP nor ssh").then_some(output)
     });
     within("`status` with a dead host", began.elapsed(), Duration::from_secs(20));
-    let said = said.expect(12).says("unreachable").says("check its power and network");
-    let said = said.says(" member replace n");
-    assert!(!said.stdout.contains(" up`"), "{}", said.stdout);
+    let output = output.expect(12).says("unreachable").says("check its power and network");
+    let output = output.says(" member replace n");
+    assert!(!output.stdout.contains(" up`"), "{}", output.stdout);
     cluster.site.heal("n2");
     cluster.ctl(&HEALTHY).expect(0);
 
@@ -203,8 +203,8 @@ fn read_only_disk_needs_more_than_a_start(cluster: &Cluster) {
         cluster.site.lab.output("n3", "mount -o remount,ro /var/lib/paxos").ok()
     });
     cluster.until(12, &["DOWN", "/var/lib/paxos is read-only"]);
-    let said = cluster.ctl(&["status"]).never_says("starts it");
-    assert_eq!(said.stdout.matches(remedy).count(), 1, "{said:?}");
+    let output = cluster.ctl(&["status"]).never_says("starts it");
+    assert_eq!(output.stdout.matches(remedy).count(), 1, "{output:?}");
     cluster.on("n3", remedy);
     cluster.until(12, &[" start -n n3`"]);
     cluster.ctl(&["start", "-n", "n3"]).expect(0);
@@ -221,10 +221,10 @@ fn disks_are_judged_by_the_last_minute(cluster: &Cluster) {
     cluster.on(&leader, slow);
     eventually("the leader's slow disk is reported", || {
         cluster.ctl(&["call", "SET", "k", "v"]);
-        let said = cluster.ctl(&["status"]).stdout;
-        let is_named = said.contains(&format!("the leader {leader} has a slower disk"))
-            && said.contains(" member lead ")
-            && said.contains(&format!("the disk of {leader} is slow: fsync takes"));
+        let output = cluster.ctl(&["status"]).stdout;
+        let is_named = output.contains(&format!("the leader {leader} has a slower disk"))
+            && output.contains(" member lead ")
+            && output.contains(&format!("the disk of {leader} is slow: fsync takes"));
         is_named.then_some(())
     });
     cluster.on(&leader, &slow.replace("disk 150 600", "heal"));
@@ -239,9 +239,9 @@ fn plans_beside_another_operators_restart_do_no_harm(cluster: &Cluster) {
     cluster.kill("n2");
     cluster.on("n2", &format!("touch /tmp/restarts; {restarts}"));
     for _ in 0..8 {
-        let said = cluster.ctl(&["up", "--dry-run"]).expect(0);
-        assert!(!said.stdout.contains("mv ") && !said.stderr.contains("mv "), "{said:?}");
-        said.says("ann@desk is changing the hosts with \"upgrade\"");
+        let output = cluster.ctl(&["up", "--dry-run"]).expect(0);
+        assert!(!output.stdout.contains("mv ") && !output.stderr.contains("mv "), "{output:?}");
+        output.says("ann@desk is changing the hosts with \"upgrade\"");
     }
     cluster.on("n2", "rm /tmp/restarts; sleep 0.5");
     cluster.site.kill_node("n2");
@@ -250,10 +250,10 @@ fn plans_beside_another_operators_restart_do_no_harm(cluster: &Cluster) {
     // file is missing. With no command running, the plan would advise moving the data away. It must
     // not do so now.
     cluster.on("n2", "cd /var/lib/paxos; mv identity away");
-    let said =
+    let output =
         cluster.ctl(&["up", "--dry-run"]).expect(7).says("ann@desk has been changing the hosts");
-    assert!(!said.stdout.contains("mv ") && !said.stderr.contains("mv "), "{said:?}");
-    assert!(said.stderr.contains("Run this command again when"), "{said:?}");
+    assert!(!output.stdout.contains("mv ") && !output.stderr.contains("mv "), "{output:?}");
+    assert!(output.stderr.contains("Run this command again when"), "{output:?}");
     let mut up = cluster.site.command(&cluster.inventory, &["up", "--lock-wait", "2m"]);
     let mut up = up.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut voice = BufReader::new(up.stderr.take().unwrap()).lines().map(Result::unwrap);
@@ -295,9 +295,9 @@ fn prometheus_follows_a_replacement(cluster: &Cluster) {
     assert_eq!(nodes(), ["n1", "n2", "n3"]);
     cluster.write_host(4, "");
     let with_n3 = fs::read(&cluster.inventory).unwrap();
-    let said = cluster.ctl(&["member", "replace", "n3", "n4", "--yes"]).expect(0);
+    let output = cluster.ctl(&["member", "replace", "n3", "n4", "--yes"]).expect(0);
     fs::write(&cluster.inventory, with_n3).unwrap();
-    said.says("Prometheus now monitors n1, n2, n4");
+    output.says("Prometheus now monitors n1, n2, n4");
     assert_eq!(nodes(), ["n1", "n2", "n4"]);
     // n3 was replaced, but is still in the inventory. The following commands must ignore n3 and
     // print no warning about it.

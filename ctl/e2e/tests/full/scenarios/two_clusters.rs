@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::lab_site::{Said, Site};
+use crate::lab_site::{CommandOutput, Site};
 use e2e::binaries::paxosctl_binary;
 
 /// A cluster with the name `demo`.
@@ -30,9 +30,9 @@ impl<'a> Cluster<'a> {
         cluster
     }
 
-    fn ctl(&self, words: &str) -> Said {
+    fn ctl(&self, words: &str) -> CommandOutput {
         let mut command = self.site.command(&self.inventory, &Vec::from_iter(words.split(' ')));
-        Said::of(command.current_dir(self.site.path("work")).output().unwrap())
+        CommandOutput::of(command.current_dir(self.site.path("work")).output().unwrap())
     }
 
     /// Writes a bundle, a saved plan, and two backups, of which one is kept. Returns that backup.
@@ -121,5 +121,5 @@ fn drill_sends_no_backups_to_the_storage_of_the_real_cluster() {
     fs::write(&inventory, text).unwrap();
     let mut restore = Command::new(paxosctl_binary());
     restore.args(["restore", "demo.paxos", "--drill", "-i"]).arg(inventory.path());
-    Said::of(restore.output().unwrap()).expect(2).says("remove [backup]");
+    CommandOutput::of(restore.output().unwrap()).expect(2).says("remove [backup]");
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::lab_site::{Releases, Said, Site};
+use crate::lab_site::{CommandOutput, Releases, Site};
 use crate::make_target::free_base_port;
 use e2e::binaries::{node_binary, paxosctl_binary, write_later_release};
 
@@ -109,13 +109,13 @@ fn kept_run_follows_each_release_but_skips_none() {
         let mut command = Command::new(paxosctl_binary());
         command.args("run --keep --servers 1 --clients 0 --duration 1s --base-port".split(' '));
         command.arg(port.to_string()).arg("--binary").arg(binary).current_dir(&directory);
-        Said::of(command.output().unwrap())
+        CommandOutput::of(command.output().unwrap())
     };
     let data = || {
         let files = format!("find .run/{port}/n1/data/journal .run/{port}/n1/data/snapshots");
         let script = format!("{files} -type f ! -name lock -exec cksum {{}} +");
         let output = Command::new("sh").args(["-c", &script]).current_dir(&directory).output();
-        Said::of(output.unwrap()).expect(0).says("journal/").stdout
+        CommandOutput::of(output.unwrap()).expect(0).says("journal/").stdout
     };
     run(node_binary()).expect(0).never_says("upgraded the data");
     let later = directory.path().join("paxos-node");

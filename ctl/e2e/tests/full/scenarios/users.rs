@@ -58,6 +58,7 @@ fn host_that_was_down_never_serves_a_removed_user() {
     ctl(&["debug", "audit"]).expect(0).says("user remove app");
 
     ctl(&["stop", "--all", "--yes"]).expect(0);
-    let said = ctl(&["user", "add", "pay"]).expect(5).says("nothing was changed").says("majority");
-    assert_eq!(said.stdout, "");
+    let output =
+        ctl(&["user", "add", "pay"]).expect(5).says("nothing was changed").says("majority");
+    assert_eq!(output.stdout, "");
 }

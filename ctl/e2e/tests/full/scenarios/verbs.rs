@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::lab_site::{HEALTHY, Releases, Said};
+use crate::lab_site::{CommandOutput, HEALTHY, Releases};
 use e2e::binaries::paxosctl_binary;
 use test_support::wait::blocking::eventually;
 
@@ -40,7 +40,7 @@ impl Cluster {
         Some(cluster)
     }
 
-    fn ctl(&self, args: &[&str]) -> Said {
+    fn ctl(&self, args: &[&str]) -> CommandOutput {
         self.releases.site.ctl(&self.releases.inventory, args)
     }
 
@@ -70,18 +70,18 @@ impl Cluster {
         let stream = TcpStream::connect((self.releases.site.address(host), 6379)).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         let mut stream = BufReader::new(stream);
-        let said = ask(&mut stream, &format!("AUTH {user} {password}"));
-        (stream, said)
+        let output = ask(&mut stream, &format!("AUTH {user} {password}"));
+        (stream, output)
     }
 
     /// Replaces the user `app` with the new user `web`, and returns the password of `web`.
     fn users_change_without_a_restart(&self, password: &str) -> String {
         let before = self.pids();
-        let (mut removed, said) = self.login("n1", "app", password);
-        assert_eq!(said, "+OK\r\n");
+        let (mut removed, output) = self.login("n1", "app", password);
+        assert_eq!(output, "+OK\r\n");
         let fresh = self.ctl(&["user", "add", "web"]).expect(0).stdout.trim().to_owned();
-        let (mut stays, said) = self.login("n1", "web", &fresh);
-        assert_eq!(said, "+OK\r\n");
+        let (mut stays, output) = self.login("n1", "web", &fresh);
+        assert_eq!(output, "+OK\r\n");
         assert_eq!(ask(&mut removed, "PING"), "+PONG\r\n", "its user has not changed");
 
         self.ctl(&["user", "remove", "app"]).expect(2).says("closes 1 connection ");
@@ -115,7 +115,7 @@ impl Cluster {
 
         self.ctl(&["up"]).expect(0).says("2 nodes to restart").says("undo: ");
         self.ctl(&["rollback"]).expect(2).says("use `--yes`");
-        let said = self.ctl(&["rollback", "--yes"]).expect(0).says("3 nodes to restart");
+        let output = self.ctl(&["rollback", "--yes"]).expect(0).says("3 nodes to restart");
         assert_eq!(self.releases(), old);
         self.ctl(&["rollback"]).expect(7).says("no previous release");
         // The inventory still selects the new release, so the next `up` would reinstall it. To
@@ -125,7 +125,7 @@ impl Cluster {
         self.ctl(&["up", "--yes"]).expect(2).says("rolled back at").says("up --no-restart");
         self.ctl(&["up", "--no-restart"]).expect(0).says("192.0.2.0/24");
         assert_eq!(self.releases(), old);
-        said.says("your own copy of that release").never_says("ssh ");
+        output.says("your own copy of that release").never_says("ssh ");
         self.releases.build("");
         self.ctl(&["up"]).expect(0).says("0 nodes to restart").never_says("192.0.2.0/24");
     }
@@ -192,20 +192,20 @@ impl Cluster {
         self.ctl(&["member", "lead", "n1"]).expect(0);
         let (mut client, _) = self.login("n2", "web", web);
         // The reply has five lines. The last one is the port of the leader.
-        let mut said = ask(&mut client, "SENTINEL get-master-addr-by-name mymaster");
+        let mut output = ask(&mut client, "SENTINEL get-master-addr-by-name mymaster");
         for _ in 0..4 {
-            client.read_line(&mut said).unwrap();
+            client.read_line(&mut output).unwrap();
         }
-        assert!(said.ends_with("\n7479\r\n"), "{said}");
+        assert!(output.ends_with("\n7479\r\n"), "{output}");
         TcpStream::connect((self.releases.site.address("n1"), 7479)).unwrap();
 
         // `up` does not move data. Its hint must contain the commands that do.
         self.edit("name = \"n2\"", "name = \"n2\"\ndata_dir = \"/var/lib/paxos-data\"");
-        let said = self.ctl(&["up"]).expect(7);
-        assert!(said.stderr.contains("is still in /var/lib/paxos"), "{}", said.stderr);
-        let (_, hint) = said.stderr.split_once("stop the node with ").unwrap();
+        let output = self.ctl(&["up"]).expect(7);
+        assert!(output.stderr.contains("is still in /var/lib/paxos"), "{}", output.stderr);
+        let (_, hint) = output.stderr.split_once("stop the node with ").unwrap();
         let steps: Vec<&str> = hint.lines().next().unwrap().split('`').skip(1).step_by(2).collect();
-        assert_eq!(steps.len(), 3, "{}", said.stderr);
+        assert_eq!(steps.len(), 3, "{}", output.stderr);
         assert!(hint.contains("create it as root and make the node's account its owner"), "{hint}");
         self.releases.site.lab.output("n2", "install -d -o paxos /var/lib/paxos-data").unwrap();
         for step in steps {
@@ -213,7 +213,7 @@ impl Cluster {
             let binary = paxosctl_binary();
             let line = step.replacen("paxosctl", &format!("{binary} --yes"), 1);
             let line = line.replace("OLD/", "/var/lib/paxos/");
-            Said::of(Command::new("sh").args(["-c", &line]).output().unwrap()).expect(0);
+            CommandOutput::of(Command::new("sh").args(["-c", &line]).output().unwrap()).expect(0);
         }
         self.ctl(&["up"]).expect(0).says("0 nodes to restart");
         self.ctl(&HEALTHY).expect(0);
@@ -222,8 +222,8 @@ impl Cluster {
     fn a_plan_skips_an_unreachable_host(&self) {
         self.releases.site.lab.switch_off("n3").unwrap();
         self.ctl(&["up", "--dry-run"]).expect(9).says("error[SSH] n3");
-        let said = self.ctl(&["up", "--skip-unreachable", "-o", "json"]).expect(9);
-        let last = said.stdout.lines().last().unwrap();
+        let output = self.ctl(&["up", "--skip-unreachable", "-o", "json"]).expect(9);
+        let last = output.stdout.lines().last().unwrap();
         let result: serde_json::Value = serde_json::from_str(last).unwrap();
         assert_eq!((&result["result"], &result["skipped"][0]), (&"partly".into(), &"n3".into()));
     }

@@ -34,7 +34,7 @@ fn hosts_restored_from_staggered_snapshots_are_recovered_as_the_guide_says() {
             site.lab.output(host, "grep -rq 'loaded the data' /var/lib/paxos/trace").ok()
         });
     }
-    site.until_said(inventory, 5, &["too few voters can start"]);
+    site.until_status_shows(inventory, 5, &["too few voters can start"]);
 
     for command in commands_of_guide() {
         let accept = format!(" --accept-data-loss {}", site.lab.name());

@@ -8,7 +8,7 @@ use super::{Encrypted, PASSWORD, issue};
 use crate::clients::{
     ClientProcess, has_redis_cli, has_ruby_redis, node_js, path_of, python, script,
 };
-use crate::lab_site::Said;
+use crate::lab_site::CommandOutput;
 use e2e::binaries::paxosctl_binary;
 use test_support::wait::blocking::eventually;
 
@@ -31,7 +31,7 @@ async fn client_libraries_work_with_rediss() {
             let mut cli = Command::new("redis-cli");
             cli.env("REDISCLI_AUTH", PASSWORD).arg("--cacert").arg(&site.ca);
             cli.args(["-c", "-u", &format!("{scheme}://{follower}"), "SET", "k", "v"]);
-            Said::of(cli.output().unwrap())
+            CommandOutput::of(cli.output().unwrap())
         };
         assert_eq!(run("rediss").expect(0).stdout, "OK\n");
         run("redis").says("this port accepts only TLS");
@@ -39,7 +39,7 @@ async fn client_libraries_work_with_rediss() {
 }
 
 /// Runs `paxosctl` with an inventory of the first node that has this line under `[security]`.
-fn ctl(site: &Encrypted, security: &str, args: &[&str]) -> Said {
+fn ctl(site: &Encrypted, security: &str, args: &[&str]) -> CommandOutput {
     let address = site.cluster.nodes[0].listen.client;
     let text = format!(
         "schema = 1\ncluster.name = \"local\"\n[security]\n{security}\n\
@@ -50,7 +50,9 @@ fn ctl(site: &Encrypted, security: &str, args: &[&str]) -> Said {
     fs::write(site.cluster.dir.path().join("mine.toml"), text).unwrap();
     let mut command = Command::new(paxosctl_binary());
     command.current_dir(&site.cluster.dir).args(["-i", "mine.toml"]).args(args);
-    Said::of(command.env("PAXOS_USER", "app").env("PAXOS_PASSWORD", PASSWORD).output().unwrap())
+    CommandOutput::of(
+        command.env("PAXOS_USER", "app").env("PAXOS_PASSWORD", PASSWORD).output().unwrap(),
+    )
 }
 
 #[tokio::test]
@@ -83,7 +85,7 @@ async fn call_and_import_verify_the_certificates() {
     let url = format!("rediss://127.0.0.1:{port}");
     let mut cli = Command::new("redis-cli");
     cli.arg("--cacert").arg(&site.ca).args(["-u", &url, "SET", "city", "Gouda"]);
-    Said::of(cli.output().unwrap()).says("OK");
+    CommandOutput::of(cli.output().unwrap()).says("OK");
 
     ctl(&site, tls, &["import", &url]).says("not signed by a trusted CA").says("--cacert");
     let import = ["import", &url, "--redis-ca", "ca.pem"];

@@ -11,7 +11,7 @@ use redis_client::Target;
 use test_support::wait;
 
 use super::issue;
-use crate::lab_site::{Said, Site};
+use crate::lab_site::{CommandOutput, Site};
 use e2e::local_cluster::{assert_no_lost_writes, light_load, wait_for_writes};
 
 const ISSUED: &str = r#"ca = "ca.pem", ca_key = "ca.key""#;
@@ -32,7 +32,7 @@ impl Cluster {
         fs::write(&self.inventory, text).unwrap();
     }
 
-    fn ctl(&self, words: &str) -> Said {
+    fn ctl(&self, words: &str) -> CommandOutput {
         let words: Vec<&str> = words.split(' ').collect();
         self.site.ctl(&self.inventory, &words).never_says("PRIVATE KEY")
     }
@@ -106,7 +106,8 @@ async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart(
 
     cluster.ctl("debug bundle bundle.tar").expect(0);
     let mut tar = Command::new("tar");
-    let bundle = Said::of(tar.arg("-xOf").arg(cluster.site.path("bundle.tar")).output().unwrap());
+    let bundle =
+        CommandOutput::of(tar.arg("-xOf").arg(cluster.site.path("bundle.tar")).output().unwrap());
     let key = fs::read_to_string(cluster.file("n1.key")).unwrap();
     bundle.says("BEGIN CERTIFICATE").never_says(key.lines().nth(2).unwrap());
 

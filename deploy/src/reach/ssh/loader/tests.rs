@@ -158,8 +158,11 @@ async fn binary_starts_under_every_login_shell_and_profile() {
         let shell = Vec::from_iter(shell.split(' '));
         if works(&[&shell[..], &["-c", "true"]].concat()) {
             let login = host.log_in(&shell).await;
-            let said = login.unwrap_or_else(|error| panic!("{shell:?}: {error}")).binary().await;
-            assert!(said.contains("(deleted)") && said.contains("it's $HOME"), "{shell:?}: {said}");
+            let output = login.unwrap_or_else(|error| panic!("{shell:?}: {error}")).binary().await;
+            assert!(
+                output.contains("(deleted)") && output.contains("it's $HOME"),
+                "{shell:?}: {output}"
+            );
         }
     }
 }
@@ -240,9 +243,12 @@ async fn data_is_never_run_as_a_command() {
     // This fails if the shell has already exited.
     let _ = login.to.write_all(data.as_bytes()).await;
     drop(login.to);
-    let mut said = String::new();
-    login.from.read_to_string(&mut said).await.unwrap();
-    assert!(said.contains(&format!("{MARK} ended")) && !host.path("has-run").exists(), "{said}");
+    let mut output = String::new();
+    login.from.read_to_string(&mut output).await.unwrap();
+    assert!(
+        output.contains(&format!("{MARK} ended")) && !host.path("has-run").exists(),
+        "{output}"
+    );
 }
 
 /// Otherwise, the ssh user would run binaries supplied by the account that made its directories
@@ -302,15 +308,15 @@ fn messages_of_sudo_rs_are_understood() {
         SudoFailure::of("sudo: interactive authentication is required"),
         SudoFailure::NeedsPassword
     );
-    let said = "sudo: maximum 3 incorrect authentication attempts";
-    assert_eq!(SudoFailure::of(said), SudoFailure::WrongPassword);
+    let output = "sudo: maximum 3 incorrect authentication attempts";
+    assert_eq!(SudoFailure::of(output), SudoFailure::WrongPassword);
 }
 
 #[tokio::test]
 #[ignore = "needs sudo and other shells"]
 async fn hostile_host_cannot_prolong_the_dialogue_or_ask_for_a_password() {
     let mut host = Host::new();
-    for (answers, says) in [
+    for (responses, says) in [
         (format!("{MARK} password\n"), "cannot start paxos-host"),
         (format!("{MARK} needs-root\n").repeat(1_000), "cannot use sudo"),
         (format!("{GREETING} 0\x1b[2J\n"), "speaks protocol 0"),
@@ -320,17 +326,17 @@ async fn hostile_host_cannot_prolong_the_dialogue_or_ask_for_a_password() {
         ),
         ("x".repeat(1 << 20), "response exceeds 256 KiB"),
     ] {
-        let (mut sent, mut from) = (Vec::new(), answers.as_bytes());
+        let (mut sent, mut from) = (Vec::new(), responses.as_bytes());
         let loader = Loader::new(&host.destination, MARK, &mut sent, &mut from);
-        let said = loader.load().await.unwrap_err().to_string();
-        assert!(said.contains(says) && !said.contains('\x1b'), "{said}");
+        let output = loader.load().await.unwrap_err().to_string();
+        assert!(output.contains(says) && !output.contains('\x1b'), "{output}");
         assert!(!String::from_utf8(sent).unwrap().contains("ecret"));
     }
     host.destination.ssh.sudo = Some(false);
-    let answers = format!("{MARK} needs-root\n{MARK} password\n");
+    let responses = format!("{MARK} needs-root\n{MARK} password\n");
     let mut sent = Vec::new();
     let error =
-        Loader::new(&host.destination, MARK, &mut sent, &mut answers.as_bytes()).load().await;
+        Loader::new(&host.destination, MARK, &mut sent, &mut responses.as_bytes()).load().await;
     assert!(error.unwrap_err().to_string().contains("cannot start paxos-host"));
     assert!(!String::from_utf8(sent).unwrap().contains("ecret"));
 }

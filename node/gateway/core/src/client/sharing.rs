@@ -70,7 +70,7 @@ impl Client {
         self.sharing == Sharing::Lent(link)
     }
 
-    pub(crate) fn unanswered(&self) -> impl Iterator<Item = Command<'_>> {
+    pub(crate) fn pending_commands(&self) -> impl Iterator<Item = Command<'_>> {
         self.requests.iter()
     }
 
@@ -104,11 +104,11 @@ impl Client {
             self.stop_sharing(shared);
         }
         if self.chunk.is_none() {
-            return self.answer(reply, shared);
+            return self.forward_reply(reply, shared);
         }
         self.on_executed(reply, shared);
         self.chunk
-            .take_if(|chunk| required!(PartlyAnsweredClientKeepsItsChunk, chunk.is_answered()));
+            .take_if(|chunk| required!(ChunkIsKeptUntilAllRepliesArrive, chunk.is_complete()));
         if self.chunk.is_some() {
             self.sharing = Sharing::Lent(link);
         }

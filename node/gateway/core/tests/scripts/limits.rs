@@ -34,7 +34,7 @@ fn slow_node_pauses_a_fast_client() {
     }
     assert_eq!(stage.reasons(), []);
     let (link, _) = stage.link();
-    stage.answer(link, &[Reply(OK)]);
+    stage.reply(link, &[Reply(OK)]);
     assert!(stage.gateway.may_read(client));
 }
 

@@ -178,7 +178,7 @@ fn killed_client_does_not_repeat_its_write() {
 }
 
 #[test]
-fn stopping_gateway_answers_the_commands_that_have_arrived() {
+fn stopping_gateway_replies_to_commands_already_received() {
     let (mut stage, client) = writing("INCR n");
     stage.send(client, "GET n");
     stage.gateway.stop();
@@ -301,12 +301,12 @@ fn client_waits_a_moment_for_the_only_node_that_can_have_its_reply() {
 
 #[test]
 fn write_of_a_client_that_has_timed_out_is_reported_unless_it_is_void() {
-    for (answer, count) in [(&[Executed(OK), End][..], 1), (&[End], 0)] {
+    for (frames, count) in [(&[Executed(OK), End][..], 1), (&[End], 0)] {
         let (mut stage, client) = writing("INCR n");
         stage.break_link();
         stage.pass(10);
         stage.end(client);
-        stage.expect("link; settle 1.1", answer);
+        stage.expect("link; settle 1.1", frames);
         assert_eq!(stage.doubt_count(), count);
     }
 }

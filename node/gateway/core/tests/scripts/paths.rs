@@ -9,7 +9,7 @@ use crate::stage::{OK, Stage};
 fn node_of(stage: &mut Stage, client: Socket) -> String {
     stage.send(client, "GET k");
     let (link, address) = stage.link();
-    stage.answer(link, &[Reply(OK)]);
+    stage.reply(link, &[Reply(OK)]);
     address
 }
 
@@ -56,7 +56,7 @@ fn lossy_path_is_used_only_if_no_other_node_serves() {
 }
 
 #[test]
-fn late_answers_stalls_and_rare_losses_move_nobody() {
+fn late_replies_stalls_and_rare_losses_cause_no_reroute() {
     let mut stage = Stage::new(&["n1"]);
     let client = stage.gateway.accept();
     node_of(&mut stage, client);

@@ -51,10 +51,10 @@ impl Crowd {
         let shared = stage.link().0;
         for (client, link) in clients.into_iter().zip(own) {
             if stage.sent_on(link).starts_with("open") {
-                stage.answer(link, &[End]);
+                stage.reply(link, &[End]);
                 stage.sent_on(link);
             }
-            stage.answer(link, &[Reply(OK)]);
+            stage.reply(link, &[Reply(OK)]);
             stage.replies(client);
         }
         Crowd { stage, clients, own, shared }
@@ -90,7 +90,7 @@ impl Crowd {
 #[test]
 fn simultaneous_writes_share_a_chunk_and_a_lone_one_does_not() {
     let mut crowd = Crowd::writing();
-    crowd.stage.answer(crowd.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
+    crowd.stage.reply(crowd.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
     assert_eq!(crowd.replies(), ["a", "b", "c"]);
     crowd.stage.send(crowd.clients[1], "INCR n");
     assert_eq!(crowd.sent_on_own(), ["", "chunk 3.3+0; INCR n", ""]);
@@ -101,14 +101,14 @@ fn next_command_waits_for_the_shared_one() {
     let mut crowd = Crowd::writing();
     crowd.stage.send(crowd.clients[0], "GET n; GET m");
     assert_eq!(crowd.sent_on_own(), ["", "", ""]);
-    crowd.stage.answer(crowd.shared, &[Executed(b"a")]);
+    crowd.stage.reply(crowd.shared, &[Executed(b"a")]);
     assert_eq!(crowd.sent_on_own(), ["GET n; GET m", "", ""]);
 }
 
 #[test]
 fn error_of_the_first_client_sends_the_others_to_their_own_links() {
     let mut crowd = Crowd::writing();
-    crowd.stage.answer(crowd.shared, &[Reply(b"-NOPERM\r\n")]);
+    crowd.stage.reply(crowd.shared, &[Reply(b"-NOPERM\r\n")]);
     assert_eq!(crowd.replies(), ["-NOPERM\r\n", "", ""]);
     assert_eq!(crowd.sent_on_own(), ["", "chunk 2.2+0; INCR n", "chunk 1.2+0; INCR n"]);
 }
@@ -116,10 +116,10 @@ fn error_of_the_first_client_sends_the_others_to_their_own_links() {
 #[test]
 fn each_client_settles_a_broken_chunk_and_gets_only_its_own_reply() {
     let mut crowd = Crowd::writing();
-    crowd.stage.answer(crowd.shared, &[Close]);
+    crowd.stage.reply(crowd.shared, &[Close]);
     assert_eq!(crowd.sent_on_own(), ["settle 3.2"; 3]);
     for link in crowd.own {
-        crowd.stage.answer(link, &[Executed(b"a"), Executed(b"b"), End]);
+        crowd.stage.reply(link, &[Executed(b"a"), Executed(b"b"), End]);
     }
     assert_eq!(crowd.replies(), ["a", "b", ""]);
     assert_eq!(crowd.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
@@ -128,15 +128,15 @@ fn each_client_settles_a_broken_chunk_and_gets_only_its_own_reply() {
 #[test]
 fn unknown_outcome_closes_the_clients_of_the_chunk_that_have_no_reply() {
     let mut crowd = Crowd::writing();
-    crowd.stage.answer(crowd.shared, &[Executed(b"a"), Executed(b"b")]);
+    crowd.stage.reply(crowd.shared, &[Executed(b"a"), Executed(b"b")]);
     crowd.stage.end(crowd.shared);
     for _ in ["n1", "n2", "n3"] {
         let link =
             if crowd.stage.is_closed(crowd.own[2]) { crowd.stage.link().0 } else { crowd.own[2] };
         if crowd.stage.sent_on(link).starts_with("link") {
-            crowd.stage.answer(link, &[Reply(OK)]);
+            crowd.stage.reply(link, &[Reply(OK)]);
         }
-        crowd.stage.answer(link, &[Unknown]);
+        crowd.stage.reply(link, &[Unknown]);
     }
     assert_eq!(crowd.clients.map(|it| crowd.stage.is_closed(it)), [false, false, true]);
     assert_eq!(crowd.stage.reasons(), [Reason::UnknownOutcome]);
@@ -145,10 +145,10 @@ fn unknown_outcome_closes_the_clients_of_the_chunk_that_have_no_reply() {
 #[test]
 fn postponed_write_keeps_the_link_and_its_neighbours_go_on_at_once() {
     let mut crowd = Crowd::writing();
-    crowd.stage.answer(crowd.shared, &[Postponed]);
+    crowd.stage.reply(crowd.shared, &[Postponed]);
     assert_eq!(crowd.sent_on_own(), ["", "chunk 2.2+0; INCR n", "chunk 1.2+0; INCR n"]);
     crowd.stage.pass(30);
-    crowd.stage.answer(crowd.shared, &[Executed(b"a"), End]);
+    crowd.stage.reply(crowd.shared, &[Executed(b"a"), End]);
     assert_eq!(crowd.replies(), ["a", "", ""]);
     assert!(!crowd.stage.is_closed(crowd.shared));
 }
@@ -156,7 +156,7 @@ fn postponed_write_keeps_the_link_and_its_neighbours_go_on_at_once() {
 #[test]
 fn hang_up_during_a_dry_run_closes_the_shared_link_and_settles() {
     let mut crowd = Crowd::writing();
-    crowd.stage.answer(crowd.shared, &[Postponed]);
+    crowd.stage.reply(crowd.shared, &[Postponed]);
     crowd.stage.pass(4);
     crowd.stage.end(crowd.clients[0]);
     assert!(crowd.stage.is_closed(crowd.shared));
@@ -172,7 +172,7 @@ fn slow_read_delays_its_neighbours_only_once() {
     crowd.stage.pass(3);
     assert_eq!(crowd.sent_on_own(), ["GET k"; 3]);
     for link in crowd.own {
-        crowd.stage.answer(link, &[Reply(OK)]);
+        crowd.stage.reply(link, &[Reply(OK)]);
     }
     crowd.stage.send(crowd.clients[0], "GET k");
     assert!(
@@ -208,7 +208,7 @@ fn rejected_upstream_pauses_sharing_only_for_its_user() {
             let mut stage = Stage::sharing();
             read_in_pair(&mut stage, "ann");
             let (shared, _) = stage.link();
-            stage.answer(shared, std::slice::from_ref(&rejection));
+            stage.reply(shared, std::slice::from_ref(&rejection));
             stage.pass(ticks);
             read_in_pair(&mut stage, user);
             assert_eq!(stage.gateway.stats().shared_link_count, link_count, "{user} {ticks}");
@@ -256,8 +256,8 @@ fn reply_on_a_shared_link_counts_for_the_memory_limit() {
 #[test]
 fn killed_client_gets_no_reply_and_its_neighbours_go_on() {
     let mut crowd = Crowd::writing();
-    crowd.stage.answer(crowd.own[1], &[Close]);
-    crowd.stage.answer(crowd.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
+    crowd.stage.reply(crowd.own[1], &[Close]);
+    crowd.stage.reply(crowd.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
     assert_eq!(crowd.replies(), ["a", "", "c"]);
     crowd.stage.expect("link; AUTH app secret; settle 3.2", &[]);
 }
@@ -315,13 +315,13 @@ fn declined_transaction_is_queued_and_the_next_one_takes_one_trip_again() {
     let Crowd { mut stage, clients: [client, ..], own: [link, ..], .. } =
         Crowd::with_blocks("INCR n");
     stage.send(client, TRANSACTION);
-    for (sent, answers) in [
+    for (sent, frames) in [
         ("blocks 3.2+3", vec![Reply(b"")]),
         ("MULTI; INCR n", vec![Reply(OK), Reply(b"+QUEUED\r\n")]),
         ("chunk 3.3+0; EXEC", vec![Executed(b"*0\r\n"), End]),
     ] {
         assert_eq!(stage.sent_on(link), sent);
-        stage.answer(link, &answers);
+        stage.reply(link, &frames);
     }
     assert_eq!(stage.replies(client), "+OK\r\n+QUEUED\r\n*0\r\n");
     stage.send(client, TRANSACTION);
@@ -334,33 +334,33 @@ fn error_behind_a_part_of_the_replies_does_not_repeat_the_transaction() {
         Crowd::with_blocks("INCR n");
     stage.send(client, TRANSACTION);
     assert_eq!(stage.sent_on(link), "blocks 3.2+3");
-    stage.answer(link, &[Executed(OK), Reply(b"-ERR unexpected\r\n")]);
+    stage.reply(link, &[Executed(OK), Reply(b"-ERR unexpected\r\n")]);
     assert_eq!(stage.sent_on(link), "");
     assert_eq!(stage.replies(client), "+OK\r\n");
 }
 
 #[test]
-fn partly_answered_client_settles_only_its_missing_replies() {
+fn client_with_partial_replies_settles_only_the_missing_ones() {
     let mut crowd = Crowd::with_blocks("INCR n");
     crowd.send_all(TRANSACTION);
     crowd.sent_on_shared();
-    crowd.stage.answer(crowd.shared, &vec![Executed(OK); 4]);
+    crowd.stage.reply(crowd.shared, &vec![Executed(OK); 4]);
     crowd.stage.end(crowd.shared);
     assert_eq!(crowd.sent_on_own(), ["", "settle 3.2 4..6", "settle 3.2 6..9"]);
 }
 
 #[test]
-fn partly_answered_client_skips_the_other_replies_of_an_old_node() {
+fn client_with_partial_replies_skips_other_replies_from_an_old_node() {
     let mut crowd = Crowd::new("INCR n");
     crowd.send_all("INCR n; INCR n");
     crowd.sent_on_shared();
     let frames =
         [Executed(b"a"), Executed(b"b"), Executed(b"c"), Executed(b"d"), Executed(b"e"), End];
-    crowd.stage.answer(crowd.shared, &frames[..1]);
+    crowd.stage.reply(crowd.shared, &frames[..1]);
     crowd.stage.end(crowd.shared);
     assert_eq!(crowd.sent_on_own(), ["settle 3.2"; 3]);
     for link in crowd.own {
-        crowd.stage.answer(link, &frames);
+        crowd.stage.reply(link, &frames);
     }
     assert_eq!(crowd.replies(), ["ab", "cd", "e"]);
     assert_eq!(crowd.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
@@ -371,10 +371,10 @@ fn pop_waits_on_its_own_link_and_the_next_one_is_not_shared() {
     let mut crowd = Crowd::with_blocks("BLPOP q 0");
     crowd.send_all("BLPOP q 0");
     assert_eq!(crowd.sent_on_shared(), "blocks 3.2+3");
-    crowd.stage.answer(crowd.shared, &[Executed(b"a"), Executed(b"b"), End]);
+    crowd.stage.reply(crowd.shared, &[Executed(b"a"), Executed(b"b"), End]);
     assert_eq!(crowd.sent_on_own(), ["", "", "chunk 2.2+0; BLPOP q 0"]);
     let pop = CommandBuf::of(["BLPOP", "q", "0"]);
-    crowd.stage.answer(crowd.own[2], &[Blocked(pop.as_command()), Executed(b"c"), End]);
+    crowd.stage.reply(crowd.own[2], &[Blocked(pop.as_command()), Executed(b"c"), End]);
     assert_eq!(crowd.replies(), ["a", "b", "c"]);
     crowd.send_all("BLPOP q 0");
     assert_eq!(crowd.sent_on_shared(), "blocks 3.3+2");

@@ -81,7 +81,7 @@ impl Stage {
             for (socket, address) in self.heartbeats.clone() {
                 let Some(status) = self.nodes.get(&address).cloned() else { continue };
                 if !self.take(socket).is_empty() {
-                    self.answer(socket, &[Frame::Status(Box::new(status))]);
+                    self.reply(socket, &[Frame::Status(Box::new(status))]);
                 }
             }
         }
@@ -124,7 +124,7 @@ impl Stage {
         self.gateway.received(self.now_us, client, lines.as_bytes());
     }
 
-    pub(crate) fn answer(&mut self, socket: Socket, frames: &[Frame<'_>]) {
+    pub(crate) fn reply(&mut self, socket: Socket, frames: &[Frame<'_>]) {
         let mut bytes = Vec::new();
         for frame in frames {
             frame.put(&mut bytes);
@@ -144,12 +144,12 @@ impl Stage {
         (*socket, address.clone())
     }
 
-    /// Asserts what was sent on the newest upstream connection, and replies with `answers`.
+    /// Asserts what was sent on the newest upstream connection, and replies with `frames`.
     #[track_caller]
-    pub(crate) fn expect(&mut self, requests: &str, answers: &[Frame<'_>]) {
+    pub(crate) fn expect(&mut self, requests: &str, frames: &[Frame<'_>]) {
         let (link, _) = self.link();
         assert_eq!(show(&self.take(link)), requests);
-        self.answer(link, answers);
+        self.reply(link, frames);
     }
 
     /// Returns what the gateway sent on this connection since the last call.

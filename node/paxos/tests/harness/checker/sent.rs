@@ -132,7 +132,7 @@ impl Checker {
                 // The Promise may omit an entry accepted under the promised ballot or a higher one,
                 // because the node accepted it after making the promise.
                 matches!(accepted, Accepted::Under(under) if *under < ballot)
-                    && listed.get(slot).is_none_or(|said| said < accepted)
+                    && listed.get(slot).is_none_or(|reported| reported < accepted)
             });
         let hidden = hidden.map(|(slot, _)| *slot);
         if let Some(slot) = hidden {

@@ -93,11 +93,11 @@ impl Cluster {
 
     /// Starts a client read at a follower, which serves it from its own store.
     pub fn read_at_follower(&mut self, id: NodeId) -> Option<Result<ReadId, Rejection>> {
-        let answer = self.begin_read(id, Replica::read_at_follower)?;
-        if answer.is_ok() {
+        let result = self.begin_read(id, Replica::read_at_follower)?;
+        if result.is_ok() {
             self.coverage.count(Rare::FollowerRead);
         }
-        Some(answer)
+        Some(result)
     }
 
     pub fn read_by_quorum(&mut self, id: NodeId) -> Option<Result<ReadId, Rejection>> {
@@ -115,11 +115,11 @@ impl Cluster {
         let floor = self.checker.read_begins();
         let process = self.node(id).process.as_mut()?;
         let mut output = Output::default();
-        let answer = begin(&mut process.replica, now, read, &mut output);
-        if answer.is_ok() {
+        let result = begin(&mut process.replica, now, read, &mut output);
+        if result.is_ok() {
             process.reads.insert(read, floor);
         }
         self.absorb(id, output);
-        Some(answer.map(|()| read))
+        Some(result.map(|()| read))
     }
 }

@@ -138,18 +138,18 @@ impl Action {
     }
 }
 
-/// Calls `answer` for each name and applies the action to the field if it returns true.
+/// Calls `field_reply` for each name and applies the action to the field if it returns true.
 fn change_fields(
     db: &mut Db<'_>,
     key: &[u8],
     names: Args<'_>,
     action: Action,
-    mut answer: impl FnMut(Option<Field<'_>>) -> bool,
+    mut field_reply: impl FnMut(Option<Field<'_>>) -> bool,
 ) -> Outcome {
     db.edit_fields(key, names.clone(), action.event(), |hash| {
         for name in names {
             let field = hash.view().field(name);
-            if answer(field)
+            if field_reply(field)
                 && let Some(Field { expires, .. }) = field
             {
                 action.apply(hash, name, expires)?;
@@ -174,7 +174,7 @@ fn hexpire(
     let (action, behind_ms) = (Action::for_deadline(&db, expires), db.view().behind_ms());
     reply.array(names.len());
     change_fields(&mut db, key, names, action, |field| {
-        let answer = match field {
+        let field_reply = match field {
             None => NO_FIELD,
             Some(old) if condition.is_some_and(|it| !it.holds(old.expires, expires, behind_ms)) => {
                 UNCHANGED
@@ -182,8 +182,8 @@ fn hexpire(
             Some(_) if action == Action::Remove => REMOVED,
             Some(_) => CHANGED,
         };
-        reply.integer(answer);
-        answer != UNCHANGED
+        reply.integer(field_reply);
+        field_reply != UNCHANGED
     })
 }
 

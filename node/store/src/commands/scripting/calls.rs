@@ -84,8 +84,9 @@ impl<'a> Calls<'a> {
                 self.permit(spec, command)?;
             }
             let log = self.outer.log();
-            return log
-                .observe(spec.label(), (self.db, command), || self.answer(spec, command, reply));
+            return log.observe(spec.label(), (self.db, command), || {
+                self.execute_local(spec, command, reply)
+            });
         }
         let execution = &self.outer.inner(self.db);
         if spec.is_read() {
@@ -186,7 +187,12 @@ impl<'a> Calls<'a> {
     }
 
     /// Executes the few non-data commands whose replies are identical on all nodes.
-    fn answer(&mut self, spec: &Spec, command: Command<'_>, reply: &mut ReplyWriter) -> Outcome {
+    fn execute_local(
+        &mut self,
+        spec: &Spec,
+        command: Command<'_>,
+        reply: &mut ReplyWriter,
+    ) -> Outcome {
         let mut args = spec.arguments(command);
         match (spec.name, args.len()) {
             _ if spec.connection_effect == ConnectionEffect::Selects => {
@@ -221,13 +227,13 @@ impl lua::Host for Calls<'_> {
         &mut self,
         words: &[&[u8]],
         protocol: lua::Protocol,
-    ) -> Result<lua::Answer<'_>, lua::Stop> {
+    ) -> Result<lua::CommandReply<'_>, lua::Stop> {
         let protocol = match protocol {
             lua::Protocol::Resp2 => Protocol::Resp2,
             lua::Protocol::Resp3 => Protocol::Resp3,
         };
         let ((), steps) = self.priced(|calls| calls.call_and_pay(words, protocol))?;
-        Ok(lua::Answer { reply: self.reply.in_one_piece(), steps })
+        Ok(lua::CommandReply { reply: self.reply.in_one_piece(), steps })
     }
 
     fn cancel_flag(&self) -> Option<lua::Cancel> {

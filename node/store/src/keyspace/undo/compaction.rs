@@ -42,9 +42,9 @@ impl Keyspace {
         if undo.old_bytes < progress.due_bytes {
             return;
         }
-        let mut answers = find_needed(&undo.changes[progress.start..]).into_iter();
+        let mut needed_flags = find_needed(&undo.changes[progress.start..]).into_iter();
         let mut next_is_needed =
-            || answers.next().expect("there is a flag for each change and element");
+            || needed_flags.next().expect("there is a flag for each change and element");
         let needless = undo.changes.extract_if(progress.start.., |(_, _, change)| {
             let is_needed = match change {
                 Change::Elements { old_elements, .. } if old_elements.len() <= ELEMENTS_MAX => {
@@ -74,44 +74,45 @@ fn find_needed(changes: &[(u8, Place, Change)]) -> Vec<bool> {
     let mut keys: BTreeMap<(u8, &[u8]), Restored> = BTreeMap::new();
     let mut elements = BTreeSet::new();
     let mut has_lost_event = false;
-    let mut answers = Vec::new();
+    let mut needed_flags = Vec::new();
     for (index, (db, _, change)) in changes.iter().enumerate() {
         let nothing = Restored { first: index, is_entire_record: false };
         let name = (*db, change.key().unwrap_or_default());
         match change {
             Change::Inserted(_) | Change::Replaced(_) => {
                 let restored = keys.entry(name).or_insert(nothing);
-                answers.push(!restored.is_entire_record);
+                needed_flags.push(!restored.is_entire_record);
                 restored.is_entire_record = true;
             }
             Change::Elements { old_elements, .. } if old_elements.len() <= ELEMENTS_MAX => {
                 let restored = keys.entry(name).or_insert(nothing);
                 for old_element in old_elements {
-                    answers.push(
+                    needed_flags.push(
                         !restored.is_entire_record
                             && elements.insert((restored.first, old_element.name())),
                     );
                 }
             }
             Change::Elements { .. } | Change::Expires { .. } | Change::Written { .. } => {
-                answers.push(!keys.get(&name).is_some_and(|restored| restored.is_entire_record));
+                needed_flags
+                    .push(!keys.get(&name).is_some_and(|restored| restored.is_entire_record));
             }
             // After these changes, a key name refers to a different record.
             Change::Renamed { from, .. } => {
                 keys.remove(&name);
                 keys.remove(&(from.db, &from.key[..]));
-                answers.push(true);
+                needed_flags.push(true);
             }
             Change::Cleared(_) | Change::Swapped { .. } => {
                 keys.clear();
-                answers.push(true);
+                needed_flags.push(true);
             }
             Change::LostEvent => {
-                answers.push(!has_lost_event);
+                needed_flags.push(!has_lost_event);
                 has_lost_event = true;
             }
-            Change::Published(_) | Change::Event(_) => answers.push(true),
+            Change::Published(_) | Change::Event(_) => needed_flags.push(true),
         }
     }
-    answers
+    needed_flags
 }

@@ -122,11 +122,11 @@ fn order_of_keys_does_not_depend_on_removed_keys() {
         for command in
             [&["RANDOMKEY"][..], &["KEYS", "*"], &["CLUSTER", "GETKEYSINSLOT", "15495", "7"]]
         {
-            let answer = |store: &Store| {
+            let reply = |store: &Store| {
                 let argv: Vec<&[u8]> = command.iter().map(|word| word.as_bytes()).collect();
                 store.read(Reading { clock_ms: 1, seed }, &argv)
             };
-            assert_eq!(answer(&grown), answer(&small), "{command:?} with seed {seed}");
+            assert_eq!(reply(&grown), reply(&small), "{command:?} with seed {seed}");
         }
     }
     for index in (0..300).rev() {

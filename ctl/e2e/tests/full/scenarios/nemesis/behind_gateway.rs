@@ -16,7 +16,7 @@ use crate::show;
 pub(crate) const FIRST_FAULTS: [Fault; 4] =
     [Fault::KillLeader, Fault::PauseLeader, Fault::LeaderInMinority, Fault::LeaderSilent];
 /// More replies than can be in flight when a fault starts.
-const ANSWERS_MIN: usize = 50;
+const REPLIES_MIN: usize = 50;
 
 /// Starts the gateway with a single seed address, so that it has to discover the members and track
 /// changes.
@@ -44,18 +44,18 @@ pub(crate) fn strike(
     gateway: &LocalGateway,
     routes: &Routes,
 ) -> Vec<Evidence> {
-    let answers_come = || {
-        let answered_count = || routes.tally(Route::Gateway).answered_count;
-        let enough = answered_count() + ANSWERS_MIN;
-        within(SOON, || (answered_count() >= enough).then_some(())).is_some()
+    let replies_arrive = || {
+        let reply_count = || routes.tally(Route::Gateway).reply_count;
+        let enough = reply_count() + REPLIES_MIN;
+        within(SOON, || (reply_count() >= enough).then_some(())).is_some()
     };
     // These requests route the clients to the current leader.
-    assert!(answers_come(), "the gateway is not serving before {fault:?}");
+    assert!(replies_arrive(), "the gateway is not serving before {fault:?}");
     let before = gateway.move_count();
     fleet.strike_alone(fault, || {
         let has_moved = within(SOON, || (gateway.move_count() > before).then_some(())).is_some();
         let what = "the gateway rerouted its clients and is serving them".to_owned();
-        Evidence::of(has_moved && answers_come(), what)
+        Evidence::of(has_moved && replies_arrive(), what)
     })
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn show_counts(gateway: &LocalGateway, routes: &Routes) {
     let [direct, behind] = Route::ALL.map(|route| routes.tally(route));
     let row = |title: &str, direct, behind| show(&format!("{title:28}{direct:8}{behind:8}"));
     show(&format!("{:28}{:>8}{:>8}", "", "direct", "gateway"));
-    row("completed requests", direct.answered_count, behind.answered_count);
+    row("completed requests", direct.reply_count, behind.reply_count);
     for problem in IncidentKind::ALL {
         row(problem.title(), direct.count(problem), behind.count(problem));
     }

@@ -33,7 +33,7 @@ impl Fleet {
     }
 
     fn slow_down(&self, node: u32) -> Evidence {
-        let said = self.run_cli(node, &format!("admin chaos disk {SLOWER_MS} {SECONDS}"));
+        let result = self.run_cli(node, &format!("admin chaos disk {SLOWER_MS} {SECONDS}"));
         let hangs = |status: &NodeStatus| {
             let reason = status.can_accept_reason.as_deref();
             reason.is_some_and(|reason| reason.contains("an fsync has taken"))
@@ -41,14 +41,14 @@ impl Fleet {
         let seen = within(SOON, || self.statuses().get(&node).filter(|s| hangs(s)).map(drop));
         Evidence::of(
             seen.is_some(),
-            format!("fsyncs on n{node} take a second longer{}", error_suffix(said)),
+            format!("fsyncs on n{node} take a second longer{}", error_suffix(result)),
         )
     }
 
     /// Shifts the wall clock of a node by a year, forward or backward.
     pub(crate) fn shift_clock(&mut self, node: u32) -> Evidence {
         let off_ms = if self.rng.random_bool(0.5) { YEAR_MS } else { -YEAR_MS };
-        let said = self.run_cli(node, &format!("admin chaos clock {off_ms} {SECONDS}"));
+        let result = self.run_cli(node, &format!("admin chaos clock {off_ms} {SECONDS}"));
         let here = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later than 1970");
         let is_off = |status: &NodeStatus| {
             (status.time_ms as i64 - here.as_millis() as i64 - off_ms).abs() < YEAR_MS / 2
@@ -56,7 +56,7 @@ impl Fleet {
         let seen = within(SOON, || self.statuses().get(&node).filter(|s| is_off(s)).map(drop));
         Evidence::of(
             seen.is_some(),
-            format!("n{node}'s clock is {off_ms} ms off{}", error_suffix(said)),
+            format!("n{node}'s clock is {off_ms} ms off{}", error_suffix(result)),
         )
     }
 
@@ -72,6 +72,6 @@ impl Fleet {
     }
 }
 
-fn error_suffix(said: Result<String, String>) -> String {
-    said.err().map_or_else(String::new, |error| format!(": {error}"))
+fn error_suffix(result: Result<String, String>) -> String {
+    result.err().map_or_else(String::new, |error| format!(": {error}"))
 }

@@ -252,8 +252,8 @@ impl Fleet {
     fn fill(&mut self, nodes: Vec<u32>, all: bool) -> (Active, Vec<Evidence>) {
         let mut evidence = Vec::new();
         for node in &nodes {
-            let said = self.pour(*node);
-            let acted = said.contains("No space left");
+            let output = self.pour(*node);
+            let acted = output.contains("No space left");
             evidence.push(Evidence::of(acted, format!("no space left on the disk of n{node}")));
         }
         (Active::Full { nodes, all }, evidence)

@@ -164,9 +164,9 @@ impl Fleet {
         std::fs::write(dir.join("node.toml"), config.to_toml()).expect("write node.toml");
         self.all.insert(id, node);
         self.placed.insert(id);
-        let said = self.run_cli(id, "format").expect("format a node");
+        let output = self.run_cli(id, "format").expect("format a node");
         let Identity { incarnation, public_key } =
-            serde_json::from_str(&said).expect("an identity");
+            serde_json::from_str(&output).expect("an identity");
         let (peer, client, http) = (7380, 6379, 7381);
         let [peer, client, http] = [peer, client, http].map(|port| format!("{address}:{port}"));
         let name = format!("n{id}");
@@ -221,9 +221,9 @@ impl Fleet {
             let (id, http) = (*id, self.all[id].http());
             asked.spawn_on(async move { (id, status(http).await) }, self.runtime.handle());
         }
-        let answers = self.runtime.block_on(asked.join_all());
-        let answered = answers.into_iter().filter_map(|(id, status)| Some((id, status?)));
-        answered.filter(|(id, status)| status.id == *id).collect()
+        let responses = self.runtime.block_on(asked.join_all());
+        let statuses = responses.into_iter().filter_map(|(id, status)| Some((id, status?)));
+        statuses.filter(|(id, status)| status.id == *id).collect()
     }
 
     /// Returns the node that claims to be the leader. If several do, returns the one with the
@@ -285,15 +285,15 @@ impl Fleet {
     /// Returns the last line of a node's output, which usually says why it exited, followed by some
     /// earlier lines.
     fn last_words(&self, id: u32) -> String {
-        let said = self.said(id);
-        let mut lines: Vec<&str> = said.lines().collect();
+        let output = self.output(id);
+        let mut lines: Vec<&str> = output.lines().collect();
         let last = lines.pop().unwrap_or_default();
         let before = lines[lines.len().saturating_sub(15)..].join("\n");
         format!("{last}\n  before that:\n{before}")
     }
 
     /// Returns the complete output of a node since its first start.
-    pub(crate) fn said(&self, id: u32) -> String {
+    pub(crate) fn output(&self, id: u32) -> String {
         let path = self.opt(&self.all[&id].host).join(format!("n{id}/out"));
         let bytes =
             std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));

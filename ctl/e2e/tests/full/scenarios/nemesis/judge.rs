@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proof::check::{Limits, Verdict, linearizable};
-use proof::history::{Action, Answer, History, Operation, Outcome};
+use proof::history::{Action, History, Operation, Outcome, Response};
 use proof::verify::READER;
 
 /// Returns how many operations of each kind have succeeded.
 pub(crate) fn succeeded(history: &History) -> BTreeMap<&'static str, usize> {
     let mut counts = BTreeMap::new();
     for operation in &history.operations {
-        if let Outcome::Ok(answer) = &operation.outcome {
-            let kind = match (&operation.action, answer) {
+        if let Outcome::Ok(reply) = &operation.outcome {
+            let kind = match (&operation.action, reply) {
                 (Action::Set(_), _) => "SET",
-                (Action::SetIfEq(..), Answer::Stored) => "SET IFEQ",
+                (Action::SetIfEq(..), Response::Stored) => "SET IFEQ",
                 (Action::SetIfEq(..), _) => "SET IFEQ, another value",
                 (Action::Get, _) => "GET",
                 (Action::Del, _) => "DEL",
@@ -78,7 +78,7 @@ fn by_object(history: &History) -> BTreeMap<Bytes, Vec<Operation>> {
 fn overwritten(operations: &[Operation], key: &Bytes) -> Option<(usize, usize)> {
     let is_set = |operation: &Operation| {
         let set = matches!(operation.action, Action::Set(_)) && operation.key == *key;
-        set && operation.outcome == Outcome::Ok(Answer::Stored)
+        set && operation.outcome == Outcome::Ok(Response::Stored)
     };
     let sets: Vec<usize> = (0..operations.len()).filter(|at| is_set(&operations[*at])).collect();
     let first = *sets.iter().min_by_key(|at| operations[**at].returned_ns)?;
@@ -104,9 +104,9 @@ fn lose_a_write(operations: &mut [Operation]) -> bool {
         return false;
     };
     let Some((first, _)) = overwritten(operations, &key) else { return false };
-    let answer = Answer::Value(Some(written(&operations[first])));
+    let reply = Response::Value(Some(written(&operations[first])));
     let last = operations.iter_mut().rfind(|op| op.client == READER && op.key == key);
-    last.expect("it was found before").outcome = Outcome::Ok(answer);
+    last.expect("it was found before").outcome = Outcome::Ok(reply);
     true
 }
 
@@ -126,7 +126,7 @@ fn read_something_stale(operations: &mut [Operation]) -> bool {
                 && op.invoked_ns > overwritten_ns
         });
         if let Some(read) = read {
-            read.outcome = Outcome::Ok(Answer::Value(Some(value)));
+            read.outcome = Outcome::Ok(Response::Value(Some(value)));
             return true;
         }
     }
@@ -139,9 +139,9 @@ fn halve_a_transaction(operations: &mut [Operation]) -> bool {
     let both = |operation: &Operation| -> Option<[Bytes; 2]> {
         let Action::All(actions) = &operation.action else { return None };
         let [(_, Action::Get), (_, Action::Get)] = &actions[..] else { return None };
-        let Outcome::Ok(Answer::All(answers)) = &operation.outcome else { return None };
-        match &answers[..] {
-            [Answer::Value(Some(x)), Answer::Value(Some(y))] => Some([x.clone(), y.clone()]),
+        let Outcome::Ok(Response::All(replies)) = &operation.outcome else { return None };
+        match &replies[..] {
+            [Response::Value(Some(x)), Response::Value(Some(y))] => Some([x.clone(), y.clone()]),
             _ => None,
         }
     };
@@ -155,8 +155,8 @@ fn halve_a_transaction(operations: &mut [Operation]) -> bool {
         for (new, [x, _]) in &reads {
             let after = operations[*old].returned_ns < operations[*new].invoked_ns;
             if after && x != before {
-                let halves = [x, before].map(|value| Answer::Value(Some(value.clone())));
-                operations[*new].outcome = Outcome::Ok(Answer::All(halves.into()));
+                let halves = [x, before].map(|value| Response::Value(Some(value.clone())));
+                operations[*new].outcome = Outcome::Ok(Response::All(halves.into()));
                 return true;
             }
         }
@@ -174,15 +174,16 @@ fn double_an_increment(operations: &mut [Operation]) -> bool {
     if !operations.iter().all(|op| counts(op) && known(op)) {
         return false;
     }
-    let is_second =
-        |op: &Operation| op.action == Action::Incr && op.outcome == Outcome::Ok(Answer::Number(2));
+    let is_second = |op: &Operation| {
+        op.action == Action::Incr && op.outcome == Outcome::Ok(Response::Number(2))
+    };
     if !operations.iter().any(is_second) {
         return false;
     }
     for operation in operations {
         match &mut operation.outcome {
-            Outcome::Ok(Answer::Number(number)) if *number >= 2 => *number += 1,
-            Outcome::Ok(Answer::Value(Some(digits))) => {
+            Outcome::Ok(Response::Number(number)) if *number >= 2 => *number += 1,
+            Outcome::Ok(Response::Value(Some(digits))) => {
                 let number: i64 = std::str::from_utf8(digits).unwrap_or("").parse().unwrap_or(0);
                 if number >= 2 {
                     *digits = (number + 1).to_string().into();
@@ -198,13 +199,13 @@ fn double_an_increment(operations: &mut [Operation]) -> bool {
 fn reject_an_executed_write(operations: &mut [Operation]) -> bool {
     let mut read = BTreeSet::new();
     for operation in operations.iter() {
-        if let Outcome::Ok(Answer::Value(Some(value))) = &operation.outcome {
+        if let Outcome::Ok(Response::Value(Some(value))) = &operation.outcome {
             read.insert(value.clone());
         }
     }
     let seen = |op: &&mut Operation| {
         matches!(&op.action, Action::Set(value) if read.contains(value))
-            && op.outcome == Outcome::Ok(Answer::Stored)
+            && op.outcome == Outcome::Ok(Response::Stored)
     };
     let Some(write) = operations.iter_mut().find(seen) else { return false };
     write.outcome = Outcome::Failed;
@@ -217,7 +218,7 @@ pub(crate) fn one_that_is_there(history: &History) -> History {
     let is_there = |operations: &Vec<Operation>| {
         let alone = |op: &Operation| op.key.starts_with(b"c:") || op.key.starts_with(b"r:");
         let holds = |op: &Operation| {
-            op.client == READER && matches!(op.outcome, Outcome::Ok(Answer::Value(Some(_))))
+            op.client == READER && matches!(op.outcome, Outcome::Ok(Response::Value(Some(_))))
         };
         let known = |op: &Operation| op.outcome != Outcome::Unknown;
         operations.iter().all(|op| alone(op) && known(op)) && operations.iter().any(holds)

@@ -97,9 +97,9 @@ impl Fleet {
         self.change(&words, |now| has(now, id));
         let members = self.eventually("the exported member list", || {
             let leader = self.leader()?.id;
-            let said = self.run_cli(leader, "admin member export").ok()?;
-            let said: serde_json::Value = serde_json::from_str(&said).ok()?;
-            said["members_toml"].as_str().map(str::to_owned)
+            let output = self.run_cli(leader, "admin member export").ok()?;
+            let output: serde_json::Value = serde_json::from_str(&output).ok()?;
+            output["members_toml"].as_str().map(str::to_owned)
         });
         self.introduce(id, &members);
         self.start(id);
@@ -113,7 +113,7 @@ impl Fleet {
         words: &str,
         is_done: impl Fn(&Configuration) -> bool,
     ) -> (u32, Configuration) {
-        let mut said = String::new();
+        let mut output = String::new();
         let mut led = None;
         let done = within(SOON, || {
             let leader = self.leader()?;
@@ -122,12 +122,12 @@ impl Fleet {
                 return Some(leader.configuration);
             }
             if let Err(error) = self.run_cli(leader.id, &format!("admin member {words}")) {
-                said = error;
+                output = error;
             }
             None
         });
         led.zip(done).unwrap_or_else(|| {
-            panic!("timed out after {SOON:?}: member {words}: {said}\n{}", self.describe())
+            panic!("timed out after {SOON:?}: member {words}: {output}\n{}", self.describe())
         })
     }
 
@@ -161,15 +161,15 @@ impl Fleet {
 
     /// Transfers the leadership to another voter.
     pub(crate) fn transfer(&mut self) -> Vec<Evidence> {
-        let mut said = String::new();
+        let mut output = String::new();
         for _ in 0..100 {
             let (leader, others) = self.leader_and_voters();
             let to = others[0];
             let before = self.wait_for_leader().ballot;
             match self.run_cli(leader, &format!("admin transfer {to}")) {
-                Ok(answer) => {
+                Ok(response) => {
                     let after = within(SOON, || self.leader().filter(|now| now.ballot > before));
-                    let leads = answer.contains("took_us") && after.is_some();
+                    let leads = response.contains("took_us") && after.is_some();
                     return vec![Evidence::of(
                         leads,
                         format!("n{leader} transferred leadership to n{to}"),
@@ -177,11 +177,11 @@ impl Fleet {
                 }
                 // The transfer failed, for example because the target lags or is unreachable, or
                 // the leader changed. Retry.
-                Err(error) => said = error,
+                Err(error) => output = error,
             }
             std::thread::sleep(Duration::from_millis(200));
         }
-        vec![Evidence::of(false, format!("no leadership transfer succeeded: {said}"))]
+        vec![Evidence::of(false, format!("no leadership transfer succeeded: {output}"))]
     }
 }
 

@@ -37,7 +37,7 @@ use super::fleet::SOON;
 use super::guardian::Guardian;
 use super::{DELIVERY_TIMEOUT, LIMITS, actors_had_an_effect, clients_had_an_effect, read_back};
 use crate::gateway::process::Gateway;
-use crate::lab_site::{Releases, Said, Site};
+use crate::lab_site::{CommandOutput, Releases, Site};
 use crate::scenarios::backup::SNAPSHOT;
 use crate::show;
 use e2e::binaries::{binary_dir, paxosctl_binary, store_versions_of, write_later_release};
@@ -46,7 +46,7 @@ const NODES: [&str; 3] = ["n1", "n2", "n3"];
 /// After each step, the clients must complete this many writes.
 const WRITES_MIN: u64 = 500;
 /// After each step, each gateway must send this many replies.
-const ANSWERS_MIN: usize = 100;
+const REPLIES_MIN: usize = 100;
 
 #[derive(Clone, Copy, Debug)]
 enum Release {
@@ -104,8 +104,8 @@ mod long_runs {
         show(&format!("waiters and subscribers: {delivery}; {:?}", record.effects()));
         for (route, release) in Route::ALL.into_iter().zip(releases) {
             let tally = routes.tally(route);
-            let (answers, errors) = (tally.answered_count, tally.incidents.len());
-            show(&format!("{release:?} gateway: {answers} replies, {errors} errors"));
+            let (replies, errors) = (tally.reply_count, tally.incidents.len());
+            show(&format!("{release:?} gateway: {replies} replies, {errors} errors"));
             assert_eq!(tally.incidents, []);
         }
         assert_eq!(actor_routes.tally(Route::Gateway).incidents, []);
@@ -186,9 +186,9 @@ impl Update<'_> {
         let cluster = self.cluster;
         let enough = self.load.writes_ok() + WRITES_MIN;
         for route in Route::ALL {
-            let answers = || self.routes.tally(route).answered_count;
-            let before = answers();
-            until("more replies from each gateway", || answers() >= before + ANSWERS_MIN);
+            let replies = || self.routes.tally(route).reply_count;
+            let before = replies();
+            until("more replies from each gateway", || replies() >= before + REPLIES_MIN);
         }
         until("more writes", || self.load.writes_ok() >= enough);
         let slot = cluster.status("n1").chosen_slot;
@@ -246,13 +246,13 @@ impl Cluster {
         cluster
     }
 
-    fn old_ctl(&self, words: &str) -> Said {
+    fn old_ctl(&self, words: &str) -> CommandOutput {
         let inventory = self.site.open_inventory();
         let mut command = self.site.command_of(&self.old_paxosctl, &inventory, &["--yes"]);
-        Said::of(command.args(words.split(' ')).output().unwrap())
+        CommandOutput::of(command.args(words.split(' ')).output().unwrap())
     }
 
-    fn new_ctl(&self, words: &str) -> Said {
+    fn new_ctl(&self, words: &str) -> CommandOutput {
         self.site.ctl(&self.new_inventory, &Vec::from_iter(words.split(' ').chain(["--yes"])))
     }
 
@@ -305,10 +305,10 @@ impl Cluster {
 
     fn finish(&self) {
         assert_eq!(self.status("n1").configuration.store_version, self.old_version);
-        let said = self.new_ctl("up --finish").expect(0);
+        let output = self.new_ctl("up --finish").expect(0);
         assert_eq!(NODES.map(|it| self.status(it).store_version_on_disk), [self.new_version; 3]);
         if self.old_version == self.new_version {
-            said.says("No changes");
+            output.says("No changes");
         } else {
             self.new_ctl("rollback").expect(7).says("cannot be rolled back");
             self.old_ctl("up").expect(7);

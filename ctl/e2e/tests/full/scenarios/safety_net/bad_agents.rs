@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use super::mixed_hosts::MIXES;
 use super::{FIRST_HOSTS, Net};
-use crate::lab_site::{KILL_FIRST, Said};
+use crate::lab_site::{CommandOutput, KILL_FIRST};
 use deploy::digest;
 use e2e::binaries::{host_binary, paxosctl_binary};
 use rustix::process::{Pid, Signal, kill_process};
@@ -32,8 +32,8 @@ fn bad_agent_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
         || ["n2", "n3"].map(|host| hosts.site().lab.processes(host, "paxos-node").unwrap());
     let before = others();
     net.build_agent(BAD_UNIT);
-    let said = Said::of(net.new_up(&[]).output().unwrap());
-    said.expect(9).says("a new paxos-host").says("rolled back to");
+    let output = CommandOutput::of(net.new_up(&[]).output().unwrap());
+    output.expect(9).says("a new paxos-host").says("rolled back to");
     net.until_all_have(&good());
     assert_eq!(others(), before);
 
@@ -42,8 +42,8 @@ fn bad_agent_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
         kill_process(net.leave_agent_unconfirmed(host), Signal::KILL).unwrap();
         net.until_all_have(&good());
     }
-    Said::of(net.new_up(&[]).output().unwrap()).expect(0);
-    Said::of(net.new_up(&[]).output().unwrap()).expect(0).says("No changes");
+    CommandOutput::of(net.new_up(&[]).output().unwrap()).expect(0);
+    CommandOutput::of(net.new_up(&[]).output().unwrap()).expect(0).says("No changes");
     // After the confirmation, systemd restarts a crashed agent.
     for host in ["n1", "n3"] {
         kill_process(net.agent_of(host).unwrap(), Signal::KILL).unwrap();
@@ -51,7 +51,7 @@ fn bad_agent_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
     net.until_all_have(&new);
     hosts.ctl(&["rollback", "--yes"]).expect(0);
     net.until_all_have(&good());
-    Said::of(net.new_up(&["--dry-run"]).output().unwrap()).says("installs paxos-host");
+    CommandOutput::of(net.new_up(&["--dry-run"]).output().unwrap()).says("installs paxos-host");
     net.up_has_nothing_to_do();
 }
 

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::mixed_hosts::{HostKind, MIXES, MixedHosts};
 use super::{FIRST_HOSTS, Net};
-use crate::lab_site::{KILL_FIRST, Said};
+use crate::lab_site::{CommandOutput, KILL_FIRST};
 use e2e::binaries::node_binary;
 use test_support::wait::blocking::eventually;
 
@@ -89,14 +89,14 @@ impl Deployments {
             concat!(env!("CARGO_MANIFEST_DIR"), "/tests/full/scenarios/safety_net/bad_node.c");
         let mut compiler = Command::new("cc");
         compiler.args([&format!("-D{fault}"), &format!("-DGOOD=\"{GOOD}\""), source, "-o"]);
-        Said::of(compiler.arg(&self.hosts().releases.binary).output().unwrap()).expect(0);
+        CommandOutput::of(compiler.arg(&self.hosts().releases.binary).output().unwrap()).expect(0);
     }
 
     #[track_caller]
-    fn update_fails(&self, host: &str, settle: &str) -> Said {
-        let said = self.hosts().ctl(&["up", "--yes", "-n", host, "--settle", settle]);
-        assert!([4, 9].contains(&said.code), "{said:?}");
-        said.says(&format!("rolled back to release {}", self.good))
+    fn update_fails(&self, host: &str, settle: &str) -> CommandOutput {
+        let output = self.hosts().ctl(&["up", "--yes", "-n", host, "--settle", settle]);
+        assert!([4, 9].contains(&output.code), "{output:?}");
+        output.says(&format!("rolled back to release {}", self.good))
     }
 
     /// Deploys a working release, and kills `paxosctl` before it can confirm the deployment.
@@ -150,8 +150,8 @@ impl Deployments {
         let shrink =
             "mount -o remount,size=$(df -k --output=used /opt | tail -n 1 | tr -d ' ')k /opt";
         self.hosts().on(host, shrink);
-        let said = self.hosts().ctl(&["up", "--yes", "-n", host]);
-        assert_ne!(said.says("No space left").code, 0);
+        let output = self.hosts().ctl(&["up", "--yes", "-n", host]);
+        assert_ne!(output.says("No space left").code, 0);
         self.hosts().site().crash_node(host);
         self.until_good_release_runs(host);
         self.hosts().on(host, "mount -o remount,size=4g /opt");

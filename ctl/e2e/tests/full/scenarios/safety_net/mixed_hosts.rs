@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::lab_site::{HEALTHY, Releases, Said, Site};
+use crate::lab_site::{CommandOutput, HEALTHY, Releases, Site};
 use crate::skipped;
 use test_support::wait::blocking::eventually;
 
@@ -120,7 +120,7 @@ impl MixedHosts {
         &self.releases.site
     }
 
-    pub(super) fn ctl(&self, args: &[&str]) -> Said {
+    pub(super) fn ctl(&self, args: &[&str]) -> CommandOutput {
         self.site().ctl(&self.releases.inventory, args)
     }
 
@@ -170,7 +170,8 @@ impl MixedHosts {
         if self.kind(host).2 != Shell::BusyBox {
             return;
         }
-        let tools = Said::of(Command::new("busybox").arg("--list").output().unwrap()).stdout;
+        let tools =
+            CommandOutput::of(Command::new("busybox").arg("--list").output().unwrap()).stdout;
         // This directory comes first in the host's PATH. The lab's own tools are kept.
         let directory = self.site().lab.dir().join(format!("hosts/{host}/bin"));
         for tool in tools.lines().map(|tool| directory.join(tool)).filter(|tool| !tool.exists()) {
@@ -220,7 +221,7 @@ impl MixedHosts {
 
     /// Waits until the cluster is healthy without any help, and returns the output of `status`.
     #[track_caller]
-    pub(super) fn until_healthy(&self) -> Said {
+    pub(super) fn until_healthy(&self) -> CommandOutput {
         self.ctl(&[&HEALTHY[..], &["--every", "200ms"]].concat()).expect(0)
     }
 }

@@ -35,8 +35,8 @@ fn interrupted_reboot_leaves_no_node_down_and_is_finished_by_the_next() {
     hosts.until_healthy();
 
     let before = net.boots();
-    let said = hosts.ctl(&REBOOT).expect(0);
-    let order = said.stderr.lines().filter_map(|line| line.strip_suffix(" rebooting"));
+    let output = hosts.ctl(&REBOOT).expect(0);
+    let order = output.stderr.lines().filter_map(|line| line.strip_suffix(" rebooting"));
     assert_eq!(Vec::from_iter(order.map(str::trim)), ["n1", "n3", "n2"]);
     assert!(net.boots().iter().zip(before).all(|(now, before)| *now != before));
     net.writes_go_on();
@@ -73,9 +73,9 @@ mod long_runs {
 
         hosts.ctl(&["member", "lead", "n3"]).expect(0);
         fs::remove_file(hosts.site().lab.dir().join("hosts/n1/boot.sh")).unwrap();
-        let said = hosts.ctl(&[&REBOOT[..], &["--boot-within", "10s"]].concat());
-        let said = said.expect(3).says("did not come back").says("--reboot -n n1,n2,n3");
-        assert_eq!(said.stderr.matches(" rebooting").count(), 1);
+        let output = hosts.ctl(&[&REBOOT[..], &["--boot-within", "10s"]].concat());
+        let output = output.expect(3).says("did not come back").says("--reboot -n n1,n2,n3");
+        assert_eq!(output.stderr.matches(" rebooting").count(), 1);
         net.writes_go_on();
     }
 }

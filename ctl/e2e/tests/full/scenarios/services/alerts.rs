@@ -55,8 +55,8 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
 
     write_secrets("127.0.0.1:1");
     system.ctl("up --yes").expect(0).never_says("s3cret").never_says("restart the");
-    let said = system.ctl("monitor test-alert").expect(4).says("not delivered to webhook");
-    said.says("connection refused").says("delivered to slack").never_says("s3cret");
+    let output = system.ctl("monitor test-alert").expect(4).says("not delivered to webhook");
+    output.says("connection refused").says("delivered to slack").never_says("s3cret");
     system.await_status(&["alerts do not reach webhook", "no heartbeat"]);
     for command in ["status -o wide-json", "logs -n monitor", "check -n monitor"] {
         system.ctl(command).expect(0).never_says("s3cret");
@@ -174,7 +174,7 @@ fn gateway_that_is_cut_off_from_the_nodes_degrades_the_cluster() {
     system.ctl("up --yes").expect(0);
     system.block("n2", 6379);
     let words = ["degraded", "1 of 1 gateway cannot serve", "checks for a firewall"];
-    system.site().until_said(&system.releases.inventory, 12, &words);
+    system.site().until_status_shows(&system.releases.inventory, 12, &words);
     assert_ne!(system.ctl("status --wait healthy --timeout 3s").code, 0);
     system.unblock("n2");
     system.await_status(&["healthy"]);

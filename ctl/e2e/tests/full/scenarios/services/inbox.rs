@@ -80,7 +80,7 @@ fn read_mail(mut stream: &TcpStream) -> io::Result<Message> {
     let mut text = String::new();
     for line in BufReader::new(stream).lines().map_while(Result::ok) {
         text += &format!("{line}\n");
-        let answer = match line.split(' ').next() {
+        let reply = match line.split(' ').next() {
             Some("EHLO") => "250-hello\r\n250 AUTH PLAIN",
             Some("AUTH") => "235 ok",
             Some("MAIL" | "RCPT" | ".") => "250 ok",
@@ -88,7 +88,7 @@ fn read_mail(mut stream: &TcpStream) -> io::Result<Message> {
             Some("QUIT") => "221 bye",
             _ => continue,
         };
-        write!(stream, "{answer}\r\n")?;
+        write!(stream, "{reply}\r\n")?;
     }
     Ok(Message { path: "mail".to_owned(), text })
 }

@@ -26,14 +26,14 @@ fn fifty_gateways_of_which_ten_are_unreachable() {
     system.site().cut("n6");
     let timed = |command| {
         let began = Instant::now();
-        let said = system.ctl(command);
+        let output = system.ctl(command);
         crate::show(&format!(
             "{command} took {:.1?}:\n{}{}",
             began.elapsed(),
-            said.stdout,
-            said.stderr
+            output.stdout,
+            output.stderr
         ));
-        said
+        output
     };
     timed("up").expect(9).says("done, except on g4, g9, g14, g19, g24, g29, g34, g39, g44, g49\n");
     let status =

@@ -10,7 +10,7 @@ use redis::Commands;
 use rustix::process::{Pid, Signal, kill_process};
 use test_support::wait::blocking::{eventually, until};
 
-use crate::lab_site::{Releases, Said, Site};
+use crate::lab_site::{CommandOutput, Releases, Site};
 
 pub(crate) const AS_NOBODY: &str = "setpriv --reuid 65534 --regid 65534 --clear-groups";
 
@@ -64,13 +64,13 @@ impl System {
         self.sh(host, "nft delete table inet blocked");
     }
 
-    pub(crate) fn ctl(&self, words: &str) -> Said {
+    pub(crate) fn ctl(&self, words: &str) -> CommandOutput {
         self.site().ctl(&self.releases.inventory, &Vec::from_iter(words.split(' ')))
     }
 
     #[track_caller]
     pub(crate) fn await_status(&self, words: &[&str]) {
-        self.site().until_said(&self.releases.inventory, 0, words);
+        self.site().until_status_shows(&self.releases.inventory, 0, words);
     }
 
     pub(crate) fn sh(&self, host: &str, script: &str) -> String {
@@ -91,7 +91,7 @@ impl System {
     }
 
     /// Returns whether the gateway on `host` replies to another account on its Unix socket.
-    pub(crate) fn socket_answers(&self, host: &str) -> bool {
+    pub(crate) fn socket_responds(&self, host: &str) -> bool {
         let ping = format!("redis-cli -s {}/redis.sock PING", self.gateway_data_dir());
         self.sh(host, &format!("{AS_NOBODY} {ping} || true")).contains("PONG")
     }

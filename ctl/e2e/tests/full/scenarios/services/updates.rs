@@ -66,7 +66,7 @@ fn update_and_end(system: &System, last_command: &str) {
         exchange(&http, "/metrics").1.contains("\npaxos_gateway_clients 1\n")
     });
     assert_eq!(at_first.get::<_, String>("k").unwrap(), "v");
-    assert!(system.socket_answers(HOST));
+    assert!(system.socket_responds(HOST));
     kill_process(Pid::from_raw(first_pid).unwrap(), Signal::STOP).unwrap();
     await_siblings(system, "silent", 1);
     system.ctl(last_command).expect(0);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::Cluster;
-use crate::lab_site::{HEALTHY, SMALL_FILES, Said, Site};
+use crate::lab_site::{CommandOutput, HEALTHY, SMALL_FILES, Site};
 use test_support::wait::blocking::eventually;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
@@ -55,22 +55,22 @@ impl Cluster {
 
     /// Waits until `status` reports a degraded cluster with this text, and returns its output.
     #[track_caller]
-    fn degraded(&self, words: &str) -> Said {
+    fn degraded(&self, words: &str) -> CommandOutput {
         eventually(words, || self.degraded_now(words))
     }
 
-    fn degraded_now(&self, words: &str) -> Option<Said> {
-        let said = self.ctl(&["status"]);
-        let says_so = said.code == 12 && said.stdout.contains(words);
-        says_so.then(|| said.says("degraded")).inspect(|said| crate::show(&said.stdout))
+    fn degraded_now(&self, words: &str) -> Option<CommandOutput> {
+        let output = self.ctl(&["status"]);
+        let says_so = output.code == 12 && output.stdout.contains(words);
+        says_so.then(|| output.says("degraded")).inspect(|output| crate::show(&output.stdout))
     }
 
     /// Returns false if the cluster rejects the write with `OOM`. Sends it to the leader, because a
     /// follower with a full disk holds each request for five seconds before redirecting it.
     fn write(&self, key: usize, bytes: usize) -> bool {
         let (key, value) = (format!("k{bytes}-{key}"), "v".repeat(bytes));
-        let said = self.ctl(&["call", "-n", &self.leader(), "SET", &key, &value]);
-        !said.stdout.contains("OOM") && !said.stderr.contains("OOM")
+        let output = self.ctl(&["call", "-n", &self.leader(), "SET", &key, &value]);
+        !output.stdout.contains("OOM") && !output.stderr.contains("OOM")
     }
 
     fn write_until_rejected(&self, bytes: usize) {
@@ -78,8 +78,8 @@ impl Cluster {
     }
 
     fn is_healthy_again(&self) {
-        let said = self.ctl(&HEALTHY).expect(0);
-        assert!(!said.stdout.contains("restarted"), "{}", said.stdout);
+        let output = self.ctl(&HEALTHY).expect(0);
+        assert!(!output.stdout.contains("restarted"), "{}", output.stdout);
         self.ctl(&["call", "SET", "k", "v"]).expect(0).says("OK");
     }
 }
@@ -89,9 +89,9 @@ fn one_small_memory_limit_rejects_all_writes(cluster: &Cluster) {
     let without_limit = fs::read_to_string(&settings).unwrap();
     assert!((0..20).all(|key| cluster.write(key, 100_000)));
     fs::write(&settings, format!("{without_limit}{SMALL_LIMIT}")).unwrap();
-    let said = cluster.ctl(&["up", "-n", "n2"]).expect(4).says("rolled back to release");
-    crate::show(&said.stderr);
-    said.says("reached its memory limit").says("the new limit is 2.0 MiB");
+    let output = cluster.ctl(&["up", "-n", "n2"]).expect(4).says("rolled back to release");
+    crate::show(&output.stderr);
+    output.says("reached its memory limit").says("the new limit is 2.0 MiB");
     cluster.is_healthy_again();
 
     cluster.ctl(&["stop", "-n", "n2", "--yes"]).expect(0);
@@ -109,8 +109,8 @@ fn one_small_memory_limit_rejects_all_writes(cluster: &Cluster) {
     for bytes in [100_000, 10_000, 2_000] {
         cluster.write_until_rejected(bytes);
     }
-    let said = cluster.degraded("writes are rejected: n2 has no memory for more data");
-    said.says("raise `store_bytes_max`").says(" up -n n2`");
+    let output = cluster.degraded("writes are rejected: n2 has no memory for more data");
+    output.says("raise `store_bytes_max`").says(" up -n n2`");
     fs::write(&settings, without_limit).unwrap();
     cluster.ctl(&["up", "-n", "n2"]).expect(0);
     // n2 has had several planned restarts, and `status` must not mention them.
@@ -128,11 +128,11 @@ fn crashes_count_but_planned_restarts_do_not(cluster: &Cluster) {
     crash();
     crash();
     cluster.is_healthy_again();
-    let said = eventually("the crashes are reported", || {
+    let output = eventually("the crashes are reported", || {
         crash();
         cluster.degraded_now(" times in 5 minutes: ")
     });
-    said.says("n2 restarted ").says(" logs -n n2`").says("can lose 0 more");
+    output.says("n2 restarted ").says(" logs -n n2`").says("can lose 0 more");
     // The crashes must not block an operator, and a planned restart resets the count.
     cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(0);
     cluster.is_healthy_again();
@@ -141,8 +141,8 @@ fn crashes_count_but_planned_restarts_do_not(cluster: &Cluster) {
 fn frozen_node_needs_a_restart(cluster: &Cluster) {
     kill_process(cluster.pid("n3"), Signal::STOP).unwrap();
     let words = "n3 is running, but not responding: if it stays frozen, ";
-    let said = cluster.degraded(words).says(" restart -n n3`");
-    assert!(!said.stdout.contains("unknown"), "{}", said.stdout);
+    let output = cluster.degraded(words).says(" restart -n n3`");
+    assert!(!output.stdout.contains("unknown"), "{}", output.stdout);
     cluster.ctl(&["start", "-n", "n3"]).says(words);
     cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(0);
     cluster.is_healthy_again();
@@ -190,8 +190,8 @@ fn cpu_starved_leader_is_slow(cluster: &Cluster) {
             client.write_all(&b"SET k v\r\n".repeat(200)).unwrap();
             client.read_exact(&mut [0; 200 * "+OK\r\n".len()]).unwrap();
         }
-        let said = status.join().unwrap();
-        let (_, step) = said.split_once(" member lead ").unwrap();
+        let output = status.join().unwrap();
+        let (_, step) = output.split_once(" member lead ").unwrap();
         cluster.ctl(&["member", "lead", &step[..2]]).expect(0);
         cluster.ctl(&HEALTHY).expect(0);
     });
@@ -202,13 +202,13 @@ fn full_disks_are_read_only(cluster: &Cluster, fill: &str, state: &str, df: &str
     cluster.ctl(&["call", "MSET", "kept", "precious", "gone", "v"]).expect(0);
     cluster.on_all(&format!("cd /var/lib/paxos; {fill}; true"));
     // The hint for n1 also covers the other hosts whose disks are full by then.
-    let said = cluster.degraded(&format!("the disk of n1 {state}"));
-    said.says(" exec -n n1").says(&format!(" -- {df}`"));
-    let said = eventually("the cluster is read-only", || {
+    let output = cluster.degraded(&format!("the disk of n1 {state}"));
+    output.says(" exec -n n1").says(&format!(" -- {df}`"));
+    let output = eventually("the cluster is read-only", || {
         cluster.write_until_rejected(100_000);
         cluster.degraded_now("read-only: disks are full")
     });
-    said.says("writes are rejected").says(" call DEL KEY`").says(state);
+    output.says("writes are rejected").says(" call DEL KEY`").says(state);
     eventually("a deletion", || (cluster.ctl(&["call", "DEL", "gone"]).code == 0).then_some(()));
     eventually("a read", || cluster.ctl(&["call", "GET", "kept"]).stdout.find("precious"));
     cluster.on_all("rm /var/lib/paxos/filler*");
@@ -220,11 +220,11 @@ fn node_without_its_data_directory_is_replaced(cluster: &Cluster) {
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
     let pid = cluster.pid("n3");
     cluster.on("n3", "rm -r /var/lib/paxos/*");
-    let said = cluster.degraded("the data directory of n3 is gone");
-    said.says(" member rebuild n3`").says("can lose 0 more");
-    let said = cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(7);
-    crate::show(&said.stderr);
-    said.says("would not be able to start again").says(" member rebuild n3`");
+    let output = cluster.degraded("the data directory of n3 is gone");
+    output.says(" member rebuild n3`").says("can lose 0 more");
+    let output = cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(7);
+    crate::show(&output.stderr);
+    output.says("would not be able to start again").says(" member rebuild n3`");
     assert_eq!(cluster.pid("n3"), pid);
     cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(7).says("n3 has lost its data directory");
 

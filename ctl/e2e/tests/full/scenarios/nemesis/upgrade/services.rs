@@ -6,7 +6,7 @@ use redis::Commands;
 use test_support::wait::blocking::until;
 
 use super::{build_newer, older_binaries};
-use crate::lab_site::{Said, Site};
+use crate::lab_site::{CommandOutput, Site};
 use crate::scenarios::services::has_alertmanager;
 use crate::scenarios::services::inbox::Inbox;
 use crate::scenarios::services::system::System;
@@ -96,7 +96,7 @@ impl Installation {
         let old_release = releases.name();
         let paxosctl = older_binaries().join("paxosctl").display().to_string();
         let mut up = site.command_of(&paxosctl, &releases.inventory, &["up", "--yes"]);
-        Said::of(up.output().unwrap()).expect(0);
+        CommandOutput::of(up.output().unwrap()).expect(0);
 
         build_newer(releases);
         let new_release = releases.name();

@@ -42,7 +42,7 @@ impl ServerView for Server<'_> {
 
 pub(super) fn send(data: &mut Data, now: Now, id: ClientId, command: Command<'_>) {
     if let Some(spec) = data.command(now, id, command) {
-        answer(data, now, id, spec, command);
+        respond(data, now, id, spec, command);
     }
 }
 
@@ -52,23 +52,23 @@ pub(super) fn resume_deferred(data: &mut Data, now: Now) -> bool {
     for deferred in data.take_deferred() {
         has_resumed = true;
         if let Some(spec) = data.resume(now, &deferred) {
-            answer(data, now, deferred.id, spec, deferred.command.as_command());
+            respond(data, now, deferred.id, spec, deferred.command.as_command());
         }
     }
     has_resumed
 }
 
-fn answer(data: &mut Data, now: Now, id: ClientId, spec: &'static Spec, command: Command<'_>) {
+fn respond(data: &mut Data, now: Now, id: ClientId, spec: &'static Spec, command: Command<'_>) {
     let mut connection =
         data.clients.table.get(id).expect("the client is connected").connection.clone();
     let mut activity = std::mem::take(&mut data.clients.statistics.activity);
     let server = Server(data);
-    let reply = commands::answer(
+    let reply = commands::execute_local(
         spec,
         &mut CommandContext::new(&mut connection, &server, &mut activity),
         command,
     );
     data.clients.statistics.activity = activity;
     data.clients.table.get_mut(id).expect("the client is connected").replace_connection(connection);
-    data.answered(now, id, spec, reply);
+    data.send_local_reply(now, id, spec, reply);
 }
