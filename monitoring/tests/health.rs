@@ -416,7 +416,7 @@ golden! {
         status(s, 3).cluster_uuid = "0ddba11".into();
         status(s, 3).cluster = "other".into();
     };
-    a_member_that_the_inventory_lacks: 3, |s| { s.remove(0); };
+    member_missing_from_the_inventory: 3, |s| { s.remove(0); };
     /// PITFALLS 87: the process still runs, but its event loop is stuck.
     a_leader_whose_core_does_not_turn: 3, |s| status(s, LEADER).age_ms = 5_000;
     a_loading_node: 3, |s| {

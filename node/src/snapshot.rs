@@ -476,7 +476,7 @@ impl Snapshots {
             && consensus.replica.log_bytes(first_available) >= FREED_BYTES_MIN
             && now.mono_us >= self.schedule.full_again_us;
         let store_version = consensus.configuration_in_effect().store_version;
-        let can_renew = self.is_renewing() && !consensus.replica.lacks_trimmed();
+        let can_renew = self.is_renewing() && !consensus.replica.needs_trimmed_slots();
         let is_outdated = self.store_version_on_disk(consensus) < store_version || can_renew;
         let is_due = match self.schedule.retry_us {
             Some(retry_us) => now.mono_us >= retry_us,

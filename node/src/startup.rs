@@ -179,7 +179,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     } = start.context("the thread that loads the data from disk exited unexpectedly")??;
     if let Some(diverged) = diverged {
         diverged.remove(&config.data_dir)?;
-    } else if corrupt_files.is_empty() && engine.replica.lacks_trimmed() {
+    } else if corrupt_files.is_empty() && engine.replica.needs_trimmed_slots() {
         tracing::error!("found corruption at startup: a snapshot is missing");
         corrupt_files.push(SNAPSHOT_DIR.to_owned());
     }

@@ -193,7 +193,7 @@ pub enum DeliveryOutcome {
 }
 
 impl Status {
-    pub fn lacks_prometheus(&self) -> bool {
+    pub fn is_prometheus_missing(&self) -> bool {
         self.missing_components.iter().any(|name| name == PROMETHEUS)
     }
 

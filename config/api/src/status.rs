@@ -486,7 +486,7 @@ impl NodeStatus {
     }
 
     /// Returns whether authentication is required but no user exists.
-    pub fn lacks_users(&self) -> bool {
+    pub fn needs_first_user(&self) -> bool {
         self.users == Some(0) && !self.is_open()
     }
 
@@ -505,7 +505,7 @@ impl NodeStatus {
     }
 
     /// Returns whether the data has reached this node's memory limit.
-    pub fn lacks_memory(&self) -> bool {
+    pub fn is_memory_full(&self) -> bool {
         let limit = self.store_limit_bytes;
         limit > 0 && limit.saturating_sub(self.store_bytes) < SMALL_WRITE_BYTES
     }

@@ -142,7 +142,7 @@ pub async fn suggest_first(context: &Context, inventory: &Inventory, fleet: &Fle
     if inventory.needs_login()
         && !context.json()
         && let Some((_, leader)) = cluster_state::read(fleet).await.leader()
-        && leader.lacks_users()
+        && leader.needs_first_user()
     {
         context.ui.hint(NONE_YET);
     }

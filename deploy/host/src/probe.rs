@@ -32,7 +32,7 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
             .map(|port| (*port, use_of(SocketAddr::new(*listen, *port), node_pid)))
             .collect(),
         lowest_port: lowest_port.trim().parse().unwrap_or(1024),
-        lacks_listen_address: TcpListener::bind((*listen, 0))
+        is_listen_address_missing: TcpListener::bind((*listen, 0))
             .is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable),
         nofile: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
         nofile_of_node: node_pid.and_then(nofile_of),

@@ -164,7 +164,7 @@ fn verify_file(ca: Option<&Path>, certificate: &Path, names: &[&str]) -> Result<
 /// Returns whether an installed certificate was issued by a CA other than the one in the inventory.
 pub(crate) fn is_of_another_authority(tls: &Tls, installed: &ClientTls) -> bool {
     match (Trust::of(tls.certificates.ca()), Chain::parse(&installed.certificate)) {
-        (Ok(trust), Ok(chain)) => trust.lacks_issuer_of(&chain, expiry(&chain).min(*NOW)),
+        (Ok(trust), Ok(chain)) => trust.is_unknown_issuer(&chain, expiry(&chain).min(*NOW)),
         _ => false,
     }
 }

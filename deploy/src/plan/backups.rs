@@ -49,10 +49,11 @@ pub(super) fn note(inventory: &Inventory, facts: &AllFacts) -> Option<Message> {
     let backup @ Backup { environment: Some(path), .. } = inventory.backup.as_ref()? else {
         return None;
     };
-    let lacks_variables =
+    let is_missing_variables =
         |id| facts.get(&id).is_some_and(|found| found.backup_job.environment.is_none());
-    let names =
-        Vec::from_iter(inventory.voters().filter(|it| lacks_variables(it.id)).map(|it| &*it.name));
+    let names = Vec::from_iter(
+        inventory.voters().filter(|it| is_missing_variables(it.id)).map(|it| &*it.name),
+    );
     let is_missing_here = matches!(backup_job::environment(backup), Ok(BackupEnvironment::Keep));
     (is_missing_here && !names.is_empty()).then(|| {
         format!(

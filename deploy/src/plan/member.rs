@@ -23,7 +23,7 @@ use super::preconditions::{
     OTHER_DIR_HINT, TRY_LATER, free_id, move_data_away, repair_of_empty_disk, separate_machines,
     unknown_files, usable_dirs,
 };
-use super::up::{Cluster, host_plan, lacks_copy};
+use super::up::{Cluster, host_plan, needs_inventory_copy};
 use super::{
     DesiredState, Goal, HostPlan, Membership, Plan, Quorum, Step, membership_of, operators,
 };
@@ -499,7 +499,7 @@ impl<'a> MembershipPlanner<'a> {
         for host in &inventory.hosts {
             if let Some(facts) = self.facts.get(&host.id)
                 && !facts.files.is_empty()
-                && lacks_copy(inventory, facts).unwrap_or(true)
+                && needs_inventory_copy(inventory, facts).unwrap_or(true)
                 && membership_of(host.id, self.facts) == Membership::Member
                 && hosts.iter().all(|plan| plan.id != host.id)
             {

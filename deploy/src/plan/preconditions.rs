@@ -55,11 +55,11 @@ pub(super) fn no_unfinished_restore(inventory: &Inventory, facts: &AllFacts) -> 
         |host: &Host| facts.get(&host.id).and_then(|facts| facts.backup.as_deref());
     let has_members = has_members(facts);
     let first_backup = inventory.hosts.iter().find_map(backup_name_on);
-    let lacks_backup = |host: &&Host| {
+    let is_missing_backup = |host: &&Host| {
         backup_name_on(host) == Some(UNFINISHED_BACKUP)
             || (first_backup.is_some() && !has_members && backup_name_on(host) != first_backup)
     };
-    let Some(host) = inventory.hosts.iter().find(lacks_backup) else { return Ok(()) };
+    let Some(host) = inventory.hosts.iter().find(is_missing_backup) else { return Ok(()) };
     Err(Error::new(Kind::Guard, "cannot start the nodes")
         .on(&*host.name)
         .because(

@@ -150,10 +150,10 @@ fn foreign_node_risk(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -
     let running = facts.values().filter(|found| found.process.is_some());
     let running_uuids =
         Vec::from_iter(running.filter_map(|found| Some(&found.identity()?.cluster_uuid)));
-    let lacks_majority = |uuid: &&String| {
+    let has_no_majority = |uuid: &&String| {
         2 * running_uuids.iter().filter(|it| *it == uuid).count() <= running_uuids.len()
     };
-    let other_uuid = own.identity().map(|it| &it.cluster_uuid).filter(lacks_majority);
+    let other_uuid = own.identity().map(|it| &it.cluster_uuid).filter(has_no_majority);
     let other_name = own.values.setting("cluster").filter(|name| *name != inventory.cluster.name);
     let other_cluster = other_name.or(other_uuid.map(String::as_str))?;
     Some(RiskKind::OtherCluster.risk(

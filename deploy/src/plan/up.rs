@@ -137,7 +137,8 @@ pub(super) fn host_plan(
     });
     if host.is_node() {
         steps.extend(backups::step(desired.inventory, facts)?);
-        steps.extend(lacks_copy(desired.inventory, facts)?.then_some(Step::CopyInventory));
+        steps
+            .extend(needs_inventory_copy(desired.inventory, facts)?.then_some(Step::CopyInventory));
     }
     Ok(HostPlan {
         steps,
@@ -213,7 +214,7 @@ fn is_deployed(facts: &Facts, running: Option<&Process>, deployment: &Deployment
 /// Returns the steps that start a process with the access settings `access`.
 fn steps_if_down(facts: &Facts, activation: Option<Activation>, access: &str) -> Vec<Step> {
     let mut steps = Vec::new();
-    if lacks_access_settings(facts, access) {
+    if needs_access_settings(facts, access) {
         steps.push(Step::WriteAccess { reloads: false });
     }
     if activation == Some(Activation::Unconfirmed) {
@@ -235,7 +236,7 @@ fn steps_if_running(
     let mut steps = Vec::new();
     let because = reasons_to_restart(facts, process, deployment);
     let restarts = !because.is_empty();
-    if lacks_access_settings(facts, access) {
+    if needs_access_settings(facts, access) {
         // An unresponsive node cannot reload, but it reads the file when it restarts.
         let is_responding = facts.status.is_some() || facts.service_status.is_some();
         steps.push(Step::WriteAccess { reloads: is_responding || !restarts });
@@ -271,7 +272,7 @@ fn reasons_to_restart(facts: &Facts, process: &Process, deployment: &Deployment)
     because
 }
 
-fn lacks_access_settings(facts: &Facts, access: &str) -> bool {
+fn needs_access_settings(facts: &Facts, access: &str) -> bool {
     facts.has_invalid_settings
         || facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes()))
 }
@@ -290,7 +291,7 @@ fn can_return(host: &Host, facts: &Facts, node_toml: &str) -> bool {
 }
 
 /// Returns whether the host's copy of the inventory or its preset is missing or outdated.
-pub(super) fn lacks_copy(inventory: &Inventory, facts: &Facts) -> Result<bool> {
+pub(super) fn needs_inventory_copy(inventory: &Inventory, facts: &Facts) -> Result<bool> {
     let copy = digest::of_bytes(inventory.text.as_bytes());
     let preset = render::preset_file(inventory)?.map(|text| digest::of_bytes(text.as_bytes()));
     Ok(facts.files.get("inventory.toml") != Some(&copy)

@@ -329,7 +329,7 @@ pub(super) fn memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) -> Optio
     let (name, bytes, limit) = (&status.name, status.store_bytes, status.store_limit_bytes);
     let percent = used_percent(limit.saturating_sub(bytes), limit)?;
     // A node's limit only applies while the node is connected to the leader.
-    let (severity, what) = if status.lacks_memory() && status.leader.is_some() {
+    let (severity, what) = if status.is_memory_full() && status.leader.is_some() {
         (
             Severity::RejectsWrites,
             format!("writes are rejected: {name} has no memory for more data"),

@@ -62,7 +62,7 @@ impl View<'_> {
             .into()
         }));
         hints.extend(self.rejection_hints().into_iter().map(Hint::from));
-        if self.leader.is_some_and(NodeStatus::lacks_users) {
+        if self.leader.is_some_and(NodeStatus::needs_first_user) {
             hints.push(users::NONE_YET.to_owned().into());
         }
         hints.extend(advice.iter().map(Finding::hint));

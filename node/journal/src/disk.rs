@@ -326,8 +326,8 @@ impl Disk for RealDisk {
     fn free_bytes(&self) -> io::Result<u64> {
         let stats = fstatvfs(&self.directory_file)?;
         // A file system that allocates inodes on demand reports a total of zero inodes.
-        let lacks_inodes = stats.f_files > 0 && stats.f_favail == 0;
-        Ok(if lacks_inodes { 0 } else { stats.f_bavail.saturating_mul(stats.f_frsize) })
+        let is_out_of_inodes = stats.f_files > 0 && stats.f_favail == 0;
+        Ok(if is_out_of_inodes { 0 } else { stats.f_bavail.saturating_mul(stats.f_frsize) })
     }
 
     fn random_u64(&self) -> u64 {

@@ -159,9 +159,9 @@ impl Acceptor {
         // The candidate may be missing a million entries, and reporting them all would block the
         // event loop for a second. Make it catch up on the chosen entries first. The limit is twice
         // the window, because even a healthy candidate can lag that much.
-        let lacks_bytes =
+        let missing_bytes =
             self.memory_from(from_slot).saturating_sub(self.memory_from(first_unchosen));
-        if lacks_bytes > 2 * limits.window_bytes as u64 {
+        if missing_bytes > 2 * limits.window_bytes as u64 {
             return PrepareReply::Behind;
         }
         PrepareReply::Promise { raised: self.raise(ballot) }

@@ -172,7 +172,7 @@ fn node_that_is_behind_catches_up_from_any_trimmed_log() {
 /// candidate must catch up first. The cluster must then elect a leader. With the highest-id
 /// strategy, only the candidate can lead.
 #[test]
-fn candidate_that_lacks_much_of_the_log_catches_up_first() {
+fn candidate_missing_much_of_the_log_catches_up_first() {
     let ballot = ElectionStrategy::Ballot;
     for (election, count) in [(ballot, 3), (ballot, 10), (ElectionStrategy::HighestId, 10)] {
         let name = format!("{election:?}, {count} values");

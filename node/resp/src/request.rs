@@ -108,7 +108,7 @@ pub struct RequestParser {
     scanned: usize,
     /// Number of bytes still missing from the current argument, including its line ending. 0
     /// between arguments.
-    lacking_bytes: usize,
+    missing_bytes: usize,
     /// Number of bytes of this request that [`RequestParser::release`] has returned.
     released_bytes: usize,
     /// The arguments received so far.
@@ -135,8 +135,8 @@ impl RequestParser {
     }
 
     /// Returns how many bytes of the current argument have yet to arrive, according to its header.
-    pub fn lacking_bytes(&self) -> usize {
-        self.lacking_bytes
+    pub fn missing_bytes(&self) -> usize {
+        self.missing_bytes
     }
 
     pub fn released_bytes(&self) -> usize {
@@ -186,7 +186,7 @@ impl RequestParser {
 
     /// Parses one argument: `$length\r\n…\r\n`.
     fn bulk(&mut self, buffer: &[u8], limits: &RequestLimits) -> Parsed<()> {
-        if self.lacking_bytes > 0 {
+        if self.missing_bytes > 0 {
             return Ok(self.continue_argument(buffer));
         }
         let start = self.position;
@@ -214,7 +214,7 @@ impl RequestParser {
         }
         if buffer.len() < end {
             self.command.begin_word(length);
-            self.lacking_bytes = length + 2;
+            self.missing_bytes = length + 2;
             return Ok(self.continue_argument(buffer));
         }
         self.command.push(&buffer[argument]);
@@ -228,15 +228,15 @@ impl RequestParser {
         /// Room for the short arguments that follow a value.
         const OPTIONS_BYTES: usize = 1 << 10;
         if self.released_bytes >= RESERVES_AFTER_BYTES {
-            self.command.reserve(self.lacking_bytes + OPTIONS_BYTES);
+            self.command.reserve(self.missing_bytes + OPTIONS_BYTES);
         }
-        let count = self.lacking_bytes.min(buffer.len() - self.position);
-        let value_count = count.min(self.lacking_bytes.saturating_sub(2));
+        let count = self.missing_bytes.min(buffer.len() - self.position);
+        let value_count = count.min(self.missing_bytes.saturating_sub(2));
         self.command.continue_word(&buffer[self.position..][..value_count]);
-        self.lacking_bytes -= count;
+        self.missing_bytes -= count;
         self.position += count;
         self.scanned = self.position;
-        (self.lacking_bytes == 0).then_some(())
+        (self.missing_bytes == 0).then_some(())
     }
 
     /// Returns a line without its type marker, and moves `position` to the next line.

@@ -91,7 +91,7 @@ impl Consensus {
     pub(super) fn update_data_limit(&mut self, now: Now) {
         self.replica.set_data_bytes_max(self.own_bytes_max().unwrap_or(0));
         self.data_limit.of_others = self.replica.data_bytes_max_of_others(now);
-        self.data_limit.disks_are_full = self.replica.lacks_space(now);
+        self.data_limit.disks_are_full = self.replica.is_low_on_space(now);
         self.data_limit.quorum_has_space =
             self.is_full() && self.replica.is_needed(now) == Some(false);
         self.data_limit.leader_rejects = self.replica.leading().is_none()

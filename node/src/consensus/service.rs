@@ -26,7 +26,7 @@ pub(super) struct Lag {
     /// This node has all slots that were chosen as of this time. `None` until it first catches up.
     current_at_us: Option<u64>,
     is_too_old: bool,
-    lacks_too_many_slots: bool,
+    is_missing_too_many_slots: bool,
 }
 
 impl Lag {
@@ -43,7 +43,8 @@ impl Consensus {
         self.measure_lag(now);
         // On a slow link, a follower can lag for a long time, but the writes that it has sent still
         // get replies.
-        let is_only_late = self.serving_leader(now).is_some() && !self.lag.lacks_too_many_slots;
+        let is_only_late =
+            self.serving_leader(now).is_some() && !self.lag.is_missing_too_many_slots;
         let service = self.service(now);
         if service.serves() || (service.contact == Contact::Behind && is_only_late) {
             self.contact_us = now.mono_us;
@@ -62,7 +63,8 @@ impl Consensus {
         // With a full disk, this node may not have space for even one missing entry.
         let lag_slots_max = if self.data_limit.own_disk_is_full { 0 } else { LAG_SLOTS_MAX };
         lag.is_too_old = lag.current_at_us.is_none_or(|at_us| now.mono_us > at_us + lag_us_max);
-        lag.lacks_too_many_slots = of_leader.0 > self.replica.first_unchosen().0 + lag_slots_max;
+        lag.is_missing_too_many_slots =
+            of_leader.0 > self.replica.first_unchosen().0 + lag_slots_max;
     }
 
     /// Directs clients to other nodes from now on.
@@ -87,7 +89,9 @@ impl Consensus {
             _ if !has_leader && self.expects_leader(now) => Contact::Electing,
             _ if !has_leader => Contact::NoLeader,
             _ if self.data_limit.is_stuck_on_full_disk => Contact::DiskIsFull,
-            Some(_) if !self.lag.is_too_old && !self.lag.lacks_too_many_slots => Contact::Follows,
+            Some(_) if !self.lag.is_too_old && !self.lag.is_missing_too_many_slots => {
+                Contact::Follows
+            }
             _ => Contact::Behind,
         }
     }

@@ -97,7 +97,7 @@ impl ConsensusThread {
             can_accept_reason,
             disk_is_full: self.log_writer.state.is_full() && !has_lost_data,
             journal_is_blocked: self.log_writer.state.is_blocked(),
-            is_read_only: replica.leading().is_some() && replica.lacks_space(now),
+            is_read_only: replica.leading().is_some() && replica.is_low_on_space(now),
             scrub: Some(self.setup.scrubber.status(now)),
             last_copy_file: self.snapshots.last_copy_file().map(|path| path.display().to_string()),
             install_blocker: self.snapshots.install_blocker(),

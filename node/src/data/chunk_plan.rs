@@ -128,7 +128,7 @@ impl Data {
     fn load_of(&self, mode: Mode, block: &Block<'_>, is_shared: bool) -> Option<Load> {
         let command = block.logged();
         let steps = own_steps(command.len(), command.encoded().len());
-        let lacks_memory = self.clients.table.memory.is_reached();
+        let is_at_memory_limit = self.clients.table.memory.is_reached();
         let disks_are_full = self.consensus_status.disks_are_full;
         let may_sleep = |spec| {
             let pop = BlockingCall { spec, db: mode.db, command };
@@ -141,7 +141,7 @@ impl Data {
             Block::Data(spec, _) if rule!(ChunkEndsBeforeBlockingCommand, may_sleep(spec)) => {
                 return None;
             }
-            Block::Data(spec, _) if spec.is_read() && lacks_memory => return None,
+            Block::Data(spec, _) if spec.is_read() && is_at_memory_limit => return None,
             Block::Data(spec, _) if spec.is_read() => {
                 let (read_steps, reply_bytes) = self.try_read(mode, command)?;
                 let steps = steps.max(read_steps);
@@ -150,7 +150,7 @@ impl Data {
             // Admission would run each script on a copy of the store, delaying other clients.
             Block::Data(spec, _) if spec.runs_script && disks_are_full => return None,
             Block::Data(spec, _) => Growth::of(spec),
-            Block::Transaction(..) if lacks_memory || disks_are_full => return None,
+            Block::Transaction(..) if is_at_memory_limit || disks_are_full => return None,
             Block::Transaction(ref specs, _) => {
                 specs.iter().copied().fold(Growth::default(), Growth::and)
             }

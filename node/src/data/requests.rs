@@ -98,7 +98,7 @@ impl Data {
         let is_never_queued =
             matches!(spec.connection_effect, ConnectionEffect::Closes | ConnectionEffect::Resets);
         let client = self.clients.table.get(id)?;
-        if rule!(LinkWritesOnlyInChunks, lacks_chunk(client, spec)) {
+        if rule!(LinkWritesOnlyInChunks, is_unnumbered_upstream_write(client, spec)) {
             self.clients.table.close_after_replies(id);
         } else if let Handler::Transaction(step) = spec.handler {
             self.transact(id, step, call);
@@ -155,7 +155,7 @@ impl Data {
 
 /// Whether this is a write on an upstream connection that is not part of a numbered chunk. The
 /// gateway could otherwise resend it and execute it twice.
-fn lacks_chunk(client: &Client, spec: &Spec) -> bool {
+fn is_unnumbered_upstream_write(client: &Client, spec: &Spec) -> bool {
     let is_exec = matches!(spec.handler, Handler::Transaction(TransactionStep::Exec));
     let writes = if client.queue.is_some() { is_exec } else { spec.is_write() };
     client.connection.is_link() && writes && client.announced_chunk().is_none()

@@ -311,7 +311,7 @@ impl<'a> Task<'a> {
         let read_bytes = match (is_unauthenticated, is_at_limit) {
             (true, _) if self.is_heartbeat() => HEARTBEAT_READ_BYTES,
             (true, _) => SHORT_READ_BYTES,
-            (false, true) => self.parser.lacking_bytes().clamp(SHORT_READ_BYTES, READ_BYTES),
+            (false, true) => self.parser.missing_bytes().clamp(SHORT_READ_BYTES, READ_BYTES),
             (false, false) => READ_BYTES,
         };
         SCRATCH.with_borrow_mut(|scratch| {
@@ -428,7 +428,7 @@ pub(super) fn parse_requests(
     // The memory limit counts only received bytes, so `rest` must not reserve space for bytes that
     // have not arrived.
     thread.data.clients.table.received(id, rest.len() + parser.released_bytes());
-    thread.data.clients.table.announced(id, parser.lacking_bytes());
+    thread.data.clients.table.announced(id, parser.missing_bytes());
     let requests = thread.connections.commands - commands_before;
     if requests > 0 {
         connection.last_requests.set(requests as u32);

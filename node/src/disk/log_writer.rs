@@ -126,7 +126,7 @@ impl SyncState {
             // Applying the value may free space, but not while an earlier slot is missing. In that
             // case the node accepts the value only if it is needed for a quorum.
             (Message::Accept { slot, .. }, false) => {
-                return participates_when_full || !replica.lacks_below(*slot);
+                return participates_when_full || !replica.has_gap_below(*slot);
             }
             (_, false) => return true,
         };

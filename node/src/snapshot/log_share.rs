@@ -159,7 +159,7 @@ mod tests {
     /// memory. The follower must accept the missing entry. After that it must accept no more
     /// entries until the snapshot is complete, even if it has not applied the log yet.
     #[test]
-    fn follower_without_memory_accepts_the_entries_that_it_lacks() {
+    fn follower_out_of_memory_accepts_its_missing_entries() {
         let ballot = Ballot { configuration: 0, round: 1, node: NodeId(1) };
         let (value, chosen_below) = (Value::Noop, Slot(3));
         let accept = Message::Accept { ballot, slot: Slot(20), value, chosen_below };

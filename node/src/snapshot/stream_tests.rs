@@ -120,11 +120,11 @@ impl World {
     /// Tells node `from` that node `to` needs a snapshot. The protocol repeats this while a node
     /// lags.
     fn want(&mut self, from: NodeId, to: NodeId) {
-        let (now, lacks) = (self.now(), self.machines[&to].engine.first_unapplied());
+        let (now, first_missing) = (self.now(), self.machines[&to].engine.first_unapplied());
         let machine = self.at(from);
-        let message = Message::Learned { first_unchosen: lacks };
+        let message = Message::Learned { first_unchosen: first_missing };
         machine.engine.received(now, Envelope { from: to, to: from, message });
-        if lacks < Slot(50) {
+        if first_missing < Slot(50) {
             machine.snapshots.wanted(now, to, &machine.engine.replica, &machine.outbox);
         }
     }

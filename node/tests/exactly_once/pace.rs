@@ -66,9 +66,9 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
         written += VALUE_BYTES;
         (0..4).for_each(|_| sender.tick(&mut cluster, written));
     }
-    let lacks = cluster.nodes[behind].first_unapplied();
+    let first_missing = cluster.nodes[behind].first_unapplied();
     assert!(
-        cluster.nodes[leader].replica.first_kept() > lacks,
+        cluster.nodes[leader].replica.first_kept() > first_missing,
         "the log still contains all entries, so no snapshot is needed"
     );
     trim_as(&mut cluster, leader, third);
@@ -99,7 +99,7 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
             return;
         }
         if at_peer < cluster.nodes[leader].replica.first_kept() {
-            assert_eq!(at_peer, lacks, "the peer needs a second snapshot");
+            assert_eq!(at_peer, first_missing, "the peer needs a second snapshot");
             // The peer is still missing entries, so request a snapshot again. In a real node, the
             // replica repeats this request until the peer has caught up.
             let (now, node) = (cluster.now(leader), &cluster.nodes[leader]);

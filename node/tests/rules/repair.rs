@@ -210,7 +210,7 @@ fn older_vote_does_not_pass_for_the_lost_chosen_value() {
     follower.corrupt(b"chosen");
     let follower = follower.restart();
     assert_eq!(follower.node.first_unapplied(), Slot::FIRST);
-    assert!(follower.node.replica.lacks_trimmed());
+    assert!(follower.node.replica.needs_trimmed_slots());
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn crash_at_any_step_of_a_repair_leaves_a_disk_that_is_repaired_again() {
         let has_finished = started.is_ok_and(|mut follower| follower.catch_up(11));
         disk.crash(count);
         let mut follower = Follower::start(disk.clone(), disk.clone());
-        if follower.node.replica.lacks_trimmed() {
+        if follower.node.replica.needs_trimmed_slots() {
             assert!(
                 segments(&disk).contains(&corrupt_segment),
                 "step {count}: deleted before the repair"

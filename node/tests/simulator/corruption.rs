@@ -44,7 +44,7 @@ pub(super) enum Harm {
 enum Forecast {
     RefusesToStart,
     /// The node needs the slots below this one from a peer.
-    Lacks(Slot),
+    MissingSlots(Slot),
     Starts,
 }
 
@@ -162,7 +162,7 @@ impl Simulation {
             }
             Forecast::RefusesToStart => false,
             // Most runs should continue, so that their other checks run too.
-            Forecast::Lacks(below) => self.other_knows(node, below) || self.chance.one_in(8),
+            Forecast::MissingSlots(below) => self.other_knows(node, below) || self.chance.one_in(8),
             Forecast::Starts => true,
         }
     }
@@ -268,8 +268,8 @@ impl Simulation {
             return Forecast::RefusesToStart;
         }
         let replica = &copy.listening().expect("the process was just started").node.replica;
-        if replica.lacks_trimmed() {
-            Forecast::Lacks(replica.first_available())
+        if replica.needs_trimmed_slots() {
+            Forecast::MissingSlots(replica.first_available())
         } else {
             Forecast::Starts
         }
@@ -285,14 +285,15 @@ impl Simulation {
     }
 
     fn intact_members(&self) -> impl Iterator<Item = (NodeId, &Process)> {
-        self.members_up().filter(|(_, process)| !process.node.replica.lacks_trimmed())
+        self.members_up().filter(|(_, process)| !process.node.replica.needs_trimmed_slots())
     }
 
     /// Counts a startup with corrupt files, and interrupts half of these repairs.
     pub(super) fn repair_begins(&mut self, node: NodeId, nonce: u64) {
-        let lacks =
-            self.machines[&node].listening().is_some_and(|it| it.node.replica.lacks_trimmed());
-        self.coverage.count(if lacks {
+        let is_missing_slots = self.machines[&node]
+            .listening()
+            .is_some_and(|it| it.node.replica.needs_trimmed_slots());
+        self.coverage.count(if is_missing_slots {
             Rare::StartedWithLostSlots
         } else {
             Rare::StartedWithCorruption
@@ -316,13 +317,15 @@ impl Simulation {
     /// Waits until the nodes have fetched their lost slots. Returns false if they legitimately
     /// cannot, because too few voters are intact and none of those knows that the slots are chosen.
     pub(super) fn lost_slots_come_back(&mut self) -> bool {
-        let lacking = |simulation: &Simulation| {
+        let first_missing = |simulation: &Simulation| {
             let replicas = simulation.members_up().map(|(_, process)| &process.node.replica);
-            replicas.filter(|it| it.lacks_trimmed()).map(|it| it.first_unchosen()).min()
+            replicas.filter(|it| it.needs_trimmed_slots()).map(|it| it.first_unchosen()).min()
         };
         let end_us = self.time_us + CALM_US_MAX;
-        self.run_while(|simulation| simulation.time_us < end_us && lacking(simulation).is_some());
-        let Some(first_lost) = lacking(self) else { return true };
+        self.run_while(|simulation| {
+            simulation.time_us < end_us && first_missing(simulation).is_some()
+        });
+        let Some(first_lost) = first_missing(self) else { return true };
         let configuration = self.checker.configuration();
         let voter_count =
             self.intact_members().filter(|(id, _)| configuration.is_voter(*id)).count();

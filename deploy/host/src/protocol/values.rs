@@ -377,7 +377,8 @@ pub struct Probe {
     /// Only root may listen on a lower port.
     pub lowest_port: u16,
     /// True if the address that the node would listen on is not assigned to this host.
-    pub lacks_listen_address: bool,
+    #[serde(rename = "lacks_listen_address")]
+    pub is_listen_address_missing: bool,
     /// The hard limit on open files for a login session, and for the running node.
     pub nofile: u64,
     pub nofile_of_node: Option<u64>,

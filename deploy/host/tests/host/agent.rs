@@ -79,7 +79,7 @@ fn host_is_set_up_without_cron_if_the_inventory_or_cron_forbids_it() {
     host.add_tool("crontab", &format!("echo '{denial}' >&2; exit 1"));
     // No machine has this address, because it is reserved for documentation.
     let probe = serve.ask(RunProbe { listen: [192, 0, 2, 77].into(), ports: Vec::new(), syncs: 0 });
-    assert!(probe.is_denied_by_cron && probe.lacks_listen_address, "{probe:?}");
+    assert!(probe.is_denied_by_cron && probe.is_listen_address_missing, "{probe:?}");
     assert_eq!(serve.ask(SetUp(host.setup())), Boot::None);
     cron.wait().unwrap();
 }

@@ -48,7 +48,7 @@ impl Trust {
 
     /// Returns true if none of the trusted CAs signed the chain. The chain must be valid at time
     /// `at`.
-    pub(super) fn lacks_issuer_of(&self, chain: &Chain, at: SystemTime) -> bool {
+    pub(super) fn is_unknown_issuer(&self, chain: &Chain, at: SystemTime) -> bool {
         use CertificateError::{BadSignature, UnknownIssuer};
         let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` already parsed it");
         let at = UnixTime::since_unix_epoch(at.duration_since(UNIX_EPOCH).unwrap_or_default());

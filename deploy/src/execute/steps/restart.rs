@@ -108,7 +108,7 @@ async fn restart_unconfirmed_and_wait(
     plan: &HostPlan,
 ) -> Result<(), FailedRestart> {
     let before = cluster_state::read_some(run.fleet, |host| host.id == plan.id).await;
-    let lacked_memory = before.statuses().any(NodeStatus::lacks_memory);
+    let was_at_memory_limit = before.statuses().any(NodeStatus::is_memory_full);
     if let Err(error) = start_stop::start(run, member, plan).await {
         return Err(FailedRestart { node: Restarted::after(&error), error });
     }
@@ -129,8 +129,8 @@ async fn restart_unconfirmed_and_wait(
     // A node that was already at its memory limit must not be rolled back for that, or a full
     // cluster could never be upgraded.
     if let Some(own) = statuses.iter().find(|status| status.id == plan.id)
-        && own.lacks_memory()
-        && !lacked_memory
+        && own.is_memory_full()
+        && !was_at_memory_limit
     {
         return Err(FailedRestart {
             node: Restarted::NotHealthy,
@@ -233,7 +233,7 @@ pub(crate) async fn confirm_deployment(
     let is_unconfirmed =
         |id| run.plan.hosts.iter().any(|it| it.id == id && it.steps.contains(&Step::Confirm));
     let state = cluster_state::read(run.fleet).await;
-    let nodes_without_memory = || state.statuses().filter(|status| status.lacks_memory());
+    let nodes_without_memory = || state.statuses().filter(|status| status.is_memory_full());
     if let Some(own) = nodes_without_memory().find(|status| status.id == plan.id)
         && nodes_without_memory().all(|status| is_unconfirmed(status.id))
     {

@@ -55,7 +55,7 @@ pub(super) async fn wait(
         let problem = match report::read_through_ssh(member).await? {
             Report::Stopped => return Err(exited(member).await),
             Report::Silent => Some("it is not responding".to_owned()),
-            Report::Running(status) if status.lacks_prometheus() => {
+            Report::Running(status) if status.is_prometheus_missing() => {
                 return Err(failed().because("Prometheus is not installed on its host").hint(
                     message!(
                         Verb::Check.on(name),

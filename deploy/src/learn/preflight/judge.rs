@@ -243,7 +243,7 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
 pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
     let role = host.role();
     let (mut failures, mut usable) = (Vec::new(), Vec::new());
-    if probe.lacks_listen_address {
+    if probe.is_listen_address_missing {
         failures.push(fail(format!(
             "the host does not have the address {}: fix or remove `listen` in the inventory",
             host.listen
@@ -462,7 +462,7 @@ mod tests {
             |it| it.probe.lowest_port = 6380,
             &[("ports", Fail, "client_port to 6380 or higher")],
         );
-        check(|it| it.probe.lacks_listen_address = true, &[("ports", Fail, "`listen`")]);
+        check(|it| it.probe.is_listen_address_missing = true, &[("ports", Fail, "`listen`")]);
         let disk = |free_bytes, free_inodes| Some(Disk { free_bytes, free_inodes });
         check(|it| it.facts.data_disk = disk(1 << 30, 9_999), &[("disk", Warn, "that disk soon")]);
         check(|it| it.facts.data_disk = disk(9 << 30, 5), &[("disk", Fail, "5 inodes")]);

@@ -264,8 +264,8 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
-    let lacks_line_break = fs::read(path)?.last().is_some_and(|last| *last != b'\n');
-    file.write_all(format!("{}{line}\n", if lacks_line_break { "\n" } else { "" }).as_bytes())
+    let needs_newline = fs::read(path)?.last().is_some_and(|last| *last != b'\n');
+    file.write_all(format!("{}{line}\n", if needs_newline { "\n" } else { "" }).as_bytes())
 }
 
 /// Returns the lines in `file` that match `host`. Only `ssh-keygen -F` can find hashed names, but

@@ -172,7 +172,8 @@ impl Client {
         let is_idle = self.requests.is_empty() && self.chunk.is_none();
         // A client that timed out may send newer writes on another connection. Drop its old
         // commands, which would otherwise run once a node is serving again or a dry run completes.
-        let is_too_late = (self.abandonment.has_timed_out() && self.lacks_node(&shared.nodes))
+        let is_too_late = (self.abandonment.has_timed_out()
+            && self.has_no_serving_node(&shared.nodes))
             || (rule!(HangUpVoidsPostponedChunk, is_postponed)
                 && self.abandonment.has_left_while_waiting());
         if self.phase == Phase::Draining && (is_blocked || is_idle || is_too_late) {
@@ -461,10 +462,10 @@ impl Client {
 
     /// Whether [`Client::tick`] has something to do.
     pub(crate) fn needs_tick(&self, nodes: &Nodes) -> bool {
-        self.lacks_node(nodes) || self.is_left_behind(nodes)
+        self.has_no_serving_node(nodes) || self.is_left_behind(nodes)
     }
 
-    fn lacks_node(&self, nodes: &Nodes) -> bool {
+    fn has_no_serving_node(&self, nodes: &Nodes) -> bool {
         self.is_searching() || self.link.as_ref().is_some_and(|link| !nodes.serves(link.node))
     }
 

@@ -367,8 +367,8 @@ impl State {
     }
 
     pub(crate) fn can_move(&self) -> bool {
-        let lacks_position = self.is_subscriber() && self.position.is_none();
-        let is_unknown = self.is_muted || self.is_uncertain || lacks_position;
+        let has_no_position = self.is_subscriber() && self.position.is_none();
+        let is_unknown = self.is_muted || self.is_uncertain || has_no_position;
         !(self.is_monitor || self.takes_part_in_redirect() || is_unknown)
     }
 

@@ -13,15 +13,15 @@ use crate::proposer::Proposer;
 impl Replica {
     pub(super) fn dispatch(&mut self, from: NodeId, message: Message) {
         // For a request that carries a ballot: that ballot, and the first slot that the sender may
-        // be missing (`sender_lacks`).
+        // be missing (`sender_first_missing`).
         let ballot = match &message {
             Message::Prepare { ballot, from_slot, .. } => Some((*ballot, *from_slot)),
             Message::Accept { ballot, chosen_below, .. } => Some((*ballot, *chosen_below)),
             Message::Confirm { ballot, .. } => Some((*ballot, self.learner.first_unchosen)),
             _ => None,
         };
-        if let Some((ballot, sender_lacks)) = ballot {
-            if self.reject_other_configuration(from, ballot, sender_lacks) {
+        if let Some((ballot, sender_first_missing)) = ballot {
+            if self.reject_other_configuration(from, ballot, sender_first_missing) {
                 return;
             }
             self.observe_ballot(ballot);

@@ -220,8 +220,8 @@ impl Replica {
         }
         let first_unchosen = peer.first_unchosen;
         let slots = self.learner.first_unchosen.0.saturating_sub(first_unchosen.0);
-        let lacks_few = slots <= self.settings.limits.window_slots;
-        if !lacks_few && !self.fits_one_message(first_unchosen) {
+        let is_nearly_caught_up = slots <= self.settings.limits.window_slots;
+        if !is_nearly_caught_up && !self.fits_one_message(first_unchosen) {
             return Err(TransferRejection::Behind { to, slots });
         }
         if !peer.heartbeat.quorum_connected {
@@ -246,10 +246,10 @@ impl Replica {
     /// fewest missing slots. Previous leaders that resigned for being slow rank last.
     fn best_successor(&self) -> Option<NodeId> {
         let able = self.configuration.voters().filter_map(|node| {
-            let lacks = self.could_lead(node).ok()?;
+            let lag_slots = self.could_lead(node).ok()?;
             let heartbeat = &self.election.peers.get(&node)?.heartbeat;
             let rank = (heartbeat.pace != Pace::Resigned, heartbeat.priority);
-            Some((rank, std::cmp::Reverse(lacks), node))
+            Some((rank, std::cmp::Reverse(lag_slots), node))
         });
         able.max().map(|(_, _, node)| node)
     }
@@ -358,9 +358,9 @@ impl Replica {
         let is_missing = |slot: &Slot| self.acceptor.entry(*slot).is_none();
         let slots = self.learner.first_unchosen.until(first_unchosen);
         // Stop counting at the limit, because a removed member could send an arbitrary slot number.
-        let lacks_few =
+        let is_nearly_caught_up =
             slots.filter(is_missing).nth(self.settings.limits.window_slots as usize).is_none();
-        let could_lead = self.is_voter() && self.election.health.can_accept && lacks_few;
+        let could_lead = self.is_voter() && self.election.health.can_accept && is_nearly_caught_up;
         let has_ballot = self.proposer.ballot().is_some();
         if could_lead && self.acceptor.promised <= ballot && !has_ballot {
             rule!(RequestedLeaderStays, self.election.accept_own_pace());

@@ -167,7 +167,7 @@ impl Replica {
     /// lease length. It then steps down, because it probably cannot get entries chosen either, and
     /// the few grants that it still receives block an election. The timeout cannot be shorter,
     /// because a node may withhold new grants for one lease length after a restart.
-    pub(super) fn lacks_grants(&mut self) -> bool {
+    pub(super) fn is_lease_overdue(&mut self) -> bool {
         if !self.asks_grants() {
             self.leases.holder.extend_deadlines(u64::MAX, self.now.mono_us);
         }

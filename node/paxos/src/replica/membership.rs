@@ -186,11 +186,11 @@ impl Replica {
     /// In the latter case, it may have dropped its store to load a snapshot from an earlier leader.
     fn waits_for_snapshot(&self, node: NodeId) -> bool {
         let Some(peer) = self.election.peers.get(&node) else { return false };
-        let lacks_trimmed = peer.first_unchosen.max(Slot::FIRST) < self.first_available();
+        let needs_trimmed_slots = peer.first_unchosen.max(Slot::FIRST) < self.first_available();
         let reached = peer.heartbeat.connected.iter().chain([&node]);
         let reached = reached.filter(|other| self.configuration.is_voter(**other)).count();
         let reaches_quorum = reached >= self.configuration.quorum_size();
-        lacks_trimmed || reaches_quorum && !peer.heartbeat.quorum_connected
+        needs_trimmed_slots || reaches_quorum && !peer.heartbeat.quorum_connected
     }
 
     pub(super) fn propose_configuration(&mut self) {
@@ -290,7 +290,7 @@ impl Replica {
         &mut self,
         from: NodeId,
         ballot: Ballot,
-        sender_lacks: Slot,
+        sender_first_missing: Slot,
     ) -> bool {
         let known = self.configuration.number;
         if from == self.settings.id {
@@ -303,7 +303,7 @@ impl Replica {
         }
         if rule!(ConfigurationOutranksRound, ballot.configuration < known) {
             self.reject(from, ballot);
-            self.election.peer_or_new(from).asks_from(sender_lacks.max(Slot::FIRST));
+            self.election.peer_or_new(from).asks_from(sender_first_missing.max(Slot::FIRST));
             self.send_missing(from);
             return true;
         }
@@ -324,8 +324,8 @@ impl Replica {
         let follows_stale = self.leader().is_none()
             && heartbeat.happy_with.is_some()
             && is_stale(heartbeat.promised);
-        let lacks_it = heartbeat.first_unchosen <= self.configuration.slot;
-        if (leads_stale || follows_stale) && lacks_it {
+        let is_missing_configuration = heartbeat.first_unchosen <= self.configuration.slot;
+        if (leads_stale || follows_stale) && is_missing_configuration {
             heartbeat.happy_with = None;
             self.election.peer_or_new(from).first_unchosen = heartbeat.first_unchosen;
             self.send_missing(from);

@@ -73,7 +73,7 @@ impl Replica {
     /// True if the leader should propose only requests that free disk space. That is the case if
     /// its own disk is nearly full, or if it cannot form a quorum without nodes whose disks are
     /// nearly full. Requests that add data might never be chosen, and would block all later ones.
-    pub fn lacks_space(&self, now: Now) -> bool {
+    pub fn is_low_on_space(&self, now: Now) -> bool {
         self.election.health.disk_full
             || self.election.needs_full_disks(now.mono_us, &self.configuration)
     }
@@ -165,7 +165,7 @@ impl Replica {
 
     /// True if this node could not apply `slot` yet, because it is missing the entry for a lower
     /// slot.
-    pub fn lacks_below(&self, slot: Slot) -> bool {
+    pub fn has_gap_below(&self, slot: Slot) -> bool {
         let first_unchosen = self.learner.first_unchosen;
         slot > first_unchosen && self.acceptor.entry(first_unchosen).is_none()
     }
@@ -232,7 +232,7 @@ impl Replica {
 
     /// True if the store needs trimmed slots, because a snapshot or part of the journal was lost.
     /// Only a peer can supply them.
-    pub fn lacks_trimmed(&self) -> bool {
+    pub fn needs_trimmed_slots(&self) -> bool {
         self.learner.first_unchosen < self.first_available()
     }
 

@@ -67,7 +67,7 @@ impl Replica {
         let leading = self.proposer.leading();
         let is_stalled =
             leading.is_some_and(|leading| leading.is_stalled(self.now.mono_us, stalled_us));
-        let stalled = rule!(StalledLeaderStepsDown, is_stalled) || self.lacks_grants();
+        let stalled = rule!(StalledLeaderStepsDown, is_stalled) || self.is_lease_overdue();
         let bound = self.candidacy_must_wait() || self.has_to_learn_first();
         match self.election.decide(
             self.now.mono_us,
@@ -211,7 +211,7 @@ impl Replica {
                 && first_unchosen >= self.acceptor.first_kept
                 && first_unchosen > self.configuration.slot,
             full: match leading {
-                Some(_) => self.lacks_space(self.now),
+                Some(_) => self.is_low_on_space(self.now),
                 None => self.election.health.disk_full,
             },
             wall_ms: self.now.wall_ms,

@@ -240,7 +240,7 @@ impl Cluster {
         let mut output = Output::default();
         let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
         let Configuration { number, slot, .. } = *replica.configuration();
-        let lacks_slots = replica.first_unchosen() <= slot;
+        let is_missing_slots = replica.first_unchosen() <= slot;
         node.process = Some(Process {
             checkpoint: replica.checkpoint(),
             replica,
@@ -253,7 +253,7 @@ impl Cluster {
         // A node that knows a configuration must also know all chosen entries up to that
         // configuration's slot. Otherwise it could never lead: it would have to fill the missing
         // slots, where ballots of the new configuration are not valid.
-        if lacks_slots && !self.torn.contains(&id) {
+        if is_missing_slots && !self.torn.contains(&id) {
             self.checker
                 .fail(format!("{id} knows configuration {number}, but not all slots below it"));
         }

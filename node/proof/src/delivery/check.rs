@@ -154,15 +154,15 @@ impl Record {
             {
                 continue;
             }
-            let lacks = || format!("subscriber {number} missed message {message}");
+            let missed = || format!("subscriber {number} missed message {message}");
             if request.is_done() && request.ended_ns < self.publishes[newest].request.invoked_ns {
                 return Err(Wrong(format!(
                     "a subscriber has a gap: {}, but got {newest}",
-                    lacks()
+                    missed()
                 )));
             }
             if subscriber.is_connected && (request.is_done() || receivers[message] > 0) {
-                return Err(Overdue(format!("a connected subscriber has a gap: {}", lacks())));
+                return Err(Overdue(format!("a connected subscriber has a gap: {}", missed())));
             }
         }
         Ok(())

@@ -83,8 +83,9 @@ impl Ring {
     }
 
     pub(super) fn push(&mut self, message: Publication) {
-        let Publication { topic, channel, payload, lacks_payload, .. } = message;
-        let keeps_payload = !lacks_payload && payload.len() <= self.bytes_max / PAYLOAD_DIVISOR;
+        let Publication { topic, channel, payload, is_payload_dropped, .. } = message;
+        let keeps_payload =
+            !is_payload_dropped && payload.len() <= self.bytes_max / PAYLOAD_DIVISOR;
         let payload = keeps_payload.then_some(payload);
         let message = KeptMessage { position: self.end, topic, channel, payload };
         self.end = behind(self.end);

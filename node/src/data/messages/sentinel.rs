@@ -25,7 +25,7 @@ pub(super) fn switch_master(text: &str) -> Publication {
         payload,
         patterns: vec![PATTERN.into()],
         is_heard: true,
-        lacks_payload: false,
+        is_payload_dropped: false,
     }
 }
 

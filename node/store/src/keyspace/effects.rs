@@ -54,7 +54,7 @@ pub struct Publication {
     /// that are being rerouted to another node.
     pub is_heard: bool,
     /// Whether `payload` was dropped because the message had no subscribers and was too long.
-    pub lacks_payload: bool,
+    pub is_payload_dropped: bool,
 }
 
 #[derive(Clone, Default)]

@@ -169,8 +169,8 @@ impl Store {
             self.keyspace.effects.has_lost_unheard = true;
             return;
         }
-        let lacks_payload = *bytes + payload.len() > UNHEARD_BYTES_MAX / 2;
-        let payload = if lacks_payload { b"" } else { payload };
+        let is_payload_dropped = *bytes + payload.len() > UNHEARD_BYTES_MAX / 2;
+        let payload = if is_payload_dropped { b"" } else { payload };
         *bytes += payload.len();
         self.keyspace.publish_event(Publication {
             topic,
@@ -178,7 +178,7 @@ impl Store {
             payload: payload.into(),
             patterns: Vec::new(),
             is_heard: false,
-            lacks_payload,
+            is_payload_dropped,
         });
     }
 

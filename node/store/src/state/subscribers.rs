@@ -92,7 +92,7 @@ pub(crate) fn publication(
         payload: payload.into(),
         patterns,
         is_heard: true,
-        lacks_payload: false,
+        is_payload_dropped: false,
     };
     Ok(Some((message, count)))
 }

@@ -331,7 +331,8 @@ impl Node {
 
     fn take_messages(&mut self, results: &mut Results) {
         for message in self.store.take_messages() {
-            let kind = [message.topic as u8, message.is_heard.into(), message.lacks_payload.into()];
+            let kind =
+                [message.topic as u8, message.is_heard.into(), message.is_payload_dropped.into()];
             results.message_count += 1;
             results.messages.push(&kind);
             for word in [message.channel, message.payload].into_iter().chain(message.patterns) {

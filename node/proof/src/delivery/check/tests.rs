@@ -157,7 +157,7 @@ fn subscribers_agree_on_messages_with_unknown_outcomes() {
 }
 
 #[test]
-fn subscriber_that_lacks_the_last_message_must_be_disconnected() {
+fn subscriber_missing_the_last_message_must_be_disconnected() {
     for last in [Done(2), Unknown] {
         let mut record = published(&[Done(2), last], &[&[0], &[0, 1]]);
         assert_eq!(verdict(&record), "ok");

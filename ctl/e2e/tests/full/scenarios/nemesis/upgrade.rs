@@ -290,10 +290,10 @@ impl Cluster {
         self.new_ctl(&format!("stop -n {node}")).expect(0);
         for other in NODES.into_iter().filter(|other| *other != node) {
             // The stopped node may have accepted some slots that were not chosen yet.
-            let lacked = self.status(other).highest_known_slot + 100;
+            let missing_slot = self.status(other).highest_known_slot + 100;
             until("a trimmed log", || {
                 self.site.lab.output(other, SNAPSHOT).unwrap();
-                self.status(other).first_kept_slot > lacked
+                self.status(other).first_kept_slot > missing_slot
             });
         }
         self.start_nodes(&format!("start -n {node}"));
