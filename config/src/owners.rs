@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Linux's limit on the number of symlinks followed in one path.
-const LINKS_MAX: usize = 40;
+const SYMLINKS_MAX: usize = 40;
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 const STICKY: u32 = 0o1000;
 
@@ -38,7 +38,7 @@ pub fn is_of_root(path: &Path) -> bool {
 /// Returns `None` if a component of the path does not exist.
 fn walk(path: &Path) -> Option<Result<(), (PathBuf, Obstacle)>> {
     let parts = |path: &Path| Vec::from_iter(path.iter().rev().map(PathBuf::from));
-    let (mut above, mut left, mut links) = (PathBuf::from("/"), parts(path), 0);
+    let (mut above, mut left, mut symlinks) = (PathBuf::from("/"), parts(path), 0);
     while let Some(part) = left.pop() {
         let directory = above.metadata().ok()?;
         let is_shared = directory.mode() & WRITABLE_BY_OTHERS != 0;
@@ -49,9 +49,9 @@ fn walk(path: &Path) -> Option<Result<(), (PathBuf, Obstacle)>> {
         let place = above.join(part);
         let found = place.symlink_metadata().ok()?;
         match found.uid() {
-            0 if links == LINKS_MAX => return None,
+            0 if symlinks == SYMLINKS_MAX => return None,
             0 if found.is_symlink() => {
-                links += 1;
+                symlinks += 1;
                 left.extend(parts(&fs::read_link(&place).ok()?));
             }
             0 => above = place,

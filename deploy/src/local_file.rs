@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_behind_a_link_is_replaced_and_keeps_its_owner_and_mode() {
+    fn symlink_target_is_replaced_and_keeps_its_owner_and_mode() {
         let directory = tempfile::tempdir().unwrap();
         let [link, file] = ["link", "file"].map(|name| directory.path().join(name));
         symlink("file", &link).unwrap();

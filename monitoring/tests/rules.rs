@@ -213,7 +213,7 @@ fn promtool_accepts_a_rendered_directory() {
 /// Every node serves the runbook, so the link must not point to the node that is down.
 #[test]
 #[ignore = "needs promtool"]
-fn alert_about_a_dead_node_links_to_the_runbook_at_a_running_node() {
+fn alert_about_a_dead_node_links_to_the_runbook_on_a_running_node() {
     let dir = tempfile::tempdir().unwrap();
     let [prometheus, grafana] = [9090, 3000].map(|port| ([127, 0, 0, 1], port).into());
     let settings =

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use config::{Listen, NodeConfig, PeerSecurity};
 use node::disk::identity::{self, Identity};
 use node::peers::{
-    LinkEvent, LinkEvents, LinkLimits, LinkSettings, Links, Remembered, Sent, reserve_port,
+    ConnectionLimits, ConnectionSettings, PeerConnections, PeerEvent, PeerEvents, Remembered, Sent,
+    reserve_port,
 };
 use node::wire::{Frame, Versions};
 use paxos::{Ballot, BatchId, Configuration, Member, Message, NodeId, Slot, Value};
@@ -56,7 +57,7 @@ fn measure(security: PeerSecurity, len: usize, window: u64, host: u8) -> f64 {
     let [one, two] = &nodes;
     std::thread::scope(|threads| {
         threads.spawn(|| run(two, &configuration, security, reply_to_accepts));
-        let ask = async |links, events| ask(links, events, len, window).await;
+        let ask = async |connections, events| ask(connections, events, len, window).await;
         run(one, &configuration, security, ask)
     })
 }
@@ -66,16 +67,16 @@ fn run<T>(
     (identity, config): &(Identity, NodeConfig),
     configuration: &Configuration,
     security: PeerSecurity,
-    task: impl AsyncFnOnce(Links, LinkEvents) -> T,
+    task: impl AsyncFnOnce(PeerConnections, PeerEvents) -> T,
 ) -> T {
     let process =
         identity::next_process(&config.data_dir, identity.owner()).expect("next process number");
     identity::count_process(&config.data_dir, identity.owner(), &process)
         .expect("record the start");
-    let settings = LinkSettings {
+    let settings = ConnectionSettings {
         listen: config.listen.peer,
         security,
-        limits: LinkLimits::for_window(16 << 20),
+        limits: ConnectionLimits::for_window(16 << 20),
         remembered: Remembered::default(),
         peer_disks: Vec::new(),
         store_version_newest: 1,
@@ -84,15 +85,15 @@ fn run<T>(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     tokio::task::LocalSet::new().block_on(&runtime.expect("runtime"), async {
         let port = reserve_port(settings.listen, security).expect("reserve the port");
-        let links = Links::start(port, identity, process, configuration, settings);
-        let (links, events) = links.expect("start peer connections");
-        task(links, events).await
+        let connections = PeerConnections::start(port, identity, process, configuration, settings);
+        let (connections, events) = connections.expect("start peer connections");
+        task(connections, events).await
     })
 }
 
-async fn ask(links: Links, mut events: LinkEvents, len: usize, window: u64) -> f64 {
+async fn ask(connections: PeerConnections, mut events: PeerEvents, len: usize, window: u64) -> f64 {
     let to = NodeId(2);
-    while events.recv().await != Some(LinkEvent::Connected(to)) {}
+    while events.recv().await != Some(PeerEvent::Connected(to)) {}
     let payload = bytes::Bytes::from(vec![7; len]);
     let accept = |slot| {
         let id = BatchId { incarnation: 1, counter: slot };
@@ -104,34 +105,34 @@ async fn ask(links: Links, mut events: LinkEvents, len: usize, window: u64) -> f
     while start.elapsed() < EACH {
         while sent - reply_count < window {
             sent += 1;
-            assert_eq!(links.send(to, &accept(sent)), Sent::Queued);
+            assert_eq!(connections.send(to, &accept(sent)), Sent::Queued);
         }
-        links.flush();
-        let Some(LinkEvent::Received { frames, .. }) = events.recv().await else { continue };
+        connections.flush();
+        let Some(PeerEvent::Received { frames, .. }) = events.recv().await else { continue };
         reply_count += frames.len() as u64;
     }
     let rate = reply_count as f64 / start.elapsed().as_secs_f64();
-    links.close().await;
+    connections.close().await;
     rate
 }
 
-async fn reply_to_accepts(links: Links, mut events: LinkEvents) {
+async fn reply_to_accepts(connections: PeerConnections, mut events: PeerEvents) {
     while let Some(event) = events.recv().await {
         let (from, frames) = match event {
-            LinkEvent::Disconnected(_) => break,
-            LinkEvent::Connected(_) | LinkEvent::Restarted(_) => continue,
-            LinkEvent::Received { from, frames } => (from, frames),
+            PeerEvent::Disconnected(_) => break,
+            PeerEvent::Connected(_) | PeerEvent::Restarted(_) => continue,
+            PeerEvent::Received { from, frames } => (from, frames),
         };
         for frame in frames {
             let Frame::Paxos(Message::Accept { ballot, slot, .. }) = frame else { continue };
             let accepted = Message::Accepted { ballot, slot, first_unchosen: slot };
             // Each direction has its own connection. The one back to the sender may open slightly
             // later, so retry.
-            while links.send(from, &accepted) == Sent::Unconnected {
+            while connections.send(from, &accepted) == Sent::Unconnected {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
-        links.flush();
+        connections.flush();
     }
-    links.close().await;
+    connections.close().await;
 }

@@ -48,7 +48,7 @@ use crate::os::clock;
 use crate::os::memory::MemoryGuard;
 use crate::os::tick_timer::TickTimer;
 use crate::os::watchdog::Watchdog;
-use crate::peers::{LinkEvent, LinkEvents, Links};
+use crate::peers::{PeerConnections, PeerEvent, PeerEvents};
 use crate::scrub::Scrubber;
 use crate::snapshot::Snapshots;
 use crate::status::http::ScrapeFrom;
@@ -74,7 +74,7 @@ pub struct ConsensusThread {
     /// The message from the data thread. Empty between iterations; kept only to reuse its
     /// allocation.
     from_data: ToConsensus,
-    links: Links,
+    connections: PeerConnections,
     log_writer: LogWriter,
     log_reader: LogReader,
     disk_full_policy: DiskFullPolicy,
@@ -101,7 +101,7 @@ impl ConsensusThread {
     pub fn new(
         setup: Setup,
         consensus: Consensus,
-        links: Links,
+        connections: PeerConnections,
         log_writer: LogWriter,
         log_reader: LogReader,
         snapshots: Snapshots,
@@ -114,7 +114,7 @@ impl ConsensusThread {
             metrics: Arc::clone(&setup.latest_status.metrics),
             setup,
             from_data: ToConsensus::default(),
-            links,
+            connections,
             disk_full_policy: DiskFullPolicy::default(),
             snapshots,
             membership,
@@ -134,17 +134,17 @@ impl ConsensusThread {
         thread
     }
 
-    fn on_link(&mut self, event: LinkEvent) {
+    fn on_connection_event(&mut self, event: PeerEvent) {
         match event {
-            LinkEvent::Connected(peer) => {
-                let introduction = self.links.introduction(peer);
+            PeerEvent::Connected(peer) => {
+                let introduction = self.connections.introduction(peer);
                 self.consensus.replica.introduced(peer, introduction.store_version_newest);
                 self.consensus.told_time(introduction.log_time);
                 self.consensus.connected(clock::now(), peer);
             }
-            LinkEvent::Disconnected(peer) => self.consensus.disconnected(clock::now(), peer),
-            LinkEvent::Restarted(peer) => self.consensus.divergence.forget(peer),
-            LinkEvent::Received { from, frames } => {
+            PeerEvent::Disconnected(peer) => self.consensus.disconnected(clock::now(), peer),
+            PeerEvent::Restarted(peer) => self.consensus.divergence.forget(peer),
+            PeerEvent::Received { from, frames } => {
                 for frame in frames {
                     self.on_frame(from, frame);
                 }
@@ -169,7 +169,13 @@ impl ConsensusThread {
                 }
             }
             Frame::Snapshot(message) => {
-                self.snapshots.received(now, from, message, &self.consensus.replica, &self.links);
+                self.snapshots.received(
+                    now,
+                    from,
+                    message,
+                    &self.consensus.replica,
+                    &self.connections,
+                );
             }
             Frame::States(states) => {
                 self.consensus.receive_states(from, states);
@@ -187,7 +193,7 @@ impl ConsensusThread {
         let states = self.consensus.take_unsent_states();
         let members = self.consensus.configuration().members.keys();
         for peer in members.filter(|id| !states.is_empty() && **id != self.setup.identity.id) {
-            self.links.send_states(*peer, &states);
+            self.connections.send_states(*peer, &states);
         }
     }
 
@@ -212,9 +218,9 @@ impl ConsensusThread {
         self.consensus.evict();
         let journal_bytes = self.log_writer.state.written_bytes.load(Relaxed);
         self.setup.scrubber.tick(now, &mut self.snapshots, &self.consensus.replica);
-        let (stale, links) = (self.links.take_stale_peers(), &self.links);
-        self.snapshots.note_peers(&self.consensus, stale, |peer| links.is_connected(peer));
-        self.snapshots.tick(now, &mut self.consensus, &self.links, journal_bytes);
+        let (stale, connections) = (self.connections.take_stale_peers(), &self.connections);
+        self.snapshots.note_peers(&self.consensus, stale, |peer| connections.is_connected(peer));
+        self.snapshots.tick(now, &mut self.consensus, &self.connections, journal_bytes);
         if now.mono_us >= self.tracker.next_publish_us {
             self.publish(now);
         }
@@ -240,14 +246,14 @@ impl ConsensusThread {
     /// failed. Returns `Continue(true)` if the next iteration must run immediately.
     fn iterate(
         &mut self,
-        link_events: &mut LinkEvents,
+        connection_events: &mut PeerEvents,
         tick_timer: &mut TickTimer,
         effects: &mut Effects,
     ) -> ControlFlow<Result<()>, bool> {
         // Process all received messages first, because the tick below checks timeouts. Otherwise a
         // node resuming from a pause would conclude that its peers had been silent (PITFALLS 104).
-        while let Some(event) = link_events.try_recv() {
-            self.on_link(event);
+        while let Some(event) = connection_events.try_recv() {
+            self.on_connection_event(event);
         }
         self.setup.mailboxes.to_consensus().move_to(&mut self.from_data);
         let now = clock::now();
@@ -284,9 +290,9 @@ impl ConsensusThread {
         // Leased reads rely on this order: first the data thread, then the peers (`exchange.rs`).
         self.consensus.to_data.move_to(&mut self.setup.mailboxes.to_data());
         for envelope in effects.sends.drain(..) {
-            self.links.send(envelope.to, &envelope.message);
+            self.connections.send(envelope.to, &envelope.message);
         }
-        self.links.flush();
+        self.connections.flush();
         self.append(now, effects);
         // Wake the data thread last, because it could take the CPU core that the sync thread needs.
         if std::mem::take(&mut effects.wakes_data) {
@@ -297,7 +303,7 @@ impl ConsensusThread {
             self.log_reader.begin(read);
         }
         for peer in effects.snapshot_for.drain(..) {
-            self.snapshots.wanted(now, peer, &self.consensus.replica, &self.links);
+            self.snapshots.wanted(now, peer, &self.consensus.replica, &self.connections);
         }
         let mut status_is_old = self.consensus.to_data.consensus_status.service != previous_service;
         for note in effects.notes.drain(..) {
@@ -325,7 +331,7 @@ impl ConsensusThread {
         self.follow_configuration(now);
         let state =
             self.consensus.divergence.newest_own().filter(|_| self.consensus.replay.has_passed());
-        self.links.note_state(self.consensus.measured_time(), state);
+        self.connections.note_state(self.consensus.measured_time(), state);
         if status_is_old {
             self.publish(now);
         }
@@ -344,7 +350,7 @@ impl ConsensusThread {
         let status = self.status(now);
         let own_lag_slots = status.largest_lag_slots.filter(|_| status.leader == Some(status.id));
         if let Some(stats) = self.stats.take_due(now.mono_us, own_lag_slots) {
-            self.links.send_stats(stats);
+            self.connections.send_stats(stats);
         }
         self.tracker.next_publish_us = now.mono_us + PUBLISH_US;
         self.setup.latest_status.store(status);
@@ -355,7 +361,7 @@ impl ConsensusThread {
 /// unless the node was asked to stop or was removed from the cluster.
 pub async fn run(
     mut thread: ConsensusThread,
-    mut link_events: LinkEvents,
+    mut connection_events: PeerEvents,
     mut admin: mpsc::Receiver<AdminRequest>,
 ) -> Result<()> {
     let mut tick_timer = TickTimer::new().context("cannot create the event loop's timer")?;
@@ -368,7 +374,7 @@ pub async fn run(
         let tick_due_us = tick_timer.due_us();
         tokio::select! {
             biased;
-            Some(event) = link_events.recv() => thread.on_link(event),
+            Some(event) = connection_events.recv() => thread.on_connection_event(event),
             () = wake.notified() => {}
             () = tick_timer.expired() => {}
             Some(request) = admin.recv() => thread.administer(request),
@@ -376,7 +382,7 @@ pub async fn run(
             () = std::future::ready(()), if more => {}
         }
         thread.note_wake_up(tick_due_us);
-        match thread.iterate(&mut link_events, &mut tick_timer, &mut effects) {
+        match thread.iterate(&mut connection_events, &mut tick_timer, &mut effects) {
             ControlFlow::Break(ended) => break ended,
             ControlFlow::Continue(has_more) => more = has_more,
         }

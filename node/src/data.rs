@@ -145,7 +145,7 @@ pub struct Data {
     /// that is, if the command is part of a pipeline.
     pub has_more_input: bool,
     /// Slot of the last write that a gateway sent through this node.
-    last_link_write_slot: u64,
+    last_upstream_write_slot: u64,
     first_unapplied: Slot,
     has_dropped_store: bool,
     batches: Batches,
@@ -190,7 +190,7 @@ impl Data {
             consensus_status: ConsensusStatus::default(),
             profile: Profile::default(),
             has_more_input: false,
-            last_link_write_slot: 0,
+            last_upstream_write_slot: 0,
             first_unapplied: below,
             has_dropped_store: false,
             batches: Batches::default(),
@@ -252,7 +252,11 @@ impl Data {
     /// Returns an upper bound on the slot of this client's last write. A gateway's client may have
     /// sent that write over a shared upstream connection.
     pub fn last_write_slot(&self, client: &Client) -> u64 {
-        if client.connection.is_link() { self.last_link_write_slot } else { client.last_write_slot }
+        if client.connection.is_upstream() {
+            self.last_upstream_write_slot
+        } else {
+            client.last_write_slot
+        }
     }
 
     pub fn is_blocked(&self, id: ClientId) -> bool {

@@ -12,12 +12,12 @@
 //! disk is stale must stop (`fence.rs`).
 //!
 //! Guarantees for the event loop:
-//! - [`Links::send`] never blocks. If the peer's send buffer is full, the message is dropped; the
-//!   protocol resends lost messages that are still needed. Each peer has its own buffers, so a slow
-//!   peer does not affect the others.
-//! - [`LinkEvent::Connected`] means that messages can be sent from now on. Earlier ones may have
+//! - [`PeerConnections::send`] never blocks. If the peer's send buffer is full, the message is
+//!   dropped; the protocol resends lost messages that are still needed. Each peer has its own
+//!   buffers, so a slow peer does not affect the others.
+//! - [`PeerEvent::Connected`] means that messages can be sent from now on. Earlier ones may have
 //!   been lost. The event can be repeated while the peer is connected.
-//! - [`LinkEvent::Disconnected`] arrives immediately if the peer's process is killed, and within
+//! - [`PeerEvent::Disconnected`] arrives immediately if the peer's process is killed, and within
 //!   about two seconds if its host loses power (PITFALLS 85).
 //! - Messages on the same lane arrive in order. Messages on the other lane may overtake them.
 
@@ -67,7 +67,7 @@ pub use self::admission::{KnownPeer, admit};
 pub use self::counters::PeerCounters;
 pub use self::disk_history::{DiskHistory, for_journal};
 pub use self::error::OlderCopy;
-pub use self::events::{LinkEvent, LinkEvents};
+pub use self::events::{PeerEvent, PeerEvents};
 pub use self::fence::{Fence, WITNESS_WAIT_US};
 pub use self::lane::Introduction;
 pub use self::members::check_own;
@@ -83,10 +83,10 @@ pub enum Sent {
 }
 
 #[derive(Clone, Debug)]
-pub struct LinkSettings {
+pub struct ConnectionSettings {
     pub listen: SocketAddr,
     pub security: PeerSecurity,
-    pub limits: LinkLimits,
+    pub limits: ConnectionLimits,
     /// This node's highest promise and last log slot at process startup.
     pub remembered: Remembered,
     /// The peer disk records recovered from this node's journal.
@@ -97,7 +97,7 @@ pub struct LinkSettings {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct LinkLimits {
+pub struct ConnectionLimits {
     /// Maximum number of bytes queued per peer on the control lane. A single frame may exceed it.
     pub control_bytes_max: usize,
     /// Like `control_bytes_max`, for the bulk lane.
@@ -113,10 +113,10 @@ pub struct LinkLimits {
     pub retry_max: Duration,
 }
 
-impl LinkLimits {
+impl ConnectionLimits {
     /// Returns the limits for up to `window_bytes` bytes of proposed values in flight.
-    pub fn for_window(window_bytes: usize) -> LinkLimits {
-        LinkLimits {
+    pub fn for_window(window_bytes: usize) -> ConnectionLimits {
+        ConnectionLimits {
             // All in-flight values may end up on a single lane. The control lane gets an extra 1
             // MiB for message headers. The bulk lane also carries log entries for lagging peers.
             control_bytes_max: window_bytes + (1 << 20),
@@ -131,12 +131,12 @@ impl LinkLimits {
 }
 
 /// The sending side of all peer connections. It owns their tasks.
-pub struct Links {
+pub struct PeerConnections {
     shared: Rc<Shared>,
 }
 
-/// Reserves the peer port. Until [`Links::start`] is called, the kernel refuses connections to it
-/// and the peers retry.
+/// Reserves the peer port. Until [`PeerConnections::start`] is called, the kernel refuses
+/// connections to it and the peers retry.
 pub fn reserve_port(address: SocketAddr, security: PeerSecurity) -> Result<TcpSocket> {
     members::require_tls_unless_loopback(security, "this node's peer port", &address.to_string())?;
     crate::os::sockets::reserve(address).with_context(|| cannot_listen(address))
@@ -154,7 +154,7 @@ struct Shared {
     /// Template for this node's handshake message. Each connection fills in the receiver and the
     /// lane.
     me: Hello,
-    settings: LinkSettings,
+    settings: ConnectionSettings,
     tls: Option<PeerTls>,
     peers: RefCell<BTreeMap<NodeId, Rc<Peer>>>,
     reports: Reports,
@@ -164,7 +164,7 @@ struct Shared {
     twins: RefCell<DuplicateCheck>,
     fence: watch::Sender<Fence>,
     /// Event queues to the event loop, one per lane. A sender waits while its queue is full.
-    events: [tokio::sync::mpsc::Sender<LinkEvent>; 2],
+    events: [tokio::sync::mpsc::Sender<PeerEvent>; 2],
     tasks: RefCell<JoinSet<()>>,
     quiet: LogLimiter,
     /// Rate-limits log lines about unauthenticated connections. Separate from `quiet`, so that a
@@ -173,7 +173,7 @@ struct Shared {
     random: RefCell<SmallRng>,
 }
 
-impl Links {
+impl PeerConnections {
     /// Listens on `port` and starts connecting to every other member. Must be called inside a
     /// `LocalSet`. `process` comes from `identity::next_process`.
     pub fn start(
@@ -181,8 +181,8 @@ impl Links {
         identity: &Identity,
         process: Process,
         configuration: &Configuration,
-        settings: LinkSettings,
-    ) -> Result<(Links, LinkEvents)> {
+        settings: ConnectionSettings,
+    ) -> Result<(PeerConnections, PeerEvents)> {
         let Identity { id, incarnation, key, .. } = identity;
         check_own(*id, *incarnation, key.public(), configuration, settings.security)?;
         let (members, validity) = members::read(configuration, settings.security);
@@ -234,12 +234,12 @@ impl Links {
         });
         shared.connect_to(members);
         shared.spawn(inbound::accept(shared.clone(), listener));
-        Ok((Links { shared }, received))
+        Ok((PeerConnections { shared }, received))
     }
 
     /// Waits until the other members have checked this node's disk, or until the deadline passes.
-    /// The caller must not send anything until then, and must check [`Links::fence_reason`]
-    /// afterward.
+    /// The caller must not send anything until then, and must check
+    /// [`PeerConnections::fence_reason`] afterward.
     pub async fn ask_witnesses(&self) {
         let mut fence = self.shared.fence.subscribe();
         loop {
@@ -394,7 +394,7 @@ impl Links {
     }
 }
 
-impl Drop for Links {
+impl Drop for PeerConnections {
     fn drop(&mut self) {
         self.shared.tasks.borrow_mut().abort_all();
     }

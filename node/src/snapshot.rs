@@ -39,7 +39,7 @@ use self::log_share::{LogShare, Pace};
 use self::receiver::Incoming;
 use self::schedule::{Schedule, Sizes};
 use crate::consensus::Consensus;
-use crate::peers::Links;
+use crate::peers::PeerConnections;
 use crate::status::metrics::{Metrics, SnapshotKind};
 use crate::wire::{FileId, TransferMessage};
 use store::StoreStats;
@@ -67,7 +67,7 @@ pub trait PartSender {
     fn queued_bytes(&self, to: NodeId) -> usize;
 }
 
-impl PartSender for Links {
+impl PartSender for PeerConnections {
     fn send(&self, to: NodeId, message: TransferMessage) {
         self.send_snapshot(to, message);
     }
@@ -234,7 +234,7 @@ impl Snapshots {
         &mut self,
         now: Now,
         consensus: &mut Consensus,
-        links: &dyn PartSender,
+        connections: &dyn PartSender,
         journal_bytes: u64,
     ) {
         self.schedule.note_journal(journal_bytes);
@@ -243,17 +243,17 @@ impl Snapshots {
             self.order(Job::Remove { below: None });
         }
         while let Ok(done) = self.done.try_recv() {
-            self.on_done(now, done, consensus, links);
+            self.on_done(now, done, consensus, connections);
         }
-        self.tick_last_copy(now, consensus, links);
+        self.tick_last_copy(now, consensus, connections);
         self.follow_data_thread(now, consensus);
         // Do not start a snapshot while receiving one from a peer. The received file covers more
         // slots, and the snapshot thread must be free to write its parts.
         if !self.receives(now) && !self.last_copy.awaits_store() {
             self.begin_if_due(now, consensus);
         }
-        self.tick_incoming(now, &consensus.replica, links);
-        let peers_room = self.tick_lagging(now, &consensus.replica, links);
+        self.tick_incoming(now, &consensus.replica, connections);
+        let peers_room = self.tick_lagging(now, &consensus.replica, connections);
         let pace = self.pace(now, consensus, peers_room);
         consensus.throttle_writers(pace);
     }
@@ -264,14 +264,14 @@ impl Snapshots {
         from: NodeId,
         message: TransferMessage,
         replica: &Replica,
-        links: &dyn PartSender,
+        connections: &dyn PartSender,
     ) {
         match message {
             TransferMessage::Offer { file, first_kept } => {
-                self.on_offer(now, from, (file, first_kept), replica, links);
+                self.on_offer(now, from, (file, first_kept), replica, connections);
             }
             TransferMessage::Fetch { file, offset, length } => {
-                self.on_fetch(now, from, (file, offset, length), replica, links);
+                self.on_fetch(now, from, (file, offset, length), replica, connections);
             }
             TransferMessage::Part { file, offset, bytes } => {
                 self.on_part(now, file, offset, bytes);
@@ -335,7 +335,13 @@ impl Snapshots {
         }
     }
 
-    fn on_done(&mut self, now: Now, done: Done, consensus: &mut Consensus, links: &dyn PartSender) {
+    fn on_done(
+        &mut self,
+        now: Now,
+        done: Done,
+        consensus: &mut Consensus,
+        connections: &dyn PartSender,
+    ) {
         match done {
             Done::Written { below, bytes, started_us } => {
                 let took = Duration::from_micros(now.mono_us.saturating_sub(started_us));
@@ -354,19 +360,19 @@ impl Snapshots {
                 self.forget_old();
             }
             Done::Checked { below, result: Ok(file) } => {
-                self.on_checked(FileId { below, ..file }, &consensus.replica, links);
+                self.on_checked(FileId { below, ..file }, &consensus.replica, connections);
             }
             Done::Checked { below, result: Err(error) } => self.is_bad(now, below, &error),
-            Done::Received { file, have } => self.on_received(now, file, have, links),
+            Done::Received { file, have } => self.on_received(now, file, have, connections),
             Done::ReceiveFailed { file, error, bad } => {
                 tracing::error!(below = %file.below, error, "cannot receive a snapshot");
-                self.on_receive_failed(now, file, bad, links);
+                self.on_receive_failed(now, file, bad, connections);
             }
             Done::SyncFailed { error } | Done::LoadFailed { error } => {
                 tracing::error!(error, "cannot fsync or load a snapshot; stopping this node");
                 self.failure = Some(error);
             }
-            Done::LastCopy(outcome) => self.on_last_copy_done(now, outcome, consensus, links),
+            Done::LastCopy(outcome) => self.on_last_copy_done(now, outcome, consensus, connections),
             Done::Verified { file, configuration } => {
                 if consensus.give_up_store(now, file.below, &configuration) {
                     tracing::info!(below = %file.below, "replacing the data with a snapshot from a peer");

@@ -32,7 +32,7 @@ use crate::log::order::ProcessId;
 use crate::mailboxes::Mailboxes;
 use crate::os::memory::{self, MemoryGuard};
 use crate::os::{clock, crash, descriptors, sockets, threads};
-use crate::peers::{self, LinkSettings, Links};
+use crate::peers::{self, ConnectionSettings, PeerConnections};
 use crate::scrub::Scrubber;
 use crate::settings::{configuration, is_open, settings, store_versions};
 use crate::snapshot::{self, Snapshots, backup};
@@ -201,10 +201,10 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let mut snapshots =
         snapshots.behind(uncovered_bytes).within(log_bytes_max).founded_with(members.store_version);
     scrubber.repair(corrupt_files, &mut snapshots, &engine.replica);
-    let link_settings = LinkSettings {
+    let connection_settings = ConnectionSettings {
         listen: config.listen.peer,
         security: config.security.peers,
-        limits: peers::LinkLimits::for_window(config.behaviour.window_bytes as usize),
+        limits: peers::ConnectionLimits::for_window(config.behaviour.window_bytes as usize),
         remembered: peers::Remembered::of(&engine.replica),
         peer_disks,
         store_version_newest: engine.replica.store_version_newest(),
@@ -212,11 +212,11 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     };
     let membership = Membership::new(identity.id, engine.configuration(), members);
     let reachable = membership.reachable(engine.configuration());
-    let (links, link_events) =
-        Links::start(peer_port, &identity, process, &reachable, link_settings)?;
-    links.record_stale_peers_in(snapshot_disk);
-    while_loading(links.ask_witnesses(), &mut admin, &latest_status).await;
-    if let Some(reason) = links.fence_reason() {
+    let (connections, connection_events) =
+        PeerConnections::start(peer_port, &identity, process, &reachable, connection_settings)?;
+    connections.record_stale_peers_in(snapshot_disk);
+    while_loading(connections.ask_witnesses(), &mut admin, &latest_status).await;
+    if let Some(reason) = connections.fence_reason() {
         bail!(lockout::fence(&config.data_dir, &config.name, &reason));
     }
     last_error::remove(&config.data_dir);
@@ -244,7 +244,13 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         leader_changes::start_writer(&config.data_dir, identity.cluster.to_string())?;
     let setup = Setup { config, identity, latest_status, scrape_from, tls, mailboxes, scrubber };
     let mut thread = ConsensusThread::new(
-        setup, consensus, links, log_writer, log_reader, snapshots, membership,
+        setup,
+        consensus,
+        connections,
+        log_writer,
+        log_reader,
+        snapshots,
+        membership,
     );
     (thread.memory_guard, thread.restarts) = (MemoryGuard::of_this_process(), restarts);
     thread.stats = ClusterStats::new(stored_changes, changes_file);
@@ -252,7 +258,8 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     stop_on_signals(admin_requests)?;
     // Do not run the event loop as the runtime's main future. The runtime polls the kernel for
     // events before each poll of the main future, which would slow down every iteration.
-    let event_loop = tokio::task::spawn_local(consensus_thread::run(thread, link_events, admin));
+    let event_loop =
+        tokio::task::spawn_local(consensus_thread::run(thread, connection_events, admin));
     event_loop.await.context("the event loop failed")?
 }
 

@@ -13,9 +13,9 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(debug_assertions)]
 use crate::exactly_once::{
-    self, blocks, chunks, delivery, dry_runs, forwarding, full, held, links, long_requests, moves,
+    self, blocks, chunks, delivery, dry_runs, forwarding, full, held, long_requests, moves,
     neighbours, order, pace, resuming, sessions, settings, shared_blocks, sick_paths, time,
-    tracking, users, waiting,
+    tracking, upstreams, users, waiting,
 };
 #[cfg(debug_assertions)]
 use crate::{
@@ -89,8 +89,8 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     CachedRepliesBelongToOneNumber:
         chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
     CachedRepliesUseFreeDataMemory: moves::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
-    LinkWithoutMemoryIsSettled:
-        chunks::link_without_memory_for_popped_jobs_ends_so_that_they_are_settled,
+    UpstreamWithoutMemoryIsSettled:
+        chunks::upstream_without_memory_for_popped_jobs_is_closed_so_they_can_be_settled,
     LoneScriptIsPostponable: dry_runs::each_limit_rejects_a_postponed_write_without_a_log_entry,
     RequestWaitsBehindPostponable:
         dry_runs::requests_of_a_direct_client_wait_behind_its_postponed_script,
@@ -98,11 +98,13 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         dry_runs::script_of_a_client_that_has_left_never_overwrites_a_newer_write,
     PipelineOutlivesSocket:
         dry_runs::script_of_a_client_that_has_left_never_overwrites_a_newer_write,
-    VoidNumberEndsDryRun: dry_runs::dry_run_ends_with_its_link_or_its_number,
+    VoidNumberEndsDryRun:
+        dry_runs::dry_run_is_canceled_when_its_upstream_closes_or_its_chunk_is_settled,
     ScriptsLeaveOneThread: dry_runs::long_read_does_not_wait_for_endless_scripts,
     SecondPostponementIsRejected: dry_runs::write_that_turns_endless_after_its_dry_run_gets_busy,
     PostponedWriteKeepsItsSeed: long_requests::long_branch_of_a_script_keeps_its_chance,
-    LinkWritesOnlyInChunks: chunks::write_outside_a_chunk_ends_the_link_behind_the_earlier_replies,
+    UpstreamWritesOnlyInChunks:
+        chunks::write_outside_a_chunk_closes_the_upstream_after_the_earlier_replies,
     ChunkCarriesPrecomputedReplies: chunks::transaction_has_all_its_replies_at_every_node,
     ChunkEndsBeforeBlockingCommand:
         chunks::chunk_ends_before_a_command_that_needs_the_ordinary_path,
@@ -120,8 +122,8 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     RingKeepsUnheardMessages: resuming::subscriber_gets_the_messages_for_which_nobody_was_counted,
     SubscriptionHasPosition: resuming::subscriber_gets_the_messages_for_which_nobody_was_counted,
     IdlePositionAdvances: resuming::idle_subscriber_outlives_the_messages_of_other_channels,
-    ClosingLinkGetsNoPosition: resuming::subscriber_of_a_stopping_node_keeps_its_position,
-    SeenFramesAreNotRepeated: resuming::link_may_break_behind_any_frame_of_a_message,
+    ClosingUpstreamGetsNoPosition: resuming::subscriber_of_a_stopping_node_keeps_its_position,
+    SeenFramesAreNotRepeated: resuming::upstream_may_break_after_any_frame_of_a_message,
     OverflowOfRingIsGap: resuming::full_ring_forgets_the_oldest_position,
     SnapshotIsGap: resuming::journal_fills_the_ring_but_a_snapshot_does_not,
     LostMessagesAreGap: resuming::subscriber_cannot_resume_before_lost_events,
@@ -132,12 +134,13 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         delivery::subscriber_of_a_paused_node_is_closed_when_its_lease_has_ended,
     NoMessageAfterEndedLease: delivery::subscriber_of_a_paused_node_gets_no_message_after_a_gap,
     RemovedLoginIsClosed: users::removed_user_can_do_nothing_at_a_lagging_node,
-    ForbiddenSettingClosesLink: settings::loss_of_a_right_has_the_same_result_with_a_move,
+    ForbiddenSettingClosesUpstream: settings::loss_of_a_right_has_the_same_result_with_a_move,
     SnapshotReplacesUsers: users::removed_user_can_do_nothing_at_a_node_that_installs_a_snapshot,
     RejectionWaitsForCurrentUsers: users::new_user_and_wider_rules_work_at_once_at_a_lagging_node,
-    LinkNamesItsCluster: links::upstream_for_another_cluster_or_version_is_rejected,
-    UpstreamClosesInsteadOfRejecting: links::isolated_node_ends_its_links_without_an_error,
-    DismissedClientDoesNotMove: links::client_that_is_closed_on_purpose_is_told_not_to_move,
+    UpstreamNamesItsCluster: upstreams::upstream_for_another_cluster_or_version_is_rejected,
+    UpstreamClosesInsteadOfRejecting:
+        upstreams::isolated_node_closes_its_upstreams_without_an_error,
+    DismissedClientDoesNotMove: upstreams::client_that_is_closed_on_purpose_is_told_not_to_move,
     DivergedNodeStops: exactly_once::diverged_node_detects_its_divergence,
     DividedNodesStop: exactly_once::two_nodes_with_different_states_stop_without_a_majority,
     HashesOfPreviousProcessAreDiscarded: replay::hashes_from_before_a_peer_restart_are_ignored,
@@ -188,7 +191,7 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     OnlyHigherNumberIsExecuted: chunks::late_copy_of_a_settled_chunk_is_not_executed,
     SettleMakesNumberVoid: chunks::late_copy_of_a_settled_chunk_is_not_executed,
     EmptyAttemptKeepsItsNumber: chunks::pop_that_finds_nothing_in_the_log_keeps_its_number,
-    ChunkFollowsItsSelect: blocks::select_in_a_chunk_holds_for_its_rest_and_for_its_link,
+    ChunkFollowsItsSelect: blocks::select_applies_to_the_rest_of_its_chunk_and_to_its_upstream,
     ChunkEndsBeforeEmptyPop: shared_blocks::shared_pop_waits_if_its_neighbour_takes_the_element,
     ChunkEndsBeforeWatchedTransaction: blocks::watch_aborts_only_the_next_transaction_of_a_pipeline,
     UnknownSessionExecutesNothing: chunks::removed_session_executes_nothing_and_has_no_outcome,
@@ -235,23 +238,25 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     MoveBreaksWatch: moves::transaction_aborts_if_its_watched_key_has_changed_before_a_move,
     MoveRepeatsQueuedCommands: moves::open_transaction_moves_with_its_commands,
     MoveInvalidatesCache: moves::cache_keeps_no_old_value_if_its_invalidation_is_lost,
-    TrackerUsesItsOwnLink: settings::read_before_hello_3_is_tracked_beside_a_neighbour,
+    TrackingClientUsesItsOwnUpstream: settings::read_before_hello_3_is_tracked_beside_a_neighbour,
     InvalidationWaitsForResp3: settings::move_before_hello_3_invalidates_all_keys_behind_it,
     DefaultSettingIsNotRepeated: settings::loss_of_a_right_has_the_same_result_with_a_move,
     LibraryIsNamedBeforeLogin: settings::loss_of_a_right_has_the_same_result_with_a_move,
-    FailedLinkPausesOnlyItsKey: settings::failed_shared_link_does_not_pause_other_databases,
+    FailedUpstreamPausesOnlyItsKey: settings::failed_shared_upstream_does_not_pause_other_databases,
     BlockedCommandKeepsItsIds: moves::reader_gets_the_entry_that_was_added_during_its_move,
     ResumptionSkipsSeenFrames: moves::moved_subscriber_gets_each_message_once,
     VoidTransactionIsQueuedAgain: moves::transaction_is_executed_although_its_session_was_removed,
     SilentNodeGetsNoWrite:
         moves::write_is_not_executed_if_its_client_gives_up_while_all_stores_are_busy,
     OnlyPlainClientShares: moves::read_of_a_client_with_a_cache_is_tracked_beside_a_neighbour,
-    SharedLinkHasModeOfItsClients: moves::clients_of_other_databases_share_no_link,
-    ClosedSharedLinkIsSettled: moves::shared_writes_are_executed_once_wherever_their_link_breaks,
-    SettleSkipsRepliesOfOthers: moves::shared_writes_are_executed_once_wherever_their_link_breaks,
+    SharedUpstreamMatchesClientMode: moves::clients_of_different_databases_do_not_share_an_upstream,
+    ClosedSharedUpstreamIsSettled:
+        moves::shared_writes_are_executed_once_wherever_their_upstream_breaks,
+    SettleSkipsRepliesOfOthers:
+        moves::shared_writes_are_executed_once_wherever_their_upstream_breaks,
     ClientSettlesOnlyItsCommand: neighbours::reply_that_no_node_keeps_costs_its_neighbour_nothing,
     ChunkIsKeptUntilAllRepliesArrive:
-        shared_blocks::shared_pipelines_are_executed_once_wherever_their_link_breaks,
+        shared_blocks::shared_pipelines_are_executed_once_wherever_their_upstream_breaks,
     HangUpVoidsPostponedChunk: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     PauseIsNoTimeout: neighbours::bulk_load_behind_a_long_script_survives_its_half_close,
     HangUpInStallIsInDoubt:

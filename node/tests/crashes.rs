@@ -8,7 +8,7 @@ use api::crash::{Cause, CrashReport};
 use node::snapshot::load_newest;
 use node::survivor;
 use store::resp::CommandBuf;
-use store::resp::gateway::{Chunk, ChunkId, LinkKind, Request, SessionId, VERSION, kind};
+use store::resp::gateway::{Chunk, ChunkId, Request, SessionId, UpstreamKind, VERSION, kind};
 use test_support::wait::blocking::{eventually, until};
 
 use crate::processes::Site;
@@ -84,19 +84,19 @@ fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
 
 /// Sends a gateway request and a command on a new upstream connection to node 1. Returns the kind
 /// of the first frame in the reply.
-fn ask_on_link(site: &Site, request: &Request, command: &str) -> Option<u8> {
+fn send_as_gateway(site: &Site, request: &Request, command: &str) -> Option<u8> {
     let (config, mut bytes) = (&site.configs[0], Vec::new());
-    Request::Link {
+    Request::Upstream {
         version: VERSION,
         cluster_uuid: config.cluster_uuid.clone(),
-        kind: LinkKind::Unstated,
+        kind: UpstreamKind::Unstated,
     }
     .put(&mut bytes);
     request.put(&mut bytes);
-    let mut link = TcpStream::connect(config.listen.client).ok()?;
-    link.write_all(&[&bytes, command.as_bytes()].concat()).ok()?;
+    let mut upstream = TcpStream::connect(config.listen.client).ok()?;
+    upstream.write_all(&[&bytes, command.as_bytes()].concat()).ok()?;
     let mut first = [0];
-    link.read_exact(&mut first).ok().map(|()| first[0])
+    upstream.read_exact(&mut first).ok().map(|()| first[0])
 }
 
 #[test]
@@ -106,11 +106,15 @@ fn crash_in_a_chunk_names_its_command_and_no_gateway_repeats_it_after_the_skip()
     let start = |id| site.start(id, &[("PAXOS_CRASH", "APPEND panic")]);
     let mut nodes = [1, 2].map(start);
     let id = ChunkId { session: SessionId(7), number: 1 };
-    until("a session", || ask_on_link(&site, &Request::Open(id.session), "") == Some(kind::END));
+    until("a session", || {
+        send_as_gateway(&site, &Request::Open(id.session), "") == Some(kind::END)
+    });
     let mut chunk = Chunk { id, waited_ms: 0, further: Vec::new() };
     chunk.push(CommandBuf::of(["APPEND", "bad", "1"]).as_command());
     let crash = std::thread::scope(|scope| {
-        scope.spawn(|| assert_eq!(ask_on_link(&site, &Request::Chunk(chunk), "SET k v\r\n"), None));
+        scope.spawn(|| {
+            assert_eq!(send_as_gateway(&site, &Request::Chunk(chunk), "SET k v\r\n"), None)
+        });
         let crash = eventually("a crash attributed to the request", || {
             for (node, id) in nodes.iter_mut().zip(1..) {
                 if !node.is_running() {
@@ -128,7 +132,7 @@ fn crash_in_a_chunk_names_its_command_and_no_gateway_repeats_it_after_the_skip()
     }
     let _nodes = [1, 2].map(start);
     until("no skipped write", || site.replies_with(1, "EXISTS k bad\r\n", ":0"));
-    let reply = eventually("a reply", || ask_on_link(&site, &Request::Settle(id), ""));
+    let reply = eventually("a reply", || send_as_gateway(&site, &Request::Settle(id), ""));
     assert_eq!(reply, kind::UNKNOWN);
 }
 

@@ -12,7 +12,6 @@ mod events;
 pub(crate) mod forwarding;
 pub(crate) mod full;
 pub(crate) mod held;
-pub(crate) mod links;
 pub(crate) mod long_requests;
 mod long_writes;
 mod minority;
@@ -28,6 +27,7 @@ pub(crate) mod sick_paths;
 mod streams;
 pub(crate) mod time;
 pub(crate) mod tracking;
+pub(crate) mod upstreams;
 pub(crate) mod users;
 pub(crate) mod waiting;
 

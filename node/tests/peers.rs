@@ -23,7 +23,8 @@ use config::{Listen, NodeConfig, PeerSecurity};
 use node::disk::identity::{self, Identity, Process};
 use node::log::time::LogTimeSample;
 use node::peers::{
-    LinkEvent, LinkEvents, LinkLimits, LinkSettings, Links, Remembered, Sent, reserve_port,
+    ConnectionLimits, ConnectionSettings, PeerConnections, PeerEvent, PeerEvents, Remembered, Sent,
+    reserve_port,
 };
 use node::wire::{self, Frame, Hello, Lane, Rejection, RejectionCode, Versions, WIRE_VERSION};
 use paxos::{Ballot, BatchId, Configuration, Heartbeat, Member, Message, NodeId, Slot, Value};
@@ -76,11 +77,11 @@ impl Disk {
         }
     }
 
-    fn settings(&self, security: PeerSecurity) -> LinkSettings {
-        LinkSettings {
+    fn settings(&self, security: PeerSecurity) -> ConnectionSettings {
+        ConnectionSettings {
             listen: self.config.listen.peer,
             security,
-            limits: LinkLimits::for_window(16 << 20),
+            limits: ConnectionLimits::for_window(16 << 20),
             remembered: Remembered::default(),
             peer_disks: Vec::new(),
             store_version_newest: 1,
@@ -96,44 +97,44 @@ impl Disk {
         &self,
         process: Process,
         configuration: &Configuration,
-        settings: LinkSettings,
+        settings: ConnectionSettings,
     ) -> End {
         let started = self.try_start(process, configuration, settings);
-        let (links, events) = started.expect("start peer connections");
-        End { links, events }
+        let (connections, events) = started.expect("start peer connections");
+        End { connections, events }
     }
 
     fn try_start(
         &self,
         process: Process,
         configuration: &Configuration,
-        settings: LinkSettings,
-    ) -> anyhow::Result<(Links, LinkEvents)> {
+        settings: ConnectionSettings,
+    ) -> anyhow::Result<(PeerConnections, PeerEvents)> {
         let port = reserve_port(settings.listen, settings.security)?;
-        Links::start(port, &self.identity, process, configuration, settings)
+        PeerConnections::start(port, &self.identity, process, configuration, settings)
     }
 }
 
 /// One node's peer connections and their events.
 struct End {
-    links: Links,
-    events: LinkEvents,
+    connections: PeerConnections,
+    events: PeerEvents,
 }
 
 impl End {
-    async fn next(&mut self) -> LinkEvent {
+    async fn next(&mut self) -> PeerEvent {
         let event = tokio::time::timeout(TIMEOUT, self.events.recv()).await;
         event.expect("timed out waiting for an event").expect("the event channel was closed")
     }
 
     /// Waits for this event and ignores all others.
-    async fn until(&mut self, wanted: LinkEvent) {
+    async fn until(&mut self, wanted: PeerEvent) {
         while self.next().await != wanted {}
     }
 
     async fn until_message(&mut self, from: NodeId) -> Message {
         loop {
-            if let LinkEvent::Received { from: sender, frames } = self.next().await
+            if let PeerEvent::Received { from: sender, frames } = self.next().await
                 && sender == from
                 && let Some(Frame::Paxos(message)) = frames.into_iter().next()
             {
@@ -145,7 +146,7 @@ impl End {
     /// Waits until this frame arrives, on any connection, and ignores all other frames.
     async fn until_frame(&mut self, from: NodeId, wanted: &Frame) {
         loop {
-            if let LinkEvent::Received { from: sender, frames } = self.next().await
+            if let PeerEvent::Received { from: sender, frames } = self.next().await
                 && sender == from
                 && frames.contains(wanted)
             {
@@ -165,12 +166,12 @@ impl End {
 
     /// Closes every connection, as the kernel does when a process exits.
     async fn end(self) {
-        self.links.close().await;
+        self.connections.close().await;
     }
 
     fn send(&self, to: NodeId, message: &Message) -> Sent {
-        let sent = self.links.send(to, message);
-        self.links.flush();
+        let sent = self.connections.send(to, message);
+        self.connections.flush();
         sent
     }
 
@@ -179,7 +180,7 @@ impl End {
     async fn until_error(&self, peer: NodeId, words: &[&str]) {
         let mut last_error = None;
         for _ in 0..12_000 {
-            last_error = self.links.counters(peer).expect("a peer").last_error();
+            last_error = self.connections.counters(peer).expect("a peer").last_error();
             if last_error.as_ref().is_some_and(|text| words.iter().all(|word| text.contains(word)))
             {
                 return;
@@ -190,7 +191,7 @@ impl End {
     }
 
     fn disconnects(&self, peer: NodeId) -> u64 {
-        self.links.counters(peer).expect("a peer").disconnects.get()
+        self.connections.counters(peer).expect("a peer").disconnects.get()
     }
 }
 

@@ -14,7 +14,7 @@
 
 mod backup_job;
 mod children;
-pub(crate) mod link;
+pub(crate) mod socket;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -37,7 +37,7 @@ use crate::state::{Installation, State, data_dir_in, is_of_gateway, last_data_di
 use crate::{layout, process, volume};
 use backup_job::BackupJobs;
 use children::{Node, OldProcesses};
-use link::{Order, Report, TimedDeployment};
+use socket::{Order, Report, TimedDeployment};
 
 /// Exit codes after which a restart does not help: the node is not formatted, was removed, has
 /// corrupt data, or has diverged from its peers.
@@ -85,7 +85,7 @@ pub fn run(deploy_dir: &Path, is_unconfirmed: bool) -> Result<u8, Failure> {
     rustix::process::umask(0o077.into());
     rustix::thread::set_no_new_privs(true).cannot("set no_new_privs")?;
     let bound =
-        link::address(deploy_dir).and_then(|it| std::os::unix::net::UnixListener::bind_addr(&it));
+        socket::address(deploy_dir).and_then(|it| std::os::unix::net::UnixListener::bind_addr(&it));
     let listener = match bound {
         Err(error) if error.kind() == ErrorKind::AddrInUse => {
             let _ = writeln!(io::stderr(), "another agent is already running");
@@ -435,7 +435,7 @@ impl Agent {
             return Ok(());
         }
         let (reader, mut writer) = stream.split();
-        let mut reader = BufReader::new(reader.take(link::MESSAGE_BYTES_MAX));
+        let mut reader = BufReader::new(reader.take(socket::MESSAGE_BYTES_MAX));
         let mut line = String::new();
         timeout(ORDER_WITHIN, reader.read_line(&mut line)).await??;
         let order: Order = serde_json::from_str(&line)?;

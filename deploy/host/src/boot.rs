@@ -82,7 +82,7 @@ pub(crate) fn limits_memory(site: &Site, boot: Boot) -> bool {
 }
 
 /// Returns the symlink that makes systemd start the unit at boot. `None` without systemd.
-pub(crate) fn link(site: &Site, setup: &Setup, boot: Boot) -> Option<PathBuf> {
+pub(crate) fn wants_symlink(site: &Site, setup: &Setup, boot: Boot) -> Option<PathBuf> {
     let directory = match boot {
         Boot::System => "multi-user.target.wants",
         Boot::User => "default.target.wants",
@@ -93,8 +93,8 @@ pub(crate) fn link(site: &Site, setup: &Setup, boot: Boot) -> Option<PathBuf> {
 
 /// Returns whether the unit or crontab line is still as [`enable`] wrote it.
 pub(crate) fn is_intact(site: &Site, installation: &Installation, boot: Boot) -> bool {
-    match link(site, &installation.setup, boot) {
-        Some(link) => link.is_file() && system_text(link) == installation.unit,
+    match wants_symlink(site, &installation.setup, boot) {
+        Some(conn) => conn.is_file() && system_text(conn) == installation.unit,
         None => boot == Boot::None || crontab(site).lines().any(|line| line == cron_line(site)),
     }
 }

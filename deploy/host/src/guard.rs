@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
-use crate::agent::link::{Order, TimedDeployment};
+use crate::agent::socket::{Order, TimedDeployment};
 use crate::failure::{Context, Result, fail};
 use crate::files::system_text;
 use crate::installation::{self, OWN_BINARY, STARTS_WITHIN};

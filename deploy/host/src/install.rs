@@ -10,7 +10,7 @@ use config::owners::{Obstacle, is_of_root, is_open, obstacle};
 use rustix::process::Resource;
 
 use crate::account::Account;
-use crate::agent::link::Order;
+use crate::agent::socket::Order;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, Readers, real_path};
 use crate::protocol::{BackupEnvironment, Secret, WriteBackupJob};

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
-use crate::agent::link::Order;
+use crate::agent::socket::Order;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Readers, last_lines};
 use crate::node::{ASK_EVERY, report};
@@ -93,8 +93,8 @@ pub(crate) fn install(site: &Site, wanted: &Installation) -> Result<()> {
     let name_of = |digest: &str| digest::name(digest).to_owned();
     state.boot_files =
         BTreeMap::from([(site.deploy.path.join(layout::BINARY), name_of(&wanted.binary))]);
-    if let Some(link) = boot::link(site, &wanted.setup, boot) {
-        state.boot_files.insert(link, name_of(&digest::of_bytes(wanted.unit.as_bytes())));
+    if let Some(symlink) = boot::wants_symlink(site, &wanted.setup, boot) {
+        state.boot_files.insert(symlink, name_of(&digest::of_bytes(wanted.unit.as_bytes())));
     }
     state.installation = Some(wanted.clone());
     state.boot = boot;

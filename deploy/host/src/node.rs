@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::agent::link::{self, AgentResponse, Order, Report, Running};
+use crate::agent::socket::{self, AgentResponse, Order, Report, Running};
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, is_same_file};
 use crate::layout;
@@ -30,7 +30,7 @@ pub(crate) type SendData<'a> = &'a mut (dyn FnMut(&[u8], u64) -> Result<()> + Se
 /// Sends a request to the agent. Returns `None` if no agent is running.
 pub(crate) fn order(site: &Site, order: &Order) -> Result<Option<AgentResponse>> {
     match &site.node {
-        Some(account) => link::send(&site.deploy.path, account.uid, order),
+        Some(account) => socket::send(&site.deploy.path, account.uid, order),
         None => Ok(None),
     }
 }

@@ -84,8 +84,8 @@ impl Site {
         }
         // Even if another account controls a parent, root may still work in its own directory. A
         // symlink, however, could point to any directory that root owns.
-        let is_behind_link = deploy.opened_path().is_some_and(|real| real != *path);
-        if self.is_root() && is_behind_link && !is_path_controlled_by_root(&deploy) {
+        let is_via_symlink = deploy.opened_path().is_some_and(|real| real != *path);
+        if self.is_root() && is_via_symlink && !is_path_controlled_by_root(&deploy) {
             return Err(match obstacle(path) {
                 Some((place, Obstacle::Open)) => problem(Directory::Deploy, &place, Cause::Open),
                 Some((place, _)) => problem(Directory::Deploy, &place, Cause::Foreign),

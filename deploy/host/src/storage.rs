@@ -44,8 +44,9 @@ pub(crate) fn volatile(directory: &Path) -> Option<Volatile> {
     let table = system_text("/proc/self/mounts");
     let mounts = mounts(&table);
     // A symlink to persistent storage can itself be on volatile storage.
-    let links = directory.ancestors().filter(|place| place.is_symlink()).filter_map(Path::parent);
-    links.chain([directory]).find_map(|place| why_volatile(&real_path(place), &mounts))
+    let symlink_parents =
+        directory.ancestors().filter(|place| place.is_symlink()).filter_map(Path::parent);
+    symlink_parents.chain([directory]).find_map(|place| why_volatile(&real_path(place), &mounts))
 }
 
 /// Returns why a reboot or power failure can lose the files in `path`, or `None` if they are safe.

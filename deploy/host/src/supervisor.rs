@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use crate::agent::link::{Order, Report, Running, TimedDeployment};
+use crate::agent::socket::{Order, Report, Running, TimedDeployment};
 use crate::failure::{Result, fail};
 use crate::guard::Turn;
 use crate::installation::{self, STARTS_WITHIN, ends_at_once};

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use config::StoreVersions;
 
-use crate::agent::link::{Order, Report, Running};
+use crate::agent::socket::{Order, Report, Running};
 use crate::data::{self, Readable};
 use crate::failure::Result;
 use crate::files::{is_missing, is_same_file, system_text};

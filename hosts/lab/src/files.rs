@@ -35,17 +35,17 @@ pub(crate) fn write_marker(lab: &Lab) -> Result<(), LabError> {
 /// reboot. After a reboot, the lab's inventory is therefore invalid until `up` has recreated the
 /// network.
 pub(crate) fn show_key(lab: &Lab, key: &Path) -> Result<(), LabError> {
-    link(&link_to_key(lab.index), key)?;
-    link(&lab.identity_file(), &link_to_key(lab.index))?;
+    link(&key_link_path(lab.index), key)?;
+    link(&lab.identity_file(), &key_link_path(lab.index))?;
     link(&lab.identity_file().with_extension("pub"), &key.with_extension("pub"))
 }
 
 pub(crate) fn hide_key(index: u8) {
     // Ignore the error, because an interrupted `up` may not have created the link.
-    let _ = fs::remove_file(link_to_key(index));
+    let _ = fs::remove_file(key_link_path(index));
 }
 
-fn link_to_key(index: u8) -> PathBuf {
+fn key_link_path(index: u8) -> PathBuf {
     PathBuf::from(format!("/run/paxosctl-lab-{index}.key"))
 }
 

@@ -325,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn second_up_follows_no_link_of_an_account() {
+    fn second_up_does_not_follow_symlinks_in_home_directories() {
         let host = tempfile::tempdir().unwrap();
         if host.path().metadata().unwrap().uid() != 0 {
             return eprintln!("skipped: this test needs root");

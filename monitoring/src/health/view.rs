@@ -166,11 +166,11 @@ impl<'a> View<'a> {
                 Some(Err(Failure::Stopped(_) | Failure::Loading(_) | Failure::Crashing(_))) => {
                     false
                 }
-                Some(Err(Failure::ConnectionRefused(_))) => self.link_to(id).is_some(),
+                Some(Err(Failure::ConnectionRefused(_))) => self.connection_to(id).is_some(),
                 Some(Err(
                     Failure::Unreachable(_) | Failure::Unexpected(_) | Failure::Frozen(_),
                 ))
-                | None => self.statuses.is_empty() || self.link_to(id).is_some(),
+                | None => self.statuses.is_empty() || self.connection_to(id).is_some(),
                 Some(Err(Failure::Silent(_) | Failure::NoLogin(_) | Failure::Forbidden(_))) => true,
             }
         };
@@ -196,7 +196,7 @@ impl<'a> View<'a> {
                     false
                 }
                 Err(Failure::Forbidden(_)) => true,
-                Err(_) => self.link_to(id).is_some(),
+                Err(_) => self.connection_to(id).is_some(),
             }
     }
 
@@ -222,12 +222,12 @@ impl<'a> View<'a> {
     /// failure and what the leader knows about the node.
     pub(super) fn row(&self, sample: &Sample) -> Row {
         let Target { node, id, host, .. } = &sample.target;
-        let link = self.link_to(*id);
+        let connection = self.connection_to(*id);
         let base = Row {
             node: node.clone(),
             id: *id,
             host: host.clone(),
-            rtt_us: self.leader.and(link).and_then(|peer| peer.rtt_us),
+            rtt_us: self.leader.and(connection).and_then(|peer| peer.rtt_us),
             ..Row::default()
         };
         match &sample.outcome {
@@ -245,7 +245,7 @@ impl<'a> View<'a> {
                     Failure::Stopped(_) => State::Down,
                     Failure::Frozen(_) => State::NoResponse,
                     Failure::Forbidden(_) | Failure::NoLogin(_) => State::Unreadable,
-                    _ if link.is_some() => State::Unreadable,
+                    _ if connection.is_some() => State::Unreadable,
                     Failure::Silent(_) => State::NoResponse,
                     Failure::Unreachable(_) => State::Unreachable,
                     Failure::ConnectionRefused(_) => State::Down,
@@ -286,12 +286,12 @@ impl<'a> View<'a> {
 
     /// Returns the leader's open peer connection to this node. If the leader was not read, returns
     /// any node's open connection to it.
-    fn link_to(&self, id: u32) -> Option<&Peer> {
+    fn connection_to(&self, id: u32) -> Option<&Peer> {
         let is_witness =
             |status: &&'a NodeStatus| self.leader.is_none_or(|leader| leader.id == status.id);
-        let mut links =
+        let mut connections =
             self.statuses.iter().filter(|status| is_witness(status)).flat_map(|s| &s.peers);
-        links.find(|peer| peer.id == id && peer.connected)
+        connections.find(|peer| peer.id == id && peer.connected)
     }
 
     /// Returns whether the node is a member. If no node reports the members, returns true for every

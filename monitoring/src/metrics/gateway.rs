@@ -12,7 +12,7 @@ table! {
     COMMANDS = counter("paxos_gateway_commands_total", "Commands that received a reply.");
     SHARED_COMMANDS = counter("paxos_gateway_shared_commands_total",
         "Commands that were sent on a shared upstream connection.");
-    SHARED_LINKS = gauge("paxos_gateway_shared_links", "Upstream connections that are shared between clients.");
+    SHARED_UPSTREAMS = gauge("paxos_gateway_shared_links", "Upstream connections that are shared between clients.");
     LEFT_IN_DOUBT = counter("paxos_gateway_left_in_doubt_total",
         "Clients that stopped waiting for a write that was, or may have been, executed.");
     MOVES = counter("paxos_gateway_moves_total", "Number of times a client lost its upstream connection to a node.");

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use gateway_core::{Gateway, Output, SHARED_LINKS_MAX, Settings, Socket, TICK_US};
+use gateway_core::{Gateway, Output, SHARED_UPSTREAMS_MAX, Settings, Socket, TICK_US};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use rustc_hash::FxHashMap;
@@ -23,7 +23,7 @@ use crate::connection::{Buffers, Connection};
 use crate::listener::{Listener, Stream};
 use crate::misconfiguration::{Misconfiguration, OwnAddress};
 use crate::names::Names;
-use crate::new_links::NewLinks;
+use crate::new_upstreams::NewUpstreams;
 use crate::options::{Options, Update};
 use crate::os;
 use crate::report::Report;
@@ -34,7 +34,7 @@ const EVENTS_MAX: usize = 32 << 10;
 const ACCEPTS_MAX: usize = 64;
 /// File descriptors reserved for shared upstream connections, heartbeats, rejected clients, HTTP
 /// and DNS.
-const RESERVED_FILES: usize = SHARED_LINKS_MAX + 128;
+const RESERVED_FILES: usize = SHARED_UPSTREAMS_MAX + 128;
 /// Number of connections that the gateway accepts beyond its client limit, just to send them an
 /// error.
 const REJECTED_MAX: usize = 32;
@@ -72,7 +72,7 @@ pub(crate) struct EventLoop {
     /// Heartbeat connections that are waiting for DNS, with their `host:port`.
     unresolved: FxHashMap<Socket, String>,
     names: Names,
-    new_links: NewLinks,
+    new_upstreams: NewUpstreams,
     tls: Option<Arc<rustls::ClientConfig>>,
     buffers: Buffers,
     /// Number of client entries, open or closed (everything except [`Peer::Node`]).
@@ -135,7 +135,7 @@ impl EventLoop {
             queue: VecDeque::new(),
             unresolved: FxHashMap::default(),
             names: Names::new(options.routes),
-            new_links: NewLinks::default(),
+            new_upstreams: NewUpstreams::default(),
             tls: options.tls,
             buffers: Buffers::default(),
             client_count: 0,
@@ -205,8 +205,8 @@ impl EventLoop {
         while self.now_us < end_us {
             self.gateway.flush();
             self.follow_outputs();
-            while let Some((link, address)) = self.new_links.take_next() {
-                self.connect(link, address);
+            while let Some((upstream, address)) = self.new_upstreams.take_next() {
+                self.connect(upstream, address);
                 self.follow_outputs();
             }
             let has_work =
@@ -289,7 +289,7 @@ impl EventLoop {
             }
             // The connection is established, so it no longer counts as new. Its first reply may
             // never be read if its client is not reading.
-            Peer::Node { .. } => self.new_links.forget(socket),
+            Peer::Node { .. } => self.new_upstreams.forget(socket),
             Peer::Client => {}
         }
     }
@@ -352,8 +352,11 @@ impl EventLoop {
         };
         if chosen != previous {
             let is_unwatched = |entry: &Entry| matches!(&entry.peer, Peer::Node { address: its } if its == address);
-            for link in self.sockets_where(is_unwatched) {
-                self.fail(link, &io::Error::other("its name now resolves to a different address"));
+            for upstream in self.sockets_where(is_unwatched) {
+                self.fail(
+                    upstream,
+                    &io::Error::other("its name now resolves to a different address"),
+                );
             }
         }
         if os::leads_to(target, self.own_address) {
@@ -399,7 +402,7 @@ impl EventLoop {
                 (_, Ok(None)) => self.gateway.ended(self.now_us, socket),
                 (_, Ok(Some([]))) => {}
                 (_, Ok(Some(bytes))) => {
-                    self.new_links.forget(socket);
+                    self.new_upstreams.forget(socket);
                     if self.gateway.is_heartbeat(socket) && entry.connection.has_retransmitted() {
                         self.gateway.retransmitted(socket);
                     }
@@ -431,7 +434,9 @@ impl EventLoop {
             match output {
                 Output::Connect { socket, address } => match self.gateway.is_heartbeat(socket) {
                     true => self.connect(socket, address),
-                    false => self.new_links.add(socket, address, self.gateway.is_urgent(socket)),
+                    false => {
+                        self.new_upstreams.add(socket, address, self.gateway.is_urgent(socket))
+                    }
                 },
                 Output::Write(socket) => self.write(socket),
                 Output::Read(socket) => self.enqueue(socket),
@@ -451,7 +456,7 @@ impl EventLoop {
 
     fn close(&mut self, socket: Socket) {
         self.unresolved.remove(&socket);
-        self.new_links.forget(socket);
+        self.new_upstreams.forget(socket);
         let Some(entry) = self.entries.get_mut(&socket) else { return };
         let may_send_more = matches!(entry.peer, Peer::Client) && !entry.connection.has_ended();
         if !may_send_more || entry.connection.stream().end_output().is_err() {

@@ -10,7 +10,7 @@ mod listener;
 mod metrics;
 mod misconfiguration;
 mod names;
-mod new_links;
+mod new_upstreams;
 mod options;
 mod os;
 mod pages;

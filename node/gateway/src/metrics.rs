@@ -62,7 +62,7 @@ impl Metrics {
             (table::SERVING_NODES, nodes.len()),
             (table::CLIENTS, stats.client_count),
             (table::MOVING_CLIENTS, stats.moving_count),
-            (table::SHARED_LINKS, stats.shared_link_count),
+            (table::SHARED_UPSTREAMS, stats.shared_upstream_count),
             (table::MEMORY, stats.memory_bytes),
         ] {
             self.exposition.gauge(&metric).set(value as f64);

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_try_each_known_address_while_lookups_fail_and_links_follow_them() {
+    fn heartbeats_rotate_through_known_addresses_while_lookups_fail_and_upstreams_follow() {
         // Looking up a name without a port fails without sending a packet.
         let found = ["[::1]:1", "127.0.0.2:1", "127.0.0.1:1"].map(|it| it.parse().unwrap());
         let name = Name { found: found.to_vec(), ..Name::default() };

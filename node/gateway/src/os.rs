@@ -14,7 +14,7 @@ const BACKLOG: i32 = 65_535;
 /// Maximum number of unsent bytes that the kernel buffers per socket. The default is up to 4 MiB.
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
 /// Idle time before the kernel sends keepalive probes.
-const LINK_IDLE: Duration = Duration::from_secs(10);
+const UPSTREAM_IDLE: Duration = Duration::from_secs(10);
 const CLIENT_IDLE: Duration = Duration::from_secs(60);
 /// A connection is considered dead after this many unacknowledged retransmissions or probes. On a
 /// LAN, the retransmissions take three seconds.
@@ -36,7 +36,7 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 pub(crate) fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address)?;
     let socket = SockRef::from(&stream);
-    configure(&socket, LINK_IDLE)?;
+    configure(&socket, UPSTREAM_IDLE)?;
     // Close with a reset. Otherwise every short-lived client connection would tie up a local port
     // in `TIME_WAIT` for a minute.
     socket.set_linger(Some(Duration::ZERO))?;

@@ -57,7 +57,7 @@ struct Summary {
     move_count: u64,
     settled_count: u64,
     doubt_count: u64,
-    last_link_error: Option<String>,
+    last_upstream_error: Option<String>,
     /// Number of closed clients, by reason.
     closed: BTreeMap<String, u64>,
 }
@@ -127,7 +127,7 @@ impl Report {
                      again"
                 );
             }
-            Event::LinkLost => {
+            Event::UpstreamLost => {
                 self.metrics.count_move();
                 self.summary.get_or_insert_default().move_count += 1;
             }
@@ -181,7 +181,7 @@ impl Report {
             self.nodes.entry(address.to_owned()).or_default().hint = hint_for_error(error);
         } else {
             let text = format!("{address}: {}", certificate::explain_io(error));
-            self.summary.get_or_insert_default().last_link_error = Some(text);
+            self.summary.get_or_insert_default().last_upstream_error = Some(text);
         }
     }
 
@@ -252,7 +252,7 @@ impl Report {
             info!(
                 moves = summary.move_count,
                 settled_writes = summary.settled_count,
-                last_error = summary.last_link_error,
+                last_error = summary.last_upstream_error,
                 "clients lost their upstream connections; rerouting them to a serving node"
             );
         }

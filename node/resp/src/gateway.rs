@@ -25,8 +25,8 @@ pub const NAME: &[u8] = b"GATEWAY";
 /// [`Frame::Rejection`].
 pub const VERSION: u16 = 1;
 /// The client name of a shared upstream connection, shown to operators. Only nodes of release 0.2
-/// act on it, because they predate [`LinkKind`].
-pub const SHARED_LINK_NAME: &str = "gateway-shared";
+/// act on it, because they predate [`UpstreamKind`].
+pub const SHARED_UPSTREAM_NAME: &str = "gateway-shared";
 /// The shortest timeout that a client is expected to have. A client that disconnects sooner is
 /// assumed to have simply finished sending.
 pub const TIMED_OUT_US: u64 = 100_000;
@@ -110,10 +110,10 @@ pub struct Resumption {
     pub names: [Vec<Vec<u8>>; 3],
 }
 
-/// Whose commands an upstream connection carries. It is the last field of [`Request::Link`], so
+/// Whose commands an upstream connection carries. It is the last field of [`Request::Upstream`], so
 /// older nodes ignore it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LinkKind {
+pub enum UpstreamKind {
     /// The gateway is older than release 0.3, and does not understand [`Frame::Postponed`].
     #[default]
     Unstated,
@@ -123,36 +123,36 @@ pub enum LinkKind {
     Shared,
 }
 
-impl LinkKind {
+impl UpstreamKind {
     /// Returns the client address to show to operators. A loopback address does not identify a
-    /// machine, so its IP is replaced with that of `link_address`.
-    pub fn client_address(self, link_address: &str) -> Option<String> {
-        let LinkKind::Own(Some(mut address)) = self else { return None };
+    /// machine, so its IP is replaced with that of `upstream_address`.
+    pub fn client_address(self, upstream_address: &str) -> Option<String> {
+        let UpstreamKind::Own(Some(mut address)) = self else { return None };
         if address.ip().to_canonical().is_loopback()
-            && let Ok(link) = link_address.parse::<SocketAddr>()
+            && let Ok(upstream) = upstream_address.parse::<SocketAddr>()
         {
-            address.set_ip(link.ip());
+            address.set_ip(upstream.ip());
         }
         Some(address.to_string())
     }
 }
 
-impl BorshSerialize for LinkKind {
+impl BorshSerialize for UpstreamKind {
     fn serialize<W: Write>(&self, out: &mut W) -> io::Result<()> {
         match self {
-            LinkKind::Unstated => Ok(()),
-            LinkKind::Own(address) => (1_u8, address).serialize(out),
-            LinkKind::Shared => out.write_all(&[2]),
+            UpstreamKind::Unstated => Ok(()),
+            UpstreamKind::Own(address) => (1_u8, address).serialize(out),
+            UpstreamKind::Shared => out.write_all(&[2]),
         }
     }
 }
 
-impl BorshDeserialize for LinkKind {
-    fn deserialize_reader<R: Read>(input: &mut R) -> io::Result<LinkKind> {
+impl BorshDeserialize for UpstreamKind {
+    fn deserialize_reader<R: Read>(input: &mut R) -> io::Result<UpstreamKind> {
         Ok(match u8::deserialize_reader(input) {
-            Ok(1) => LinkKind::Own(BorshDeserialize::deserialize_reader(input)?),
-            Ok(2) => LinkKind::Shared,
-            _ => LinkKind::Unstated,
+            Ok(1) => UpstreamKind::Own(BorshDeserialize::deserialize_reader(input)?),
+            Ok(2) => UpstreamKind::Shared,
+            _ => UpstreamKind::Unstated,
         })
     }
 }
@@ -169,10 +169,10 @@ pub enum Request {
     },
     /// Turns a new connection into an upstream connection. There is no reply on success. A node of
     /// another cluster sends a rejection.
-    Link {
+    Upstream {
         version: u16,
         cluster_uuid: String,
-        kind: LinkKind,
+        kind: UpstreamKind,
     },
     /// Creates a session through the log. The reply is [`Frame::End`].
     Open(SessionId),
@@ -384,7 +384,7 @@ impl Request {
         let request = decode(&mut body)?;
         // A newer gateway may send additional fields, and the node must still be able to read its
         // version.
-        let has_version = matches!(request, Request::Status { .. } | Request::Link { .. });
+        let has_version = matches!(request, Request::Status { .. } | Request::Upstream { .. });
         (has_version || body.is_empty()).then_some(request)
     }
 }
@@ -496,7 +496,7 @@ mod tests {
             ("[::ffff:127.0.0.1]:7", "10.0.0.5:7"),
             ("10.0.0.9:7", "10.0.0.9:7"),
         ] {
-            let address = LinkKind::Own(seen.parse().ok()).client_address("10.0.0.5:4711");
+            let address = UpstreamKind::Own(seen.parse().ok()).client_address("10.0.0.5:4711");
             assert_eq!(address.as_deref(), Some(shown));
         }
     }

@@ -26,7 +26,7 @@ impl ConsensusThread {
         if !with_records && self.log_writer.state.is_full() {
             return;
         }
-        let disks = self.links.disks_for_journal(now.mono_us, with_records);
+        let disks = self.connections.disks_for_journal(now.mono_us, with_records);
         if !with_records && !disks.news.is_empty() {
             effects.checkpoint = self.consensus.checkpoint.encoded.clone();
         }
@@ -56,7 +56,7 @@ impl ConsensusThread {
     fn report_synced(&self) {
         let (position, remembered) = self.synced.next_report;
         if position <= self.synced.position {
-            self.links.note_durable(remembered);
+            self.connections.note_durable(remembered);
         }
     }
 }

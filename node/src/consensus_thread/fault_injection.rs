@@ -29,7 +29,7 @@ impl ConsensusThread {
         match *fault {
             Fault::Partition { ref from, seconds } => {
                 self.faults.insert("partition", until_us(seconds));
-                self.links.ignore(&Vec::from_iter(from.iter().copied().map(NodeId)));
+                self.connections.ignore(&Vec::from_iter(from.iter().copied().map(NodeId)));
             }
             Fault::Disk { slower_ms, seconds } => {
                 self.faults.insert("disk", until_us(seconds));
@@ -55,7 +55,7 @@ impl ConsensusThread {
         while let Some((&kind, _)) = self.faults.iter().find(|(_, until_us)| now_us >= **until_us) {
             self.faults.remove(kind);
             match kind {
-                "partition" => self.links.ignore(&[]),
+                "partition" => self.connections.ignore(&[]),
                 "disk" => self.log_writer.state.slow_down(Duration::ZERO),
                 _ => clock::set_wall_off_ms(0),
             }

@@ -12,7 +12,7 @@ const ALONE_US: u64 = 5_000_000;
 impl ConsensusThread {
     pub(super) fn check_isolation(&mut self, now: Now) -> Option<String> {
         let others = self.consensus.replica.peer_views(now);
-        let is_there = |peer: &PeerView| peer.connected || self.links.is_connected(peer.node);
+        let is_there = |peer: &PeerView| peer.connected || self.connections.is_connected(peer.node);
         if others.is_empty() || others.iter().any(is_there) {
             self.tracker.alone_since_us = None;
             self.tracker.has_logged_isolation = false;
@@ -34,7 +34,8 @@ impl ConsensusThread {
 
     fn isolation_reason(&self, others: &[PeerView]) -> String {
         let problems = others.iter().map(|PeerView { node, .. }| {
-            let problem = self.links.counters(*node).and_then(|counters| counters.last_error());
+            let problem =
+                self.connections.counters(*node).and_then(|counters| counters.last_error());
             let problem = problem.unwrap_or_else(|| "no connection".to_owned());
             format!("{}: {problem}", self.member_name(*node))
         });

@@ -151,7 +151,7 @@ impl ConsensusThread {
         let leader = self.consensus.replica.happy_with(now);
         if self.membership.follow(now, self.consensus.configuration(), leader) {
             self.remember_lease();
-            self.update_links();
+            self.update_connections();
         }
         for (id, verdict) in self.consensus.take_outcomes() {
             let Some(reply) = self.membership.waiting.remove(&id) else { continue };
@@ -240,10 +240,10 @@ impl ConsensusThread {
         }
     }
 
-    fn update_links(&mut self) {
+    fn update_connections(&mut self) {
         let configuration = self.consensus.configuration();
         let reachable = self.membership.reachable(configuration);
-        if let Err(error) = self.links.update_members(&reachable) {
+        if let Err(error) = self.connections.update_members(&reachable) {
             tracing::error!(
                 number = configuration.number,
                 "not connecting to an invalid member: {error}"
@@ -296,9 +296,9 @@ impl ConsensusThread {
     /// invalid.
     fn introduce(&mut self, members: BTreeMap<NodeId, Member>) -> Result<()> {
         let introduced = Configuration { members, ..Configuration::default() };
-        self.links.check_members(&introduced)?;
+        self.connections.check_members(&introduced)?;
         self.membership.introduced.extend(introduced.members);
-        self.update_links();
+        self.update_connections();
         Ok(())
     }
 

@@ -77,7 +77,7 @@ impl ConsensusThread {
         raise(&e.counter_with(&table::PROPOSALS, &["resent"]), counts.batches_resent);
         raise(&e.counter_with(&table::PROPOSALS, &["unknown"]), counts.batches_unknown);
         for view in self.consensus.replica.peer_views(now) {
-            let Some(counters) = self.links.counters(view.node) else { continue };
+            let Some(counters) = self.connections.counters(view.node) else { continue };
             let name = &*self.member_name(view.node);
             raise(&e.counter_with(&table::PEER_SEND_FAILURES, &[name]), counters.dropped.get());
             for (direction, bytes, messages) in [

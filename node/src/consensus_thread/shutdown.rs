@@ -194,7 +194,7 @@ impl ConsensusThread {
     /// failed, it is fenced, or it has diverged.
     pub(super) fn check_failures(&mut self, now: Now) -> Result<()> {
         let twin = || self.consensus.runs_twice().then(|| RUNS_TWICE.to_owned());
-        if let Some(reason) = self.links.fence_reason().or_else(twin) {
+        if let Some(reason) = self.connections.fence_reason().or_else(twin) {
             bail!(lockout::fence(
                 &self.setup.scrubber.data_dir(),
                 &self.setup.config.name,
@@ -235,7 +235,7 @@ impl ConsensusThread {
     /// Returns the name of a member that this node rejected for having a stale disk.
     fn peer_with_older_copy(&self) -> Option<String> {
         let is_copy = |id: &&NodeId| {
-            matches!(self.links.disk_rejection(**id), Some((_, Some(OlderCopy::OfPeer))))
+            matches!(self.connections.disk_rejection(**id), Some((_, Some(OlderCopy::OfPeer))))
         };
         self.consensus.configuration().members.keys().find(is_copy).map(|id| self.member_name(*id))
     }

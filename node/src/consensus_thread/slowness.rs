@@ -10,7 +10,7 @@ use crate::os::clock;
 impl ConsensusThread {
     pub(super) fn report_work(&mut self) {
         let members = self.consensus.configuration().members.keys();
-        let peers = members.filter_map(|id| self.links.counters(*id));
+        let peers = members.filter_map(|id| self.connections.counters(*id));
         let peer_bytes: u64 =
             peers.map(|peer| peer.sent_bytes.get() + peer.received_bytes.get()).sum();
         let network_bytes = peer_bytes + self.consensus.report.network_bytes;

@@ -18,7 +18,7 @@ impl ConsensusThread {
         let alone = self.check_isolation(now);
         // A follower that hears the leader but cannot send to it neither votes nor serves clients.
         let is_reached =
-            |id: &NodeId| *id == self.setup.identity.id || self.links.is_connected(*id);
+            |id: &NodeId| *id == self.setup.identity.id || self.connections.is_connected(*id);
         let leader = self.consensus.replica.happy_with(now).filter(is_reached).map(|id| id.0);
         let previous = self.tracker.last_leader;
         let leader_ballot = leader.and(self.consensus.replica.leader_ballot());
@@ -116,7 +116,7 @@ impl ConsensusThread {
             sync_p99_us: self.metrics.recent_syncs.p99_us(std::time::Instant::now()),
             state_hashes: self.consensus.divergence.own().map(state_hash).collect(),
             uptime_ms: self.setup.latest_status.started.elapsed().as_millis() as u64,
-            starts: self.links.starts(),
+            starts: self.connections.starts(),
             restarts_ago_ms: self.restarts.ago_ms(now.wall_ms),
             loop_load: self.tracker.load_meter.load(),
             quorum_rtt_us: replica.quorum_round_trip_us(),
@@ -234,7 +234,8 @@ impl ConsensusThread {
     fn rejected(&self) -> Vec<status::RejectedPeer> {
         let members = &self.consensus.configuration().members;
         let rejected = members.iter().filter_map(|(id, member)| {
-            let (name, (why, older_copy)) = (member.name.clone(), self.links.disk_rejection(*id)?);
+            let (name, (why, older_copy)) =
+                (member.name.clone(), self.connections.disk_rejection(*id)?);
             let older_copy = older_copy.map(|copy| match copy {
                 OlderCopy::OfThisNode => self.setup.config.name.clone(),
                 OlderCopy::OfPeer => name.clone(),

@@ -23,7 +23,7 @@ use crate::disk::lockout::{self, LockoutError};
 use crate::disk::log_reader::StoredLog;
 use crate::engine::Engine;
 use crate::log::order::ProcessId;
-use crate::peers::{self, LinkLimits, LinkSettings, Remembered};
+use crate::peers::{self, ConnectionLimits, ConnectionSettings, Remembered};
 use crate::settings;
 use crate::wire::Versions;
 
@@ -99,18 +99,19 @@ impl Alone {
         let (snapshots, jobs) =
             Snapshots::new(Arc::clone(&files), every_bytes, Vec::new(), metrics);
         jobs.start_thread(files, Arc::clone(&synced)).expect("a thread");
-        let link_settings = LinkSettings {
+        let connection_settings = ConnectionSettings {
             peer_disks: Vec::new(),
             listen: address,
             security: PeerSecurity::Plain,
-            limits: LinkLimits::for_window(16 << 20),
+            limits: ConnectionLimits::for_window(16 << 20),
             remembered: Remembered::of(&engine.replica),
             store_version_newest: store::STORE_VERSION_NEWEST,
             versions: Versions::OURS,
         };
         let port = peers::reserve_port(address, PeerSecurity::Plain).expect("port");
-        let started = Links::start(port, &identity, process, &configuration, link_settings);
-        let (links, events) = started.expect("links");
+        let started =
+            PeerConnections::start(port, &identity, process, &configuration, connection_settings);
+        let (connections, events) = started.expect("links");
         let membership = Membership::new(identity.id, &configuration, configuration.clone());
         let (mailboxes, orders) = Mailboxes::new(synced);
         let Engine { consensus, data } = engine;
@@ -126,7 +127,13 @@ impl Alone {
         let setup =
             Setup { config, identity, latest_status, scrape_from, tls: None, mailboxes, scrubber };
         let thread = ConsensusThread::new(
-            setup, consensus, links, log_writer, log_reader, snapshots, membership,
+            setup,
+            consensus,
+            connections,
+            log_writer,
+            log_reader,
+            snapshots,
+            membership,
         );
         let timer = TickTimer::new().expect("create a timer");
         tokio::task::spawn_local(data_thread::run(Rc::clone(&handle), orders, timer));

@@ -271,8 +271,8 @@ impl Data {
         self.note_turn(current, command, self.reply.len_bytes());
         let Some(client) = self.clients.table.get_mut(current.id().client_id) else { return };
         client.last_write_slot = current.origin.applying.slot;
-        if client.connection.is_link() {
-            self.last_link_write_slot = client.last_write_slot;
+        if client.connection.is_upstream() {
+            self.last_upstream_write_slot = client.last_write_slot;
         }
         if let Some(RequestKind::Exec(exec)) = current.kind()
             && let Some(db) = exec.queue.selected_db

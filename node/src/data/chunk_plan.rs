@@ -8,7 +8,7 @@
 use rules::rule;
 use store::apply::{ChunkHead, ChunkKind};
 use store::commands::{Block, BlockReader, BlockingCall};
-use store::resp::gateway::LinkKind;
+use store::resp::gateway::UpstreamKind;
 use store::resp::{Command, CommandBuf, put_word};
 
 use super::Data;
@@ -161,5 +161,5 @@ impl Data {
 }
 
 fn is_shared(client: &Client) -> bool {
-    client.connection.link_kind == Some(LinkKind::Shared)
+    client.connection.upstream_kind == Some(UpstreamKind::Shared)
 }

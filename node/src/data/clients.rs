@@ -14,7 +14,6 @@
 mod call;
 mod chunks;
 mod held;
-mod links;
 mod logins;
 mod memory_limit;
 mod postponement;
@@ -25,6 +24,7 @@ mod reply_buffer;
 mod resume;
 mod statistics;
 mod table;
+mod upstreams;
 
 use std::collections::VecDeque;
 
@@ -37,7 +37,7 @@ use store::commands::{ConnectionState, Transaction};
 use store::resp::{Command, CommandBuf, Reply, ReplyWriter};
 
 pub use call::{Call, Growth, OwnedCommand};
-use chunks::LinkChunk;
+use chunks::UpstreamChunk;
 pub use held::{ClientRequest, HeldRequest};
 use memory_limit::ClientMemory;
 pub use memory_limit::MemoryLimit;
@@ -80,7 +80,7 @@ pub struct Client {
     previous_user_ids: Vec<LoginId>,
     /// The command that is waiting for a barrier (`data/users.rs`).
     deferred: Option<CommandBuf>,
-    chunk: Option<LinkChunk>,
+    chunk: Option<UpstreamChunk>,
     /// Indexes of the commands whose replies the current settle request asks for.
     pub(super) settled_indexes: Option<std::ops::Range<usize>>,
     postponement: Option<(Sequence, Postponement)>,

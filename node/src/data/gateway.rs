@@ -1,5 +1,5 @@
-//! Handles gateway requests. `resp/src/gateway.rs` defines them, and `clients/links.rs` implements
-//! replying on and closing upstream connections.
+//! Handles gateway requests. `resp/src/gateway.rs` defines them, and `clients/upstreams.rs`
+//! implements replying on and closing upstream connections.
 //!
 //! These requests are not in the command table, so they never appear in statistics, `MONITOR`
 //! output or error messages.
@@ -43,7 +43,7 @@ impl Data {
             return self.reject(id, &Reply::error(INVALID));
         };
         match request {
-            Request::Status { version, .. } | Request::Link { version, .. }
+            Request::Status { version, .. } | Request::Upstream { version, .. }
                 if !(1..=VERSION).contains(&version) =>
             {
                 let why = format!(
@@ -56,13 +56,13 @@ impl Data {
                 let status = self.status(with_commands);
                 self.clients.reply_to_heartbeat(id, status);
             }
-            Request::Link { cluster_uuid, kind, .. } if client.is_new() => {
-                if rule!(LinkNamesItsCluster, cluster_uuid != self.profile.cluster_uuid) {
+            Request::Upstream { cluster_uuid, kind, .. } if client.is_new() => {
+                if rule!(UpstreamNamesItsCluster, cluster_uuid != self.profile.cluster_uuid) {
                     return self.reject_gateway(id, "this node belongs to another cluster");
                 }
-                client.connection.become_link(kind);
+                client.connection.become_upstream(kind);
             }
-            _ if !client.connection.is_link() => self.reject(id, &Reply::error(INVALID)),
+            _ if !client.connection.is_upstream() => self.reject(id, &Reply::error(INVALID)),
             Request::BreakWatch => self.clients.watch_failed(id),
             Request::Open(_)
             | Request::Settle(_)
@@ -77,7 +77,9 @@ impl Data {
             Request::Resume(resumption) if !client.connection.is_subscriber() => {
                 self.begin_resume(id, resumption);
             }
-            Request::Link { .. } | Request::Resume(_) => self.reject(id, &Reply::error(INVALID)),
+            Request::Upstream { .. } | Request::Resume(_) => {
+                self.reject(id, &Reply::error(INVALID))
+            }
             Request::Open(session) => self.submit_session_action(id, SessionAction::Open(session)),
             Request::Chunk(chunk) => self.clients.table.announce_chunk(id, chunk),
             Request::Blocks(chunk) => {

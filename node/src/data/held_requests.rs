@@ -88,7 +88,7 @@ impl Data {
             return;
         }
         self.counts.held_rejected += 1;
-        self.clients.table.end_link(id.client_id);
+        self.clients.table.close_upstream(id.client_id);
         if self.consensus_status.service.sends_clients_away() {
             self.sent_away.insert(id.client_id);
         }
@@ -159,7 +159,7 @@ impl Data {
         for request in requests {
             self.give_up(request.kind);
             let id = request.id;
-            self.clients.table.end_link(id.client_id);
+            self.clients.table.close_upstream(id.client_id);
             self.clients.complete(id, &reply);
             for held in self.clients.remove_held(id.client_id) {
                 self.reject_held(&held, &reply);

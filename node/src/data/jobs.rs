@@ -139,7 +139,7 @@ impl Data {
             // A direct client that has half-closed its connection may still be reading. A gateway
             // never is.
             if self.clients.table.get(id.client_id).is_some_and(|client| client.is_ending()) {
-                self.clients.table.end_link(id.client_id);
+                self.clients.table.close_upstream(id.client_id);
             }
             if self.clients.table.get(id.client_id).is_none_or(|client| client.is_closing())
                 || (kind == JobKind::DryRun && !self.clients.continue_dry_run(id, store))

@@ -124,7 +124,7 @@ impl Messages {
         if clients.table.is_unauthenticated(id.client_id) {
             let is_allowed =
                 sentinel::allows(self.unauthenticated.bytes_of(id.client_id), call, change);
-            return match is_allowed && !clients.table.is_link(id.client_id) {
+            return match is_allowed && !clients.table.is_upstream(id.client_id) {
                 true => self.change_subscriptions(clients, id, call, change),
                 false => clients.complete(id, &Reply::error("NOAUTH Authentication required.")),
             };

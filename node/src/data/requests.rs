@@ -21,7 +21,12 @@ impl Data {
         id: ClientId,
         command: Command<'_>,
     ) -> Option<&'static Spec> {
-        if self.clients.table.get(id).is_some_and(|it| it.connection.is_link() && it.is_ending()) {
+        if self
+            .clients
+            .table
+            .get(id)
+            .is_some_and(|it| it.connection.is_upstream() && it.is_ending())
+        {
             return None;
         }
         if command.name() == gateway::NAME {
@@ -98,7 +103,7 @@ impl Data {
         let is_never_queued =
             matches!(spec.connection_effect, ConnectionEffect::Closes | ConnectionEffect::Resets);
         let client = self.clients.table.get(id)?;
-        if rule!(LinkWritesOnlyInChunks, is_unnumbered_upstream_write(client, spec)) {
+        if rule!(UpstreamWritesOnlyInChunks, is_unnumbered_upstream_write(client, spec)) {
             self.clients.table.close_after_replies(id);
         } else if let Handler::Transaction(step) = spec.handler {
             self.transact(id, step, call);
@@ -158,5 +163,5 @@ impl Data {
 fn is_unnumbered_upstream_write(client: &Client, spec: &Spec) -> bool {
     let is_exec = matches!(spec.handler, Handler::Transaction(TransactionStep::Exec));
     let writes = if client.queue.is_some() { is_exec } else { spec.is_write() };
-    client.connection.is_link() && writes && client.announced_chunk().is_none()
+    client.connection.is_upstream() && writes && client.announced_chunk().is_none()
 }

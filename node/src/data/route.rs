@@ -258,7 +258,7 @@ impl Data {
     fn redirects(&self, client: &Client) -> bool {
         self.behaviour.redirect
             && !self.consensus_status.service.leads()
-            && !client.connection.is_link()
+            && !client.connection.is_upstream()
     }
 
     fn route_to_leader<'a>(&self, hash_slot: impl FnOnce() -> u16, is_watch: bool) -> Routed<'a> {

@@ -88,7 +88,7 @@ impl Data {
                     let setting =
                         commands::forbidden_setting(&self.users, login, &client.connection);
                     client.connection.is_listener()
-                        || rule!(ForbiddenSettingClosesLink, setting.is_some())
+                        || rule!(ForbiddenSettingClosesUpstream, setting.is_some())
                 }
                 _ => false,
             };

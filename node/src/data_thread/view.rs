@@ -99,7 +99,7 @@ impl ServerView for NodeView<'_> {
         ServerStats {
             settings: config::Behaviour {
                 command_bytes_max: data.command_bytes_max() as u64,
-                redirect: behaviour.redirect && !data.clients.table.is_link(self.client_id),
+                redirect: behaviour.redirect && !data.clients.table.is_upstream(self.client_id),
                 ..behaviour.clone()
             },
             store: data.store.stats(),

@@ -11,7 +11,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::timeout;
 
 use super::Shared;
-use super::error::{LinkError, io_error};
+use super::error::{ConnectionError, io_error};
 use crate::tls::{self, PublicKey};
 use crate::wire::{
     Frame, FrameDecoder, HANDSHAKE_FRAME_BYTES_MAX, Rejection, RejectionCode, WIRE_VERSION,
@@ -61,7 +61,7 @@ impl Shared {
         &self,
         socket: TcpStream,
         dials: bool,
-    ) -> Result<Channel, LinkError> {
+    ) -> Result<Channel, ConnectionError> {
         let options = socket2::SockRef::from(&socket);
         options.set_tcp_nodelay(true).map_err(io_error("set socket options"))?;
         // The connection fails if the peer does not acknowledge sent data for this long.
@@ -77,7 +77,7 @@ impl Shared {
         let stream = tls.secure(socket, dials).await.map_err(read_error)?;
         let (_, session) = stream.get_ref();
         if session.alpn_protocol() != Some(tls::ALPN) {
-            return Err(LinkError::Unexpected("a TLS connection for a different protocol"));
+            return Err(ConnectionError::Unexpected("a TLS connection for a different protocol"));
         }
         Ok(Channel { key: tls::peer_key(session), stream: Box::pin(stream), decoder })
     }
@@ -107,18 +107,18 @@ impl Channel {
         }
     }
 
-    pub(super) async fn read_frame(&mut self) -> Result<Frame, LinkError> {
+    pub(super) async fn read_frame(&mut self) -> Result<Frame, ConnectionError> {
         loop {
             if let Some(frame) = self.decoder.next_frame()? {
                 return Ok(frame);
             }
             if self.read().await.map_err(read_error)? == 0 {
-                return Err(LinkError::ClosedInHandshake);
+                return Err(ConnectionError::ClosedInHandshake);
             }
         }
     }
 
-    pub(super) async fn write_frame(&mut self, frame: Frame) -> Result<(), LinkError> {
+    pub(super) async fn write_frame(&mut self, frame: Frame) -> Result<(), ConnectionError> {
         let out = frame.into_bytes(WIRE_VERSION);
         self.stream.write_all(&out).await.map_err(io_error("send the hello"))?;
         self.stream.flush().await.map_err(io_error("send the hello"))
@@ -137,13 +137,13 @@ impl Channel {
 
 /// Converts a TLS handshake error. If the peer rejects this node's key, the alert arrives on the
 /// next read.
-fn read_error(source: io::Error) -> LinkError {
+fn read_error(source: io::Error) -> ConnectionError {
     match source.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        None => LinkError::Io { doing: "receive the hello", source },
+        None => ConnectionError::Io { doing: "receive the hello", source },
         Some(rustls::Error::AlertReceived(AlertDescription::CertificateUnknown)) => {
             let text = "this node's key does not belong to any member that the peer knows";
-            LinkError::RejectedByPeer(Rejection::new(RejectionCode::WrongKey, text))
+            ConnectionError::RejectedByPeer(Rejection::new(RejectionCode::WrongKey, text))
         }
-        Some(error) => LinkError::Tls(certificate::explain(error)),
+        Some(error) => ConnectionError::Tls(certificate::explain(error)),
     }
 }

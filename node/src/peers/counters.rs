@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use paxos::Message;
 
-use super::error::{LinkError, OlderCopy};
+use super::error::{ConnectionError, OlderCopy};
 
 /// The counters for one peer.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub struct PeerCounters {
 /// Why the peer is not connected.
 #[derive(Debug)]
 struct LastError {
-    error: LinkError,
+    error: ConnectionError,
     /// When one node started rejecting the other's disk as a copy or as reformatted. `None` for any
     /// other error.
     rejected_since: Option<Instant>,
@@ -55,7 +55,7 @@ impl PeerCounters {
     }
 
     /// Records why the peer is not connected. Pass `None` once the connection is established.
-    pub(super) fn set_last_error(&self, error: Option<LinkError>) {
+    pub(super) fn set_last_error(&self, error: Option<ConnectionError>) {
         let previous = self.last_error.take().and_then(|last_error| last_error.rejected_since);
         self.last_error.replace(error.map(|error| LastError {
             rejected_since:

@@ -23,7 +23,7 @@ use std::time::SystemTime;
 use paxos::NodeId;
 
 use super::Shared;
-use super::error::LinkError;
+use super::error::ConnectionError;
 use crate::os::clock;
 use crate::wire::{Frame, Pulse, Rejection, RejectionCode};
 
@@ -158,16 +158,16 @@ impl Shared {
         from: NodeId,
         own: Pulse,
         heard: &[Pulse],
-    ) -> Result<(), LinkError> {
+    ) -> Result<(), ConnectionError> {
         let mut twins = self.twins.borrow_mut();
         twins.hear(clock::mono_us(), from, own, heard);
         let Some(rejection) = twins.rejection() else { return Ok(()) };
         tracing::error!(heard_from = %from, "{rejection}");
         for peer in self.peers.borrow().values() {
             peer.gone.send_replace(true);
-            peer.counters.set_last_error(Some(LinkError::Rejected(rejection.clone())));
+            peer.counters.set_last_error(Some(ConnectionError::Rejected(rejection.clone())));
         }
-        Err(LinkError::Rejected(rejection))
+        Err(ConnectionError::Rejected(rejection))
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::wire::{Rejection, RejectionCode, WireError};
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum LinkError {
+pub(super) enum ConnectionError {
     #[error("cannot {doing}: {}", certificate::explain_io(source))]
     Io { doing: &'static str, source: io::Error },
     /// A socket error on an established connection.
@@ -45,12 +45,12 @@ pub enum OlderCopy {
     OfPeer,
 }
 
-impl LinkError {
+impl ConnectionError {
     /// Returns the rejection, if either node rejected the other. Rejections tend to persist, so
     /// this node waits longer before reconnecting.
     pub(super) fn rejection(&self) -> Option<&Rejection> {
         match self {
-            LinkError::RejectedByPeer(rejection) | LinkError::Rejected(rejection) => {
+            ConnectionError::RejectedByPeer(rejection) | ConnectionError::Rejected(rejection) => {
                 Some(rejection)
             }
             _ => None,
@@ -69,7 +69,7 @@ impl LinkError {
 
     pub(super) fn older_copy(&self) -> Option<OlderCopy> {
         self.rejection().filter(|rejection| rejection.code == RejectionCode::OlderCopy)?;
-        let is_this_node = matches!(self, LinkError::RejectedByPeer(_));
+        let is_this_node = matches!(self, ConnectionError::RejectedByPeer(_));
         Some(if is_this_node { OlderCopy::OfThisNode } else { OlderCopy::OfPeer })
     }
 
@@ -78,13 +78,13 @@ impl LinkError {
     pub(super) fn kind(&self) -> String {
         match (self, self.rejection()) {
             (_, Some(rejection)) => format!("{:?}", rejection.code),
-            (LinkError::Wire(_), _) => "wire".to_owned(),
-            (LinkError::Tls(_), _) => "tls".to_owned(),
+            (ConnectionError::Wire(_), _) => "wire".to_owned(),
+            (ConnectionError::Tls(_), _) => "tls".to_owned(),
             (other, _) => other.to_string(),
         }
     }
 }
 
-pub(super) fn io_error(doing: &'static str) -> impl FnOnce(io::Error) -> LinkError {
-    move |source| LinkError::Io { doing, source }
+pub(super) fn io_error(doing: &'static str) -> impl FnOnce(io::Error) -> ConnectionError {
+    move |source| ConnectionError::Io { doing, source }
 }

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use crate::wire::Frame;
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum LinkEvent {
+pub enum PeerEvent {
     /// Messages can now be sent to this peer.
     Connected(NodeId),
     /// The connection to this peer was lost.
@@ -18,9 +18,9 @@ pub enum LinkEvent {
     Received { from: NodeId, frames: Vec<Frame> },
 }
 
-pub struct LinkEvents {
-    control: mpsc::Receiver<LinkEvent>,
-    bulk: mpsc::Receiver<LinkEvent>,
+pub struct PeerEvents {
+    control: mpsc::Receiver<PeerEvent>,
+    bulk: mpsc::Receiver<PeerEvent>,
 }
 
 /// Maximum number of control lane events queued for the event loop.
@@ -30,16 +30,16 @@ const BULK_EVENTS_MAX: usize = 4;
 
 /// Returns one sender per lane, in the order of `Lane::ALL`, and the receiving end for the event
 /// loop.
-pub(super) fn channel() -> ([mpsc::Sender<LinkEvent>; 2], LinkEvents) {
+pub(super) fn channel() -> ([mpsc::Sender<PeerEvent>; 2], PeerEvents) {
     let (control_sender, control) = mpsc::channel(CONTROL_EVENTS_MAX);
     let (bulk_sender, bulk) = mpsc::channel(BULK_EVENTS_MAX);
-    ([control_sender, bulk_sender], LinkEvents { control, bulk })
+    ([control_sender, bulk_sender], PeerEvents { control, bulk })
 }
 
-impl LinkEvents {
+impl PeerEvents {
     /// Returns the next event, preferring the control lane. Cancel safe: dropping the future loses
     /// no event.
-    pub async fn recv(&mut self) -> Option<LinkEvent> {
+    pub async fn recv(&mut self) -> Option<PeerEvent> {
         tokio::select! {
             biased;
             event = self.control.recv() => event,
@@ -49,7 +49,7 @@ impl LinkEvents {
 
     /// Non-blocking variant of `recv`. The event loop drains all events before other tasks run
     /// again, so the control lane cannot starve the bulk lane.
-    pub fn try_recv(&mut self) -> Option<LinkEvent> {
+    pub fn try_recv(&mut self) -> Option<PeerEvent> {
         self.control.try_recv().or_else(|_| self.bulk.try_recv()).ok()
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::Shared;
 use super::admission::{KnownPeer, admit};
 use super::channel::Channel;
-use super::error::{LinkError, io_error};
+use super::error::{ConnectionError, io_error};
 use super::inbound::Arrival;
 use super::lane::Connection;
 use super::members::Peer;
@@ -37,16 +37,16 @@ impl Shared {
         &self,
         peer: &Peer,
         lane: Lane,
-        connected: impl Future<Output = Result<TcpStream, LinkError>>,
-    ) -> Result<Connection, LinkError> {
+        connected: impl Future<Output = Result<TcpStream, ConnectionError>>,
+    ) -> Result<Connection, ConnectionError> {
         if let Some(rejection) = self.twins.borrow().rejection() {
-            return Err(LinkError::Rejected(rejection));
+            return Err(ConnectionError::Rejected(rejection));
         }
         let dial = async {
             let socket = connected.await?;
             // A socket can connect to itself if the kernel picks the same port for both ends.
             if socket.local_addr().ok() == socket.peer_addr().ok() {
-                return Err(LinkError::Unexpected("a connection to itself"));
+                return Err(ConnectionError::Unexpected("a connection to itself"));
             }
             peer.reached_at.set(socket.peer_addr().ok().map(|address| address.ip().to_canonical()));
             let mut channel = self.channel(socket, true).await?;
@@ -56,7 +56,7 @@ impl Shared {
                 Frame::Rejected(rejection) => {
                     return Err(self.rejected_by(peer, &channel, rejection));
                 }
-                _ => return Err(LinkError::Unexpected("a message other than Welcome")),
+                _ => return Err(ConnectionError::Unexpected("a message other than Welcome")),
             };
             let (_, version) =
                 self.check(&mut channel, &welcome, Some(peer.id), &peer.address()).await?;
@@ -64,18 +64,18 @@ impl Shared {
             Ok(Connection::new(channel.stream, &welcome, version))
         };
         let in_time = timeout(self.settings.limits.handshake, dial).await;
-        in_time.unwrap_or(Err(LinkError::TimedOut))
+        in_time.unwrap_or(Err(ConnectionError::TimedOut))
     }
 
     pub(super) async fn welcome(
         &self,
         socket: TcpStream,
         from: SocketAddr,
-    ) -> Result<Arrival, LinkError> {
+    ) -> Result<Arrival, ConnectionError> {
         let own_address = socket.local_addr().ok().map(|address| address.ip().to_canonical());
         let mut channel = self.channel(socket, false).await?;
         let Frame::Hello(hello) = channel.read_frame().await? else {
-            return Err(LinkError::Unexpected("a message other than Hello"));
+            return Err(ConnectionError::Unexpected("a message other than Hello"));
         };
         let (peer, _) = self.check(&mut channel, &hello, None, &from.to_string()).await?;
         channel.write_frame(Frame::Welcome(self.hello(hello.id, hello.lane))).await?;
@@ -99,15 +99,15 @@ impl Shared {
         peer: &Peer,
         channel: &Channel,
         rejection: Rejection,
-    ) -> LinkError {
+    ) -> ConnectionError {
         let is_member = channel.key == peer.member.key && !peer.is_removed();
         if !required!(OnlyMembersFence, is_member) && rejection.code == RejectionCode::OlderCopy {
-            return LinkError::Unexpected(
+            return ConnectionError::Unexpected(
                 "a rejection of this disk from a sender without this member's key",
             );
         }
         self.fence.send_modify(|fence| fence.on_rejection(peer.id, &rejection));
-        LinkError::RejectedByPeer(rejection)
+        ConnectionError::RejectedByPeer(rejection)
     }
 
     fn hello(&self, to: NodeId, lane: Lane) -> Hello {
@@ -125,7 +125,7 @@ impl Shared {
         hello: &Hello,
         expected: Option<NodeId>,
         at: &str,
-    ) -> Result<(Rc<Peer>, u8), LinkError> {
+    ) -> Result<(Rc<Peer>, u8), ConnectionError> {
         let key = channel.key;
         let judge = || {
             if let Some(rejection) = self.twins.borrow().rejection() {
@@ -149,7 +149,7 @@ impl Shared {
             Ok((peer.expect("`admit` accepts only known members"), version))
         };
         match judge() {
-            Ok((peer, _)) if peer.is_deaf.get() => Err(LinkError::Deaf),
+            Ok((peer, _)) if peer.is_deaf.get() => Err(ConnectionError::Deaf),
             Ok(accepted) => Ok(accepted),
             Err(rejection) => {
                 if rejection.code == RejectionCode::OlderCopy
@@ -159,7 +159,7 @@ impl Shared {
                     self.rejections.record(peer.id).await;
                 }
                 channel.reject(&rejection).await;
-                Err(LinkError::Rejected(rejection))
+                Err(ConnectionError::Rejected(rejection))
             }
         }
     }
@@ -167,7 +167,10 @@ impl Shared {
 
 /// Opens a TCP connection from the local address `from`. If that is `None` or unusable, the kernel
 /// chooses one.
-pub(super) async fn connect(address: &str, from: Option<IpAddr>) -> Result<TcpStream, LinkError> {
+pub(super) async fn connect(
+    address: &str,
+    from: Option<IpAddr>,
+) -> Result<TcpStream, ConnectionError> {
     let found = tokio::net::lookup_host(address).await.map_err(io_error("resolve the address"))?;
     let mut failure =
         io::Error::new(ErrorKind::NotFound, "the host name does not resolve to any address");

@@ -13,9 +13,9 @@ use tokio::sync::{Mutex, Notify};
 use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 use super::channel::Channel;
-use super::error::LinkError;
+use super::error::ConnectionError;
 use super::members::{Inbound, Peer};
-use super::{LinkEvent, Shared};
+use super::{PeerEvent, Shared};
 use crate::os::sockets::{self, Place, Places};
 use crate::wire::{Frame, Hello, Lane, kind_index};
 
@@ -76,7 +76,7 @@ async fn serve(
         shared.welcome(socket, from).await
     });
     let Some(welcomed) = half_open.keep(welcome).await else { return };
-    match welcomed.unwrap_or(Err(LinkError::TimedOut)) {
+    match welcomed.unwrap_or(Err(ConnectionError::TimedOut)) {
         Ok(arrival) => arrival.receive(&shared).await,
         Err(error) => {
             shared.quiet_unauthenticated.log(format!("{} {}", from.ip(), error.kind()), |more| {
@@ -115,7 +115,7 @@ impl Arrival {
             && peer.last_process.replace(Some(process)).is_some_and(|last| last != process)
         {
             // Sending fails only if the node is stopping.
-            let _ = shared.events[lane as usize].send(LinkEvent::Restarted(peer.id)).await;
+            let _ = shared.events[lane as usize].send(PeerEvent::Restarted(peer.id)).await;
         }
         let mut gone = peer.gone.subscribe();
         let outcome = tokio::select! {
@@ -136,7 +136,7 @@ impl Arrival {
         }
     }
 
-    async fn read_frames(&mut self, shared: &Shared) -> Result<(), LinkError> {
+    async fn read_frames(&mut self, shared: &Shared) -> Result<(), ConnectionError> {
         let mut look = tokio::time::interval(shared.settings.limits.idle / LOOKS);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut silent_looks = 0;
@@ -156,7 +156,7 @@ impl Arrival {
                 _ = look.tick() => {
                     silent_looks += 1;
                     if silent_looks > LOOKS {
-                        return Err(LinkError::Silent(shared.settings.limits.idle));
+                        return Err(ConnectionError::Silent(shared.settings.limits.idle));
                     }
                     continue;
                 }
@@ -176,7 +176,7 @@ impl Arrival {
             // After a burst of bytes, send an event even without frames, so that the event loop
             // keeps running while a large value arrives.
             if has_frames || is_burst {
-                let event = LinkEvent::Received { from: self.peer.id, frames };
+                let event = PeerEvent::Received { from: self.peer.id, frames };
                 if shared.events[self.hello.lane as usize].send(event).await.is_err() {
                     return Ok(());
                 }
@@ -191,7 +191,7 @@ impl Arrival {
 
     /// Decodes the received frames and appends those meant for the event loop to `frames`. The
     /// caller must process them even if this returns an error.
-    fn decode(&mut self, shared: &Shared, frames: &mut Vec<Frame>) -> Result<(), LinkError> {
+    fn decode(&mut self, shared: &Shared, frames: &mut Vec<Frame>) -> Result<(), ConnectionError> {
         let peer = &self.peer;
         while let Some(frame) = self.channel.decoder.next_frame()? {
             let is_rejection = matches!(frame, Frame::Rejected(_));
@@ -219,7 +219,7 @@ impl Arrival {
                 Frame::Rejected(rejection) => {
                     return Err(shared.rejected_by(peer, &self.channel, rejection));
                 }
-                Frame::Hello(_) | Frame::Welcome(_) => return Err(LinkError::SecondHello),
+                Frame::Hello(_) | Frame::Welcome(_) => return Err(ConnectionError::SecondHello),
             }
         }
         Ok(())

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::Sent;
 use super::channel::Stream;
-use super::error::LinkError;
+use super::error::ConnectionError;
 use crate::log::time::LogTimeSample;
 use crate::os::{clock, sockets};
 use crate::wire::{EncodedFrame, Frame, Hello, Lane, Led};
@@ -67,7 +67,7 @@ impl Connection {
 
     /// Writes as much as the socket accepts without blocking. Returns `Ready` only on error or
     /// after writing `WRITE_BYTES_MAX`.
-    fn write(&mut self) -> Poll<Result<(), LinkError>> {
+    fn write(&mut self) -> Poll<Result<(), ConnectionError>> {
         let context = &mut Context::from_waker(&self.task);
         let mut budget = WRITE_BYTES_MAX;
         while let Some(piece) = self.out.front() {
@@ -145,16 +145,16 @@ impl OutLane {
 
     /// Drives this connection's task. Returns `Ready(Ok)` if the task should yield before writing
     /// more, or an error if the connection has closed.
-    pub(super) fn poll(&self, context: &mut Context<'_>) -> Poll<Result<(), LinkError>> {
+    pub(super) fn poll(&self, context: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
         let mut connection = self.connection.borrow_mut();
-        let connection = connection.as_mut().ok_or(LinkError::Closed)?;
+        let connection = connection.as_mut().ok_or(ConnectionError::Closed)?;
         connection.task.clone_from(context.waker());
         // The peer sends nothing on this connection, so a read completes only when the connection
         // closes.
         match connection.stream.as_mut().poll_read(context, &mut ReadBuf::new(&mut [0])) {
             Poll::Pending => connection.write(),
             Poll::Ready(Err(error)) if error.raw_os_error().is_some() => Err(error)?,
-            Poll::Ready(_) => Err(LinkError::Closed)?,
+            Poll::Ready(_) => Err(ConnectionError::Closed)?,
         }
     }
 }

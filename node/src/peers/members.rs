@@ -12,7 +12,7 @@ use tokio::sync::{Notify, watch};
 
 use super::disk_history::DiskHistory;
 use super::lane::OutLane;
-use super::{LinkEvent, PeerCounters, Sent, Shared};
+use super::{PeerCounters, PeerEvent, Sent, Shared};
 use crate::os::clock;
 use crate::tls::PublicKey;
 use crate::wire::{Frame, Lane, Rejection};
@@ -166,7 +166,7 @@ impl Peer {
     pub(super) async fn connected(&self, shared: &Shared) {
         if !self.is_removed() && self.lanes.iter().all(OutLane::is_connected) {
             self.announced.set(true);
-            let _ = shared.events[Lane::Control as usize].send(LinkEvent::Connected(self.id)).await;
+            let _ = shared.events[Lane::Control as usize].send(PeerEvent::Connected(self.id)).await;
         }
     }
 
@@ -178,7 +178,7 @@ impl Peer {
         self.counters.disconnects.update(|count| count + 1);
         if lane == Lane::Control && self.announced.replace(false) {
             let _ =
-                shared.events[Lane::Control as usize].send(LinkEvent::Disconnected(self.id)).await;
+                shared.events[Lane::Control as usize].send(PeerEvent::Disconnected(self.id)).await;
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, MissedTickBehavior, sleep, sleep_until};
 
 use super::Shared;
-use super::error::LinkError;
+use super::error::ConnectionError;
 use super::handshake::connect;
 use super::lane::{Connection, OutLane};
 use super::members::Peer;
@@ -100,7 +100,7 @@ async fn use_connection(
     peer.connected(shared).await;
     let (ended, replacement) = tokio::select! {
         Err(ended) = watch(peer.lane(lane), shared.settings.limits.idle) => (ended, None),
-        socket = replace_if_stalled(peer, lane) => (LinkError::Stalled, Some(socket)),
+        socket = replace_if_stalled(peer, lane) => (ConnectionError::Stalled, Some(socket)),
     };
     peer.disconnected(shared, lane).await;
     shared.quiet.log(format!("{id} {lane} {ended}"), |more| {
@@ -123,7 +123,7 @@ async fn replace_if_stalled(peer: &Peer, lane: Lane) -> TcpStream {
 }
 
 /// Drives writes and keep-alives on a connection until it closes. Returns the reason.
-async fn watch(lane: &OutLane, idle: Duration) -> Result<Infallible, LinkError> {
+async fn watch(lane: &OutLane, idle: Duration) -> Result<Infallible, ConnectionError> {
     let mut beat = tokio::time::interval(idle / 4);
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -142,7 +142,7 @@ async fn watch(lane: &OutLane, idle: Duration) -> Result<Infallible, LinkError> 
     }
 }
 
-fn report_error(shared: &Shared, peer: &Peer, lane: Lane, error: LinkError) {
+fn report_error(shared: &Shared, peer: &Peer, lane: Lane, error: ConnectionError) {
     // Log an error only when its kind changes, because a peer may be down for a week.
     let (id, kind) = (peer.id, error.kind());
     if peer.counters.last_error_kind().as_ref() != Some(&kind) {

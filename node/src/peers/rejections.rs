@@ -8,7 +8,7 @@ use std::time::Duration;
 use journal::Disk;
 use paxos::NodeId;
 
-use super::Links;
+use super::PeerConnections;
 use crate::disk::stale_peers;
 
 /// How long a rejection waits for its record to be written. A slow disk must not delay it beyond
@@ -37,7 +37,7 @@ impl Rejections {
     }
 }
 
-impl Links {
+impl PeerConnections {
     /// Sets the directory for `disk/stale_peers.rs`. Call this before the connection tasks first
     /// run.
     pub fn record_stale_peers_in(&self, snapshots: Arc<dyn Disk>) {

@@ -5,7 +5,7 @@ use std::cell::Cell;
 
 use paxos::{Ballot, Replica, Slot};
 
-use super::Links;
+use super::PeerConnections;
 use crate::log::time::LogTimeSample;
 use crate::wire::{Frame, Lane, Stats};
 
@@ -50,7 +50,7 @@ pub(super) struct Reports {
     pub(super) news_wait_until_us: Cell<u64>,
 }
 
-impl Links {
+impl PeerConnections {
     /// Sets this node's durable promise and last slot. After the next heartbeat, peers reject any
     /// copy of this node's data directory that is older than this.
     pub fn note_durable(&self, durable: Remembered) {

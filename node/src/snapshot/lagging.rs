@@ -166,7 +166,7 @@ impl Snapshots {
         &mut self,
         now: Now,
         replica: &Replica,
-        links: &dyn PartSender,
+        connections: &dyn PartSender,
     ) -> Option<u64> {
         if self.lagging.is_empty() {
             return None;
@@ -174,7 +174,7 @@ impl Snapshots {
         let (views, leads) = (replica.peer_views(now), replica.leading().is_some());
         let log_bytes = |slot| replica.log_bytes(slot);
         self.lagging.retain(|peer, lagging| {
-            let is_queued = links.queued_bytes(*peer) >= QUEUED_BYTES_LONG;
+            let is_queued = connections.queued_bytes(*peer) >= QUEUED_BYTES_LONG;
             let view = views.iter().find(|view| view.node == *peer);
             view.is_some_and(|view| {
                 lagging.tick(now.mono_us, view, is_queued, leads, &self.log_share, log_bytes)

@@ -178,7 +178,7 @@ impl Snapshots {
         &mut self,
         now: Now,
         consensus: &mut Consensus,
-        links: &dyn PartSender,
+        connections: &dyn PartSender,
     ) {
         let below = consensus.first_unpassed();
         self.last_copy.blocked.take_if(|(_, blocked_below)| *blocked_below != below);
@@ -190,7 +190,7 @@ impl Snapshots {
         match std::mem::take(&mut self.last_copy.work) {
             Work::Idle => match self.last_copy.upkeep(now, consensus) {
                 Some(action) => self.start_task(action),
-                None => self.pass_on_received(now, consensus, links),
+                None => self.pass_on_received(now, consensus, connections),
             },
             Work::Copying(target, tail) => match consensus.take_snapshot() {
                 Some(state) => {
@@ -212,7 +212,12 @@ impl Snapshots {
     }
 
     /// Lets the installation of a received snapshot proceed, or starts saving the state first.
-    fn pass_on_received(&mut self, now: Now, consensus: &mut Consensus, links: &dyn PartSender) {
+    fn pass_on_received(
+        &mut self,
+        now: Now,
+        consensus: &mut Consensus,
+        connections: &dyn PartSender,
+    ) {
         let Some((file, sender)) = self.last_copy.received else { return };
         if !self.is_loading(file) {
             self.last_copy.received = None;
@@ -229,7 +234,7 @@ impl Snapshots {
             None
         } else if self.has_evidence_of_fork(file, consensus) {
             if !saved.is_empty() {
-                return self.block_install(now, InstallBlocker::EarlierFile, below, links);
+                return self.block_install(now, InstallBlocker::EarlierFile, below, connections);
             }
             Some(Target::Reported(below))
         } else if self.last_copy.provisional_for == Some(file) {
@@ -271,7 +276,7 @@ impl Snapshots {
         now: Now,
         blocker: InstallBlocker,
         below: Slot,
-        links: &dyn PartSender,
+        connections: &dyn PartSender,
     ) {
         let Some((file, _)) = self.last_copy.received.take() else { return };
         tracing::error!(
@@ -280,7 +285,7 @@ impl Snapshots {
              `paxosctl status` for next steps"
         );
         self.last_copy.blocked = Some((blocker, below));
-        self.on_receive_failed(now, file, false, links);
+        self.on_receive_failed(now, file, false, connections);
     }
 
     pub(super) fn on_last_copy_done(
@@ -288,7 +293,7 @@ impl Snapshots {
         now: Now,
         outcome: Outcome,
         consensus: &Consensus,
-        links: &dyn PartSender,
+        connections: &dyn PartSender,
     ) {
         let (work, blocker) = (std::mem::take(&mut self.last_copy.work), outcome.blocker());
         if let Some(error) = &outcome.error {
@@ -297,7 +302,7 @@ impl Snapshots {
         match (work, blocker) {
             (_, None) => {}
             (Work::Saving, Some(blocker)) => {
-                self.block_install(now, blocker, consensus.first_unpassed(), links);
+                self.block_install(now, blocker, consensus.first_unpassed(), connections);
             }
             (_, Some(_)) => self.last_copy.retry_us = now.mono_us + RETRY_US,
         }

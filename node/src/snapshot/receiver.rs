@@ -58,12 +58,13 @@ enum Stage {
 }
 
 impl Incoming {
-    fn fetch(&self, peer: NodeId, length: u64, links: &dyn PartSender) {
-        links.send(peer, TransferMessage::Fetch { file: self.file, offset: self.have, length });
+    fn fetch(&self, peer: NodeId, length: u64, connections: &dyn PartSender) {
+        connections
+            .send(peer, TransferMessage::Fetch { file: self.file, offset: self.have, length });
     }
 
     /// Handles an offer of the current file. If a part is overdue, asks this peer for it.
-    fn on_same_offer(&mut self, now_us: u64, from: NodeId, links: &dyn PartSender) {
+    fn on_same_offer(&mut self, now_us: u64, from: NodeId, connections: &dyn PartSender) {
         self.other_since_us = None;
         if let Stage::Asked { first_us, last_us } = self.stage
             && now_us >= last_us + self.timeout_us
@@ -71,7 +72,7 @@ impl Incoming {
             self.stage = Stage::Asked { first_us, last_us: now_us };
             (self.from, self.part_bytes) = (from, PART_BYTES_MIN);
             self.timeout_us = (2 * self.timeout_us).min(TIMEOUT_US_MAX);
-            self.fetch(from, self.part_bytes, links);
+            self.fetch(from, self.part_bytes, connections);
         }
     }
 
@@ -109,11 +110,11 @@ impl Snapshots {
         from: NodeId,
         (file, first_kept): (FileId, Slot),
         replica: &Replica,
-        links: &dyn PartSender,
+        connections: &dyn PartSender,
     ) {
         let now_us = now.mono_us;
         if let Some(incoming) = self.incoming_of(file) {
-            return incoming.on_same_offer(now_us, from, links);
+            return incoming.on_same_offer(now_us, from, connections);
         }
         // The offer may be outdated: this node may have installed an older file in the meantime.
         let is_needed = replica.first_unchosen() < first_kept.min(file.below);
@@ -168,7 +169,7 @@ impl Snapshots {
         now: Now,
         file: FileId,
         have: u64,
-        links: &dyn PartSender,
+        connections: &dyn PartSender,
     ) {
         let Some(incoming) = self.incoming_of(file) else { return };
         match incoming.stage {
@@ -187,11 +188,16 @@ impl Snapshots {
             return self.last_copy.on_received(file, from);
         }
         incoming.stage = Stage::Asked { first_us: now.mono_us, last_us: now.mono_us };
-        incoming.fetch(incoming.from, incoming.part_bytes, links);
+        incoming.fetch(incoming.from, incoming.part_bytes, connections);
     }
 
     /// Reports progress to all members. Aborts the transfer if this node no longer needs the file.
-    pub(super) fn tick_incoming(&mut self, now: Now, replica: &Replica, links: &dyn PartSender) {
+    pub(super) fn tick_incoming(
+        &mut self,
+        now: Now,
+        replica: &Replica,
+        connections: &dyn PartSender,
+    ) {
         let Some(incoming) = &mut self.incoming else { return };
         if incoming.file.below <= replica.first_unchosen() {
             let below = incoming.file.below;
@@ -202,7 +208,7 @@ impl Snapshots {
             // A node that was down for a long time may not know yet that the sender is a member.
             let members = replica.peer_views(now).into_iter().map(|view| view.node);
             for peer in members.filter(|peer| *peer != incoming.from).chain([incoming.from]) {
-                incoming.fetch(peer, 0, links);
+                incoming.fetch(peer, 0, connections);
             }
         }
     }
@@ -222,12 +228,12 @@ impl Snapshots {
         now: Now,
         file: FileId,
         bad: bool,
-        links: &dyn PartSender,
+        connections: &dyn PartSender,
     ) {
         let Some(from) = self.end_incoming(now, file, false) else { return };
         self.paused_until_us.insert(from, now.mono_us + PAUSE_US);
         if bad {
-            links.send(from, TransferMessage::Unusable(file));
+            connections.send(from, TransferMessage::Unusable(file));
         }
     }
 }

@@ -15,7 +15,13 @@ use crate::wire::{FileId, TransferMessage};
 impl Snapshots {
     /// Offers a snapshot to `peer`, which needs trimmed log entries. The replica repeats this
     /// request until the peer has caught up.
-    pub fn wanted(&mut self, now: Now, peer: NodeId, replica: &Replica, links: &dyn PartSender) {
+    pub fn wanted(
+        &mut self,
+        now: Now,
+        peer: NodeId,
+        replica: &Replica,
+        connections: &dyn PartSender,
+    ) {
         // After journal corruption, the log may no longer reach back to the newest snapshot.
         let first = replica.first_available();
         if self.writing.is_none()
@@ -28,7 +34,7 @@ impl Snapshots {
         let begun = self.lagging.get(&peer).and_then(LaggingPeer::fetched_below);
         let begun = begun.filter(|below| self.kept.contains_key(below));
         match begun.or(self.kept.keys().next_back().copied()) {
-            Some(below) => self.offer(peer, below, replica, links),
+            Some(below) => self.offer(peer, below, replica, connections),
             None if self.writing.is_some() => {}
             None => {
                 tracing::error!(
@@ -40,11 +46,17 @@ impl Snapshots {
     }
 
     /// Offers the file for slot `below` if this node has it. The snapshot thread verifies it first.
-    fn offer(&mut self, peer: NodeId, below: Slot, replica: &Replica, links: &dyn PartSender) {
+    fn offer(
+        &mut self,
+        peer: NodeId,
+        below: Slot,
+        replica: &Replica,
+        connections: &dyn PartSender,
+    ) {
         let Some(kept) = self.kept.get_mut(&below) else { return };
         match kept.check {
             Check::Passed(file) => {
-                links.send(
+                connections.send(
                     peer,
                     TransferMessage::Offer { file, first_kept: replica.first_available() },
                 );
@@ -58,10 +70,15 @@ impl Snapshots {
     }
 
     /// Offers a file as soon as it is verified, because under heavy load it may soon be too old.
-    pub(super) fn on_checked(&mut self, file: FileId, replica: &Replica, links: &dyn PartSender) {
+    pub(super) fn on_checked(
+        &mut self,
+        file: FileId,
+        replica: &Replica,
+        connections: &dyn PartSender,
+    ) {
         let Some(kept) = self.kept.get_mut(&file.below) else { return };
         if let Check::Running(peer) = std::mem::replace(&mut kept.check, Check::Passed(file)) {
-            self.offer(peer, file.below, replica, links);
+            self.offer(peer, file.below, replica, connections);
         }
     }
 
@@ -73,7 +90,7 @@ impl Snapshots {
         peer: NodeId,
         (file, offset, length): (FileId, u64, u64),
         replica: &Replica,
-        links: &dyn PartSender,
+        connections: &dyn PartSender,
     ) {
         if self.lagging.get(&peer).is_none_or(|lagging| lagging.file != file) {
             let (below, lag_bytes) = (file.below, replica.log_bytes(file.below));
@@ -85,15 +102,15 @@ impl Snapshots {
         lagging.on_report(now.mono_us, offset);
         let took = Duration::from_micros(now.mono_us.saturating_sub(lagging.started_us));
         if length == 0 {
-            return self.offer(peer, file.below, replica, links);
+            return self.offer(peer, file.below, replica, connections);
         }
         if self.kept.get(&file.below).is_none_or(|kept| kept.check != Check::Passed(file)) {
-            return links.send(peer, TransferMessage::Unusable(file));
+            return connections.send(peer, TransferMessage::Unusable(file));
         }
         let length = length.min(PART_BYTES_MAX).min(file.bytes.saturating_sub(offset));
         match self.read_part(file.below, offset.min(file.bytes), length) {
             Ok(bytes) => {
-                links.send(peer, TransferMessage::Part { file, offset, bytes: bytes.into() });
+                connections.send(peer, TransferMessage::Part { file, offset, bytes: bytes.into() });
                 if offset + length == file.bytes {
                     self.metrics.observe_snapshot(SnapshotKind::Send, took, true);
                 }

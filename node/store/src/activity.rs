@@ -14,7 +14,7 @@ pub use call_log::{CallLog, CommandTotals, Databases, Label};
 pub(crate) use slow_log::{SlowEntry, SlowLog};
 
 use self::call_log::{KeptCall, shortened};
-use crate::resp::gateway::SHARED_LINK_NAME;
+use crate::resp::gateway::SHARED_UPSTREAM_NAME;
 
 /// Maximum size of the buffered `MONITOR` output. Beyond it, lines are dropped.
 const MONITOR_BYTES_MAX: usize = 8 << 20;
@@ -66,7 +66,7 @@ pub enum Caller<'a> {
     },
     /// One of the clients on a gateway's shared upstream connection. They are all authenticated as
     /// the same user.
-    SharedLink {
+    SharedUpstream {
         address: &'a str,
         user: &'a str,
     },
@@ -80,8 +80,8 @@ impl Caller<'_> {
     fn address_and_name(self) -> (String, String) {
         match self {
             Caller::Client { address, name } => (address.to_owned(), name.to_owned()),
-            Caller::SharedLink { address, user } => {
-                (address.to_owned(), format!("{SHARED_LINK_NAME}:{user}"))
+            Caller::SharedUpstream { address, user } => {
+                (address.to_owned(), format!("{SHARED_UPSTREAM_NAME}:{user}"))
             }
             Caller::Node(id) => (format!("n{id}:0"), String::new()),
         }

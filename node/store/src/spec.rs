@@ -143,7 +143,7 @@ pub struct Spec {
     pub serves_subscribers: bool,
     /// The error returned to clients behind a gateway, if the subcommands would direct them to
     /// bypass it.
-    pub(crate) error_on_links: Option<&'static str>,
+    pub(crate) error_via_gateway: Option<&'static str>,
     pub(crate) blocks: Option<Blocks>,
     /// Set for a subcommand that needs the store only with certain arguments.
     pub(crate) variant: Option<Variant>,
@@ -307,7 +307,7 @@ impl Spec {
             consumption: Consumption::None,
             publishes: false,
             serves_subscribers: false,
-            error_on_links: None,
+            error_via_gateway: None,
             blocks: None,
             variant: None,
             runs_script: contains(flags, "@scripting"),
@@ -351,7 +351,7 @@ impl Spec {
     }
 
     pub(crate) const fn rejected_via_gateway(self, error: Text) -> Spec {
-        Spec { error_on_links: Some(error), ..self }
+        Spec { error_via_gateway: Some(error), ..self }
     }
 
     pub(crate) const fn blocking(self, blocks: Blocks) -> Spec {

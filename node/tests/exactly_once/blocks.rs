@@ -1,19 +1,19 @@
 //! Tests of transactions and `SELECT` inside a chunk.
 
-use store::resp::gateway::{Frame, LinkKind, Request};
+use store::resp::gateway::{Frame, Request, UpstreamKind};
 
-use super::chunks::link::{SESSION, chunk, settle};
 use super::chunks::linked;
+use super::chunks::upstream::{SESSION, chunk, settle};
 use super::cluster::{Cluster, as_text};
-use super::links::{Link, parse};
 use super::moves::rig::{Rig, Way};
+use super::upstreams::{Upstream, parse};
 use super::users::{ALL, with_user};
 use super::waiting::{blocked, tell};
 
 #[track_caller]
-fn assert_declined(cluster: &mut Cluster, link: Link, number: u64, lines: &str) {
-    link.request(cluster, &Request::Blocks(chunk(number, lines)));
-    assert_eq!(parse(&link.bytes(cluster)), [Frame::Reply(b"")], "{lines}");
+fn assert_declined(cluster: &mut Cluster, upstream: Upstream, number: u64, lines: &str) {
+    upstream.request(cluster, &Request::Blocks(chunk(number, lines)));
+    assert_eq!(parse(&upstream.bytes(cluster)), [Frame::Reply(b"")], "{lines}");
 }
 
 #[test]
@@ -76,30 +76,30 @@ fn blocks_are_executed_once_whenever_the_leader_is_lost() {
 }
 
 #[test]
-pub(crate) fn select_in_a_chunk_holds_for_its_rest_and_for_its_link() {
-    let (mut cluster, leader, link) = linked();
+pub(crate) fn select_applies_to_the_rest_of_its_chunk_and_to_its_upstream() {
+    let (mut cluster, leader, upstream) = linked();
     let waiter = blocked(&mut cluster, leader, "BLPOP q 0");
-    link.ask_plain(&mut cluster, "SELECT 1");
+    upstream.ask_plain(&mut cluster, "SELECT 1");
     let lines = "SET k 1; SELECT 0; GET k; MULTI; SET k 0; RPUSH q job; EXEC";
-    let frames = link.ask_chunk(&mut cluster, 1, lines);
+    let frames = upstream.ask_chunk(&mut cluster, 1, lines);
     assert_eq!(frames, "[+OK] [+OK] [$-1] [+OK] [+QUEUED] [+QUEUED] [*2 +OK :1] end");
     for place in 0..3 {
         assert_eq!(settle(&mut cluster, place, 1), frames);
     }
-    assert_eq!(link.ask_plain(&mut cluster, "GET k"), "0");
+    assert_eq!(upstream.ask_plain(&mut cluster, "GET k"), "0");
     assert_eq!(cluster.replies(leader, waiter), "*2 $q $job");
 
     // The store ends this chunk before the `SELECT`.
     let lines = "SETRANGE long 299999 x; GET long; SELECT 1";
-    assert_eq!(link.ask_chunk(&mut cluster, 2, lines), "[:300000] end");
-    assert_eq!(link.ask_plain(&mut cluster, "GET k"), "0");
+    assert_eq!(upstream.ask_chunk(&mut cluster, 2, lines), "[:300000] end");
+    assert_eq!(upstream.ask_plain(&mut cluster, "GET k"), "0");
     cluster.assert_equal();
 }
 
 #[test]
 #[ignore = "slow"]
 fn chunk_ends_before_the_multi_of_an_unusual_transaction() {
-    let (mut cluster, leader, link) = linked();
+    let (mut cluster, leader, upstream) = linked();
     let endings = [
         "GET n",
         "DISCARD",
@@ -115,12 +115,12 @@ fn chunk_ends_before_the_multi_of_an_unusual_transaction() {
         "EVAL while\ttrue\tdo\tend 0; EXEC",
     ];
     for (ending, number) in endings.into_iter().zip(1..) {
-        assert_declined(&mut cluster, link, number, &format!("MULTI; INCR n; {ending}"));
+        assert_declined(&mut cluster, upstream, number, &format!("MULTI; INCR n; {ending}"));
         let lines = format!("SET k v; MULTI; INCR n; {ending}; INCR n");
-        assert_eq!(link.ask_chunk(&mut cluster, number, &lines), "[+OK] end", "{ending}");
+        assert_eq!(upstream.ask_chunk(&mut cluster, number, &lines), "[+OK] end", "{ending}");
         assert_eq!(settle(&mut cluster, leader, number), "[+OK] end", "{ending}");
     }
-    assert_eq!(link.ask_plain(&mut cluster, "GET n"), "$-1");
+    assert_eq!(upstream.ask_plain(&mut cluster, "GET n"), "$-1");
     cluster.assert_equal();
 }
 
@@ -130,10 +130,10 @@ pub(crate) fn watch_aborts_only_the_next_transaction_of_a_pipeline() {
     let replies = rig.ask("WATCH n; INCR n; MULTI; INCR n; EXEC; MULTI; INCR n; EXEC");
     assert_eq!(replies, "+OK :1 +OK +QUEUED *-1 +OK +QUEUED *1 :2");
 
-    let (mut cluster, _, link) = linked();
-    link.request(&mut cluster, &Request::BreakWatch);
-    assert_eq!(link.ask_chunk(&mut cluster, 1, "INCR n; MULTI; INCR n; EXEC"), "[:1] end");
-    assert_declined(&mut cluster, link, 2, "MULTI; INCR n; EXEC");
+    let (mut cluster, _, upstream) = linked();
+    upstream.request(&mut cluster, &Request::BreakWatch);
+    assert_eq!(upstream.ask_chunk(&mut cluster, 1, "INCR n; MULTI; INCR n; EXEC"), "[:1] end");
+    assert_declined(&mut cluster, upstream, 2, "MULTI; INCR n; EXEC");
 }
 
 #[test]
@@ -146,64 +146,64 @@ fn chunk_ends_before_a_block_without_rights() {
         ("incr", transaction),
     ] {
         let (mut cluster, leader, _) = with_user(&format!("{ALL} -{name}"));
-        let link = Link::log_in(&mut cluster, leader);
-        link.request(&mut cluster, &Request::Open(SESSION));
-        link.await_reply(&mut cluster);
-        let frames = link.ask_chunk(&mut cluster, 1, &format!("SET k v; {block}"));
+        let upstream = Upstream::log_in(&mut cluster, leader);
+        upstream.request(&mut cluster, &Request::Open(SESSION));
+        upstream.await_reply(&mut cluster);
+        let frames = upstream.ask_chunk(&mut cluster, 1, &format!("SET k v; {block}"));
         assert_eq!(frames, "[+OK] end", "{name}");
-        assert_declined(&mut cluster, link, 2, block);
+        assert_declined(&mut cluster, upstream, 2, block);
     }
 }
 
 #[test]
 fn store_version_2_ends_a_chunk_before_multi_and_select() {
-    let (mut cluster, _, link) = linked();
+    let (mut cluster, _, upstream) = linked();
     cluster.wait(500);
     for node in &mut cluster.nodes {
         node.data.store.set_version(2);
     }
-    assert_eq!(link.ask_chunk(&mut cluster, 1, "INCR n; SELECT 1; INCR n"), "[:1] end");
-    assert_eq!(link.ask_chunk(&mut cluster, 2, "INCR n; MULTI; INCR n; EXEC"), "[:2] end");
-    assert_declined(&mut cluster, link, 3, "INCR n");
+    assert_eq!(upstream.ask_chunk(&mut cluster, 1, "INCR n; SELECT 1; INCR n"), "[:1] end");
+    assert_eq!(upstream.ask_chunk(&mut cluster, 2, "INCR n; MULTI; INCR n; EXEC"), "[:2] end");
+    assert_declined(&mut cluster, upstream, 3, "INCR n");
 }
 
 #[test]
 fn read_in_a_block_is_tracked_in_the_selected_database() {
-    let (mut cluster, _, link) = linked();
-    link.ask_plain(&mut cluster, "HELLO 3; CLIENT TRACKING ON");
+    let (mut cluster, _, upstream) = linked();
+    upstream.ask_plain(&mut cluster, "HELLO 3; CLIENT TRACKING ON");
     let lines = "DEL k; SELECT 1; MULTI; GET k; EXEC; MULTI; INCR k; EXEC";
     assert_eq!(
-        link.ask_chunk(&mut cluster, 1, lines),
+        upstream.ask_chunk(&mut cluster, 1, lines),
         "[:0] [+OK] [+OK] [+QUEUED] [*1 _] [+OK] [+QUEUED] [*1 :1] >2 invalidate *1 k end"
     );
 }
 
 #[test]
 pub(crate) fn full_leader_executes_a_deleting_transaction_with_a_producer_behind_it() {
-    let (mut cluster, _, link) = linked();
-    link.ask_plain(&mut cluster, "MULTI; DEL a");
+    let (mut cluster, _, upstream) = linked();
+    upstream.ask_plain(&mut cluster, "MULTI; DEL a");
     cluster.lose_forwards();
-    link.send_chunk(&mut cluster, 1, "EXEC; DEL b; SET k v");
+    upstream.send_chunk(&mut cluster, 1, "EXEC; DEL b; SET k v");
     cluster.step();
     for place in 0..3 {
         cluster.set_full(place, true);
     }
     cluster.wait(100);
     cluster.lose(|_| false);
-    assert_eq!(link.await_reply(&mut cluster), "[*1 :0] end");
+    assert_eq!(upstream.await_reply(&mut cluster), "[*1 :0] end");
 }
 
 #[test]
 fn shared_pop_is_declined_with_too_many_keys_or_behind_an_older_waiter() {
-    let (mut cluster, leader, link) = linked();
-    let table = &mut cluster.nodes[link.place].data.clients.table;
-    table.update(link.id, |client| client.connection.become_link(LinkKind::Shared));
+    let (mut cluster, leader, upstream) = linked();
+    let table = &mut cluster.nodes[upstream.place].data.clients.table;
+    table.update(upstream.id, |client| client.connection.become_upstream(UpstreamKind::Shared));
     tell(&mut cluster, leader, "RPUSH q a");
-    blocked(&mut cluster, link.place, "BLPOP awaited 0");
+    blocked(&mut cluster, upstream.place, "BLPOP awaited 0");
     cluster.wait(200);
     let pop = |empty_count| format!("BLPOP {}q 0", "empty ".repeat(empty_count));
-    assert_declined(&mut cluster, link, 1, &pop(1_000));
-    assert_declined(&mut cluster, link, 2, "BLPOP awaited q 0");
-    link.request(&mut cluster, &Request::Blocks(chunk(3, &pop(999))));
-    assert_eq!(link.await_reply(&mut cluster), "[*2 q a] end");
+    assert_declined(&mut cluster, upstream, 1, &pop(1_000));
+    assert_declined(&mut cluster, upstream, 2, "BLPOP awaited q 0");
+    upstream.request(&mut cluster, &Request::Blocks(chunk(3, &pop(999))));
+    assert_eq!(upstream.await_reply(&mut cluster), "[*2 q a] end");
 }

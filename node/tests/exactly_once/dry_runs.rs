@@ -5,10 +5,10 @@ use config::Behaviour;
 use node::data::clients::ClientId;
 use node::data::{Data, Hold, Job};
 
-use super::chunks::link::settle;
+use super::chunks::upstream::settle;
 use super::cluster::Cluster;
-use super::links::Link;
 use super::moves::rig::Rig;
+use super::upstreams::Upstream;
 use super::waiting::tell;
 
 /// Lua code that needs more steps than a write gets on its first attempt.
@@ -230,18 +230,18 @@ fn script_is_not_executed_if_its_client_closes_after_a_wait() {
 }
 
 #[test]
-pub(crate) fn dry_run_ends_with_its_link_or_its_number() {
-    let ends: [fn(&mut Scene, Link); 3] = [
-        |scene, link| scene.data().close(link.id),
-        |scene, link| scene.data().clients.table.close_after_replies(link.id),
+pub(crate) fn dry_run_is_canceled_when_its_upstream_closes_or_its_chunk_is_settled() {
+    let ends: [fn(&mut Scene, Upstream); 3] = [
+        |scene, upstream| scene.data().close(upstream.id),
+        |scene, upstream| scene.data().clients.table.close_after_replies(upstream.id),
         |scene, _| assert_eq!(settle(&mut scene.cluster, scene.leader, 1), "end"),
     ];
     for end in ends {
         let mut scene = Scene::new();
-        let link = Link::with_session(&mut scene.cluster, scene.place);
-        link.send_chunk(&mut scene.cluster, 1, &long_set());
+        let upstream = Upstream::with_session(&mut scene.cluster, scene.place);
+        upstream.send_chunk(&mut scene.cluster, 1, &long_set());
         let job = scene.job();
-        end(&mut scene, link);
+        end(&mut scene, upstream);
         scene.cluster.wait(100);
         assert!(!scene.data().has_scripts_on_copies());
         scene.finish(job);

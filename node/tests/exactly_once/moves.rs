@@ -119,25 +119,25 @@ fn break_after_every_byte(conversation: &[Line]) {
 
 #[test]
 #[ignore = "slow"]
-fn writer_gets_the_same_bytes_wherever_its_link_breaks() {
+fn writer_gets_the_same_bytes_wherever_its_upstream_breaks() {
     break_after_every_byte(WRITES);
 }
 
 #[test]
 #[ignore = "slow"]
-fn pipeline_of_transactions_gets_the_same_bytes_wherever_its_link_breaks() {
+fn pipeline_of_transactions_gets_the_same_bytes_wherever_its_upstream_breaks() {
     break_after_every_byte(BLOCKS);
 }
 
 #[test]
 #[ignore = "slow"]
-fn waiter_gets_the_same_bytes_wherever_its_link_breaks() {
+fn waiter_gets_the_same_bytes_wherever_its_upstream_breaks() {
     break_after_every_byte(WAITS);
 }
 
 #[test]
 #[ignore = "slow"]
-fn subscriber_gets_the_same_bytes_wherever_its_link_breaks() {
+fn subscriber_gets_the_same_bytes_wherever_its_upstream_breaks() {
     break_after_every_byte(MESSAGES);
 }
 
@@ -296,7 +296,7 @@ fn sharing() -> Rig {
 
 #[test]
 #[ignore = "slow"]
-pub(crate) fn shared_writes_are_executed_once_wherever_their_link_breaks() {
+pub(crate) fn shared_writes_are_executed_once_wherever_their_upstream_breaks() {
     for after_bytes in 0..=2 * NUMBER_FRAME_BYTES {
         let mut rig = sharing();
         let shared_count = rig.shared_count();
@@ -310,11 +310,11 @@ pub(crate) fn shared_writes_are_executed_once_wherever_their_link_breaks() {
 #[test]
 pub(crate) fn client_that_moves_alone_still_learns_the_outcome_of_its_shared_write() {
     let mut rig = sharing();
-    assert_eq!(rig.ask_both_without_own_link("INCR n", "INCR n"), [":1 :3", ":2"]);
+    assert_eq!(rig.ask_both_and_break_own_upstream("INCR n", "INCR n"), [":1 :3", ":2"]);
 }
 
 #[test]
-pub(crate) fn clients_of_other_databases_share_no_link() {
+pub(crate) fn clients_of_different_databases_do_not_share_an_upstream() {
     let mut rig = sharing();
     rig.ask("SELECT 1");
     assert_eq!(rig.ask_both("INCR n", "INCR n"), [":1", ":1"]);

@@ -46,14 +46,14 @@ pub(crate) fn neighbour_of_a_postponed_write_is_executed_once_and_settles_nothin
 }
 
 #[test]
-fn scripts_that_only_read_share_no_link() {
+fn read_only_scripts_do_not_use_a_shared_upstream() {
     for name in ["eval_ro", "evalsha_ro", "fcall_ro"] {
         assert!(!shareable_names().contains(&name.to_owned()), "{name}");
     }
 }
 
 #[test]
-fn name_of_a_client_does_not_make_its_link_shared() {
+fn client_name_does_not_make_an_upstream_shared() {
     let mut rig = Rig::with(few_steps());
     rig.ask("CLIENT SETNAME gateway-shared");
     assert_eq!(rig.ask(&format!("{LONG}; INCR n")), ":1 :2");

@@ -7,13 +7,13 @@ use store::resp::gateway::{Frame, Position, Request, Resumption};
 
 use super::cluster::Cluster;
 use super::events::write_with_too_many_events;
-use super::links::{Link, parse, show};
+use super::upstreams::{Upstream, parse, show};
 use super::users::{ALL, change_unseen, with_user};
 use super::waiting::tell;
 
 /// A subscriber that tracks its position the way a gateway does.
 struct Subscriber {
-    link: Link,
+    upstream: Upstream,
     resumption: Resumption,
 }
 
@@ -22,10 +22,10 @@ impl Subscriber {
     fn new(cluster: &mut Cluster, place: usize, names: [&str; 3]) -> Subscriber {
         let lists = names.map(|names| names.split_whitespace().map(Vec::from).collect());
         let resumption = Resumption { position: Position::default(), seen_count: 0, names: lists };
-        let mut subscriber = Subscriber { link: Link::open(cluster, place), resumption };
+        let mut subscriber = Subscriber { upstream: Upstream::open(cluster, place), resumption };
         for (command, names) in ["SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"].into_iter().zip(names) {
             if !names.is_empty() {
-                cluster.send(place, subscriber.link.id, &format!("{command} {names}"));
+                cluster.send(place, subscriber.upstream.id, &format!("{command} {names}"));
                 assert!(subscriber.read_at_most(cluster, 1).starts_with("Reply(*3"));
             }
         }
@@ -39,7 +39,7 @@ impl Subscriber {
     /// Returns the first `count` frames, not counting position frames. The rest are discarded.
     fn read_at_most(&mut self, cluster: &mut Cluster, count: usize) -> String {
         let mut shown = Vec::new();
-        for frame in parse(&self.link.bytes(cluster)) {
+        for frame in parse(&self.upstream.bytes(cluster)) {
             if shown.len() == count {
                 break;
             }
@@ -64,18 +64,18 @@ impl Subscriber {
 
     /// Closes the upstream connection and waits until the log no longer counts this subscriber.
     fn leave(&self, cluster: &mut Cluster) {
-        cluster.nodes[self.link.place].data.close(self.link.id);
+        cluster.nodes[self.upstream.place].data.close(self.upstream.id);
         cluster.wait(200);
     }
 
-    fn resume_on(&mut self, cluster: &mut Cluster, link: Link) {
-        self.link = link;
-        link.request(cluster, &Request::Resume(self.resumption.clone()));
+    fn resume_on(&mut self, cluster: &mut Cluster, upstream: Upstream) {
+        self.upstream = upstream;
+        upstream.request(cluster, &Request::Resume(self.resumption.clone()));
     }
 
     fn resume(&mut self, cluster: &mut Cluster, place: usize) -> String {
-        let link = Link::open(cluster, place);
-        self.resume_on(cluster, link);
+        let upstream = Upstream::open(cluster, place);
+        self.resume_on(cluster, upstream);
         self.read(cluster)
     }
 }
@@ -118,7 +118,7 @@ pub(crate) fn subscriber_gets_the_messages_for_which_nobody_was_counted() {
 }
 
 #[test]
-pub(crate) fn link_may_break_behind_any_frame_of_a_message() {
+pub(crate) fn upstream_may_break_after_any_frame_of_a_message() {
     let (mut cluster, leader, _) = Cluster::with_follower();
     let names = ["news", "ne* *s n*", ""];
     for count in 1..=8 {
@@ -215,7 +215,7 @@ pub(crate) fn subscriber_cannot_resume_before_lost_events() {
 pub(crate) fn subscriber_of_a_stopping_node_keeps_its_position() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let mut subscriber = Subscriber::of_news(&mut cluster, follower);
-    cluster.nodes[follower].data.clients.table.close_after_replies(subscriber.link.id);
+    cluster.nodes[follower].data.clients.table.close_after_replies(subscriber.upstream.id);
     tell(&mut cluster, leader, "PUBLISH news 1");
     cluster.wait(2_000);
     assert_eq!(subscriber.read(&mut cluster), "");
@@ -231,7 +231,7 @@ fn subscriber_of_a_paused_node_resumes_after_the_end_of_its_lease() {
     assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1"), ":0");
     cluster.held.clear();
     assert_eq!(subscriber.read(&mut cluster), "");
-    assert!(subscriber.link.has_ended(&cluster));
+    assert!(subscriber.upstream.has_ended(&cluster));
     assert_eq!(subscriber.resume(&mut cluster, leader), FIRST_NEWS);
 }
 
@@ -240,13 +240,13 @@ pub(crate) fn resuming_needs_a_login_and_the_current_rights() {
     let (mut cluster, leader, follower) = with_user(ALL);
     let mut subscriber = Subscriber::of_news(&mut cluster, leader);
     tell(&mut cluster, leader, "PUBLISH news 1");
-    let unauthenticated_client = Link::open_as_unauthenticated(&mut cluster, leader);
-    let [lagging, current] = [follower, leader].map(|place| Link::log_in(&mut cluster, place));
+    let unauthenticated_client = Upstream::open_as_unauthenticated(&mut cluster, leader);
+    let [lagging, current] = [follower, leader].map(|place| Upstream::log_in(&mut cluster, place));
     change_unseen(&mut cluster, leader, follower, UserChange::SetRules("&other +@all".into()));
-    for (link, error) in
+    for (upstream, error) in
         [(lagging, "NOPERM"), (current, "NOPERM"), (unauthenticated_client, "NOAUTH")]
     {
-        subscriber.resume_on(&mut cluster, link);
+        subscriber.resume_on(&mut cluster, upstream);
         cluster.wait(1_000);
         let frames = subscriber.read(&mut cluster);
         assert!(frames.starts_with(&format!("Reply(-{error}")), "{frames}");
@@ -255,11 +255,11 @@ pub(crate) fn resuming_needs_a_login_and_the_current_rights() {
 }
 
 #[test]
-fn link_gets_no_events_of_sentinel() {
+fn upstream_gets_no_sentinel_events() {
     let (mut cluster, leader, _) = Cluster::with_follower();
     let mut subscriber = Subscriber::new(&mut cluster, leader, ["", "*", ""]);
     cluster.nodes[leader].data.announce_master("mymaster a 1 b 1");
     assert_eq!(subscriber.read(&mut cluster), "");
-    let unauthenticated_client = Link::open_as_unauthenticated(&mut cluster, leader);
+    let unauthenticated_client = Upstream::open_as_unauthenticated(&mut cluster, leader);
     assert!(unauthenticated_client.ask(&mut cluster, "PSUBSCRIBE *").starts_with("Reply(-NOAUTH"));
 }

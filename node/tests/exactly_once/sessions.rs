@@ -3,9 +3,9 @@
 use store::LoginId;
 use store::resp::gateway::{Request, SessionId};
 
-use super::chunks::link::settle;
+use super::chunks::upstream::settle;
 use super::cluster::Cluster;
-use super::links::Link;
+use super::upstreams::Upstream;
 use super::users::with_user;
 
 /// Fills each store's session table with sessions of the user `app`. Sending them all through the
@@ -29,10 +29,10 @@ pub(crate) fn user_with_all_sessions_is_rejected_and_others_still_write() {
     let loaded = cluster.snapshot(follower);
     cluster.restart_from(follower, loaded);
 
-    let greedy = Link::log_in(&mut cluster, leader);
+    let greedy = Upstream::log_in(&mut cluster, leader);
     greedy.request(&mut cluster, &Request::Open(SessionId(1)));
     assert!(greedy.await_reply(&mut cluster).contains("65536 sessions"));
-    let other = Link::with_session(&mut cluster, leader);
+    let other = Upstream::with_session(&mut cluster, leader);
     assert_eq!(other.ask_chunk(&mut cluster, 1, "INCR n"), "[:1] end");
     cluster.assert_equal();
 }
@@ -41,7 +41,7 @@ pub(crate) fn user_with_all_sessions_is_rejected_and_others_still_write() {
 #[ignore = "slow"]
 pub(crate) fn waiting_worker_keeps_its_session_while_another_user_takes_all() {
     let (mut cluster, leader, _) = with_user("-@all");
-    Link::with_session(&mut cluster, leader).ask_chunk(&mut cluster, 1, "BLPOP jobs 0");
+    Upstream::with_session(&mut cluster, leader).ask_chunk(&mut cluster, 1, "BLPOP jobs 0");
     cluster.wait(61_000);
     super::waiting::tell(&mut cluster, leader, "DEL k");
     take_all_sessions(&mut cluster);

@@ -128,7 +128,7 @@ pub(crate) fn move_before_hello_3_invalidates_all_keys_behind_it() {
 }
 
 #[test]
-pub(crate) fn failed_shared_link_does_not_pause_other_databases() {
+pub(crate) fn failed_shared_upstream_does_not_pause_other_databases() {
     let mut rig = Rig::new();
     rig.add_worker("SELECT 1");
     rig.add_worker("SELECT 1");
@@ -156,7 +156,7 @@ fn operator_finds_a_client_by_its_address() {
 }
 
 #[test]
-fn slow_log_has_the_address_on_an_own_link_and_the_user_on_a_shared_one() {
+fn slow_log_shows_the_address_on_a_dedicated_upstream_and_the_user_on_a_shared_one() {
     for command in ["GET k", "INCR k"] {
         let mut rig = rig_with_user(ALL);
         rig.ask_both(&login(), &login());

@@ -19,7 +19,7 @@ fn breaks(reply_bytes: usize) -> impl Iterator<Item = (Way, usize)> {
 
 #[test]
 #[ignore = "slow"]
-pub(crate) fn shared_pipelines_are_executed_once_wherever_their_link_breaks() {
+pub(crate) fn shared_pipelines_are_executed_once_wherever_their_upstream_breaks() {
     let one = ("MULTI; INCR a; INCR a; EXEC; GET a", "+OK +QUEUED +QUEUED *2 :1 :2 $2");
     let other = ("INCRBY b 4; MULTI; INCR b; EXEC", ":4 +OK +QUEUED *1 :5");
     for [(first, of_first), (second, of_second)] in [[one, other], [other, one]] {
@@ -139,7 +139,7 @@ fn popping() -> Rig {
 
 #[test]
 #[ignore = "slow"]
-fn shared_pops_take_one_element_each_wherever_their_link_breaks() {
+fn shared_pops_take_one_element_each_wherever_their_upstream_breaks() {
     for (way, bytes) in breaks(46) {
         let mut rig = popping();
         let shared_count = rig.shared_count();

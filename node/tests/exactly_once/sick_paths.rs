@@ -20,14 +20,14 @@ pub(crate) fn all_kinds_of_clients_leave_a_lossy_path_to_the_leader() {
     rig.add_worker("BLPOP jobs 0");
     rig.add_worker("SUBSCRIBE news");
     lose_heartbeats(&mut rig, &[leader], 3);
-    assert_eq!(rig.link_places(), [leader; 3]);
+    assert_eq!(rig.upstream_nodes(), [leader; 3]);
     lose_heartbeats(&mut rig, &[leader], 1);
     for count in [":1", ":2", ":3", ":4"] {
         assert_eq!(rig.ask_both("INCR a", "INCR b"), [count; 2]);
     }
     assert!(rig.shared_count() > 0);
     assert!(
-        !rig.link_places().contains(&leader),
+        !rig.upstream_nodes().contains(&leader),
         "an upstream connection still uses the lossy path"
     );
     rig.ask("RPUSH jobs last; PUBLISH news last");
@@ -39,7 +39,7 @@ pub(crate) fn client_stays_at_the_leader_if_all_paths_lose_packets() {
     let mut rig = Rig::new();
     assert_eq!(rig.ask("WATCH n"), "+OK");
     lose_heartbeats(&mut rig, &[0, 1, 2], 5);
-    assert_eq!(rig.link_places(), [rig.leader]);
+    assert_eq!(rig.upstream_nodes(), [rig.leader]);
 }
 
 #[test]

@@ -306,12 +306,12 @@ fn clients_can_neither_send_nor_see_a_change_of_users() {
 #[test]
 fn chunk_obeys_the_rules_and_keeps_its_number_behind_a_barrier() {
     let (mut cluster, leader, follower) = with_user("~a +@all");
-    let link = super::links::Link::with_session(&mut cluster, follower);
-    link.ask_plain(&mut cluster, &format!("AUTH app {}", password(1)));
-    assert_eq!(link.ask_chunk(&mut cluster, 1, "INCR a; INCR b; INCR a"), "[:1] end");
+    let upstream = super::upstreams::Upstream::with_session(&mut cluster, follower);
+    upstream.ask_plain(&mut cluster, &format!("AUTH app {}", password(1)));
+    assert_eq!(upstream.ask_chunk(&mut cluster, 1, "INCR a; INCR b; INCR a"), "[:1] end");
     change_unseen(&mut cluster, leader, follower, UserChange::SetRules(ALL.to_owned()));
-    assert_eq!(link.ask_chunk(&mut cluster, 2, "INCR b; INCR a"), "[:1] [:2] end");
+    assert_eq!(upstream.ask_chunk(&mut cluster, 2, "INCR b; INCR a"), "[:1] [:2] end");
     change_unseen(&mut cluster, leader, follower, UserChange::SetRules("~a +@all".to_owned()));
-    let frames = link.ask_chunk(&mut cluster, 3, "INCR a; GET b; INCR b");
+    let frames = upstream.ask_chunk(&mut cluster, 3, "INCR a; GET b; INCR b");
     assert_eq!(frames.matches("[-NOPERM").count(), 2, "{frames}");
 }

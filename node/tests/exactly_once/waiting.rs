@@ -110,7 +110,7 @@ struct Load {
     steps_per_push: usize,
     steps_per_job: usize,
     /// The delay of each message between two nodes.
-    link_steps: usize,
+    delay_steps: usize,
 }
 
 const RARE_JOBS: Load = Load {
@@ -120,7 +120,7 @@ const RARE_JOBS: Load = Load {
     jobs_per_push: 1,
     steps_per_push: 6,
     steps_per_job: 1,
-    link_steps: 0,
+    delay_steps: 0,
 };
 const STEADY_STREAM: Load =
     Load { workers: &[4, 4, 4], jobs_per_push: 2, steps_per_push: 1, ..RARE_JOBS };
@@ -140,11 +140,11 @@ fn job_counts(load: Load) -> Vec<usize> {
     }
     let (mut counts, mut returns_at) = (vec![0; node_count], vec![None; workers.len()]);
     let push_steps = PUSH_COUNT * load.steps_per_push;
-    cluster.lose(move |_| load.link_steps > 0);
-    let mut on_links = VecDeque::from(vec![Vec::new(); load.link_steps]);
+    cluster.lose(move |_| load.delay_steps > 0);
+    let mut in_flight = VecDeque::from(vec![Vec::new(); load.delay_steps]);
     for step in 0..=push_steps {
-        on_links.push_back(std::mem::take(&mut cluster.lost));
-        for envelope in on_links.pop_front().unwrap() {
+        in_flight.push_back(std::mem::take(&mut cluster.lost));
+        for envelope in in_flight.pop_front().unwrap() {
             cluster.deliver(envelope);
         }
         if step < push_steps && step % load.steps_per_push == 0 {
@@ -182,7 +182,7 @@ fn nodes_with_idle_workers_get_equal_shares() {
             ..RARE_JOBS
         },
         Load { workers: &[4, 4, 4], jobs_per_push: 6, ..RARE_JOBS },
-        Load { link_steps: 2, steps_per_push: 30, ..RARE_JOBS },
+        Load { delay_steps: 2, steps_per_push: 30, ..RARE_JOBS },
         STEADY_STREAM,
         Load { steps_per_job: 4, ..STEADY_STREAM },
         Load { workers: &[4, 4, 4, 4, 4], ..STEADY_STREAM },

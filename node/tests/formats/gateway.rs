@@ -2,8 +2,8 @@
 
 use store::resp::CommandBuf;
 use store::resp::gateway::{
-    Abilities, Chunk, ChunkId, Frame, LinkKind, NAME, Position, Request, Resumption, SessionId,
-    Status, VERSION,
+    Abilities, Chunk, ChunkId, Frame, NAME, Position, Request, Resumption, SessionId, Status,
+    UpstreamKind, VERSION,
 };
 
 use super::golden;
@@ -19,10 +19,10 @@ fn requests() -> [(&'static str, Request); 7] {
         ("ask_status", Request::Status { version: VERSION, with_commands: true }),
         (
             "link",
-            Request::Link {
+            Request::Upstream {
                 version: VERSION,
                 cluster_uuid: "c1".to_owned(),
-                kind: LinkKind::Unstated,
+                kind: UpstreamKind::Unstated,
             },
         ),
         ("open", Request::Open(id.session)),
@@ -88,13 +88,17 @@ fn only_requests_with_a_version_may_have_unknown_fields() {
 
 #[test]
 fn additions_of_release_0_3_keep_their_format() {
-    let link = |kind| Request::Link { version: VERSION, cluster_uuid: "c".to_owned(), kind };
+    let upstream =
+        |kind| Request::Upstream { version: VERSION, cluster_uuid: "c".to_owned(), kind };
     let id = ChunkId { session: SessionId(2), number: 3 };
     for (request, hex) in [
-        (link(LinkKind::Unstated), "0101000100000063"),
-        (link(LinkKind::Own(None)), "01010001000000630100"),
-        (link(LinkKind::Own("10.0.0.9:7".parse().ok())), "01010001000000630101000a0000090700"),
-        (link(LinkKind::Shared), "010100010000006302"),
+        (upstream(UpstreamKind::Unstated), "0101000100000063"),
+        (upstream(UpstreamKind::Own(None)), "01010001000000630100"),
+        (
+            upstream(UpstreamKind::Own("10.0.0.9:7".parse().ok())),
+            "01010001000000630101000a0000090700",
+        ),
+        (upstream(UpstreamKind::Shared), "010100010000006302"),
         (
             Request::SettlePart { id, indexes: 4..6 },
             "070200000000000000000000000000000003000000000000000400000006000000",

@@ -21,15 +21,15 @@ async fn assert_rejected(
     if !at_one.is_empty() {
         end_one.until_error(NodeId(2), at_one).await;
     }
-    end_one.until(LinkEvent::Connected(NodeId(3))).await;
-    end_three.until(LinkEvent::Connected(NodeId(1))).await;
+    end_one.until(PeerEvent::Connected(NodeId(3))).await;
+    end_three.until(PeerEvent::Connected(NodeId(1))).await;
     assert_eq!(end_one.send(NodeId(3), &Message::Ping), Sent::Queued);
     assert_eq!(end_three.until_message(NodeId(1)).await, Message::Ping);
     for end in [&end_one, &end_three] {
-        assert!(!end.links.is_connected(NodeId(2)));
+        assert!(!end.connections.is_connected(NodeId(2)));
         assert_eq!(end.send(NodeId(2), &Message::Ping), Sent::Unconnected);
     }
-    assert!(!end_two.links.is_connected(NodeId(1)));
+    assert!(!end_two.connections.is_connected(NodeId(1)));
     for end in [end_one, end_two, end_three] {
         end.end().await;
     }
@@ -120,8 +120,8 @@ fn an_unknown_node_is_rejected() {
         let end_outsider = outsider.start(&own, PeerSecurity::Plain);
         end_outsider.until_error(NodeId(1), &["n4", "not a member"]).await;
         let mut end_three = three.start(&listed, PeerSecurity::Plain);
-        end_one.until(LinkEvent::Connected(NodeId(3))).await;
-        end_three.until(LinkEvent::Connected(NodeId(1))).await;
+        end_one.until(PeerEvent::Connected(NodeId(3))).await;
+        end_three.until(PeerEvent::Connected(NodeId(1))).await;
     });
 }
 
@@ -137,8 +137,8 @@ fn address_that_now_belongs_to_another_member_is_reported() {
         let end_one = one.start(&moved, PeerSecurity::Tls);
         let mut end_three = three.start(&listed, PeerSecurity::Tls);
         end_one.until_error(NodeId(2), &["tried to connect to n2, but reached n3"]).await;
-        end_three.until(LinkEvent::Connected(NodeId(1))).await;
-        assert!(!end_one.links.is_connected(NodeId(2)));
+        end_three.until(PeerEvent::Connected(NodeId(1))).await;
+        assert!(!end_one.connections.is_connected(NodeId(2)));
     });
 }
 
@@ -172,8 +172,8 @@ fn a_copied_data_directory_is_rejected() {
         let original = two.begin_process();
         let late = copy_of(&two, beyond);
         let mut end_two = two.start_as(original, &listed, two.settings(PeerSecurity::Tls));
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
-        end_two.until(LinkEvent::Connected(NodeId(1))).await;
+        end_one.until(PeerEvent::Connected(NodeId(2))).await;
+        end_two.until(PeerEvent::Connected(NodeId(1))).await;
         end_one.hear(&end_two, (2, 1)).await;
         let name = |process: Process| format!("{:016x}", process.nonce);
 
@@ -205,17 +205,17 @@ fn a_copied_data_directory_is_rejected() {
         end_late.end().await;
         end_two.end().await;
         let end_two = two.start(&listed, PeerSecurity::Tls);
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
+        end_one.until(PeerEvent::Connected(NodeId(2))).await;
         end_one.hear(&end_two, (2, 1)).await;
         end_two.end().await;
-        end_one.until(LinkEvent::Disconnected(NodeId(2))).await;
+        end_one.until(PeerEvent::Disconnected(NodeId(2))).await;
         for _ in 0..2 {
             let end_late = late.start(&listed, PeerSecurity::Tls);
             end_late.until_error(NodeId(1), &["rejected this node", "was copied"]).await;
             end_late.end().await;
         }
         let _end_two = two.start(&listed, PeerSecurity::Tls);
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
+        end_one.until(PeerEvent::Connected(NodeId(2))).await;
     });
 }
 
@@ -248,20 +248,21 @@ fn a_stale_data_directory_is_rejected() {
             let [elsewhere] = addresses::<1>();
             let listed = configuration([&one, &two]);
             let start = |disk: &Disk, remembered| {
-                let settings = LinkSettings { remembered, ..disk.settings(PeerSecurity::Tls) };
+                let settings =
+                    ConnectionSettings { remembered, ..disk.settings(PeerSecurity::Tls) };
                 disk.start_as(disk.begin_process(), &listed, settings)
             };
             let ancient = copy_of(&two, elsewhere);
             let mut end_one = one.start(&listed, PeerSecurity::Tls);
             two.begin_process();
             let end_two = start(&two, Remembered::default());
-            end_one.until(LinkEvent::Connected(NodeId(2))).await;
+            end_one.until(PeerEvent::Connected(NodeId(2))).await;
             while end_two.send(NodeId(1), stated) != Sent::Queued {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             assert_eq!(end_one.until_message(NodeId(2)).await, *stated);
             end_two.end().await;
-            end_one.until(LinkEvent::Disconnected(NodeId(2))).await;
+            end_one.until(PeerEvent::Disconnected(NodeId(2))).await;
 
             let end_ancient = start(&ancient, full);
             let reason = ["data directory is stale", "has counted 1 starts", "had counted 2"];
@@ -271,11 +272,11 @@ fn a_stale_data_directory_is_rejected() {
             end_two
                 .until_error(NodeId(1), &["data directory is stale", "must not vote", words])
                 .await;
-            assert!(!end_one.links.is_connected(NodeId(2)));
+            assert!(!end_one.connections.is_connected(NodeId(2)));
             end_two.end().await;
             // n2 is accepted again when its disk contains everything that n2 has reported.
             let _end_two = start(&two, full);
-            end_one.until(LinkEvent::Connected(NodeId(2))).await;
+            end_one.until(PeerEvent::Connected(NodeId(2))).await;
         }
     });
 }
@@ -324,12 +325,12 @@ fn node_reports_its_durable_state_to_its_peers() {
         let held =
             play(&two, move |theirs| Frame::Welcome(Hello { lane: theirs.lane, ..truth.clone() }));
         let mut end_one = one.start(&listed, PeerSecurity::Plain);
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
+        end_one.until(PeerEvent::Connected(NodeId(2))).await;
         let promised = |round| Ballot { round, node: NodeId(1), ..Ballot::ZERO };
         let remembered =
             |round, slot| Remembered { promised: promised(round), last_slot: Slot(slot) };
-        end_one.links.note_durable(remembered(3, 40));
-        end_one.links.note_durable(remembered(3, 41));
+        end_one.connections.note_durable(remembered(3, 40));
+        end_one.connections.note_durable(remembered(3, 41));
         end_one.send(NodeId(2), &Message::Heartbeat(Heartbeat::default()));
         let wanted = Frame::Durable { promised: promised(3), last_slot: Slot(41) };
         let streams = std::mem::take(&mut *held.borrow_mut());
@@ -377,7 +378,7 @@ fn outgoing_connection_verifies_the_peer_too() {
             });
             let end_one = one.start(&listed, PeerSecurity::Plain);
             end_one.until_error(NodeId(2), &["rejected", words]).await;
-            assert!(!end_one.links.is_connected(NodeId(2)), "connected despite: {words}");
+            assert!(!end_one.connections.is_connected(NodeId(2)), "connected despite: {words}");
         }
     });
 }
@@ -408,7 +409,7 @@ fn plaintext_connections_are_rejected_outside_loopback() {
         let [one, two] = format_all::<2>();
         let start = |listed: &Configuration, listen: &str| {
             let listen = listen.parse().expect("address");
-            let settings = LinkSettings { listen, ..one.settings(PeerSecurity::Plain) };
+            let settings = ConnectionSettings { listen, ..one.settings(PeerSecurity::Plain) };
             one.try_start(one.begin_process(), listed, settings)
         };
         let own = one.config.listen.peer.to_string();
@@ -424,8 +425,8 @@ fn plaintext_connections_are_rejected_outside_loopback() {
         for address in ["localhost:7380", "[::1]:7380", "127.9.9.9:1"] {
             let mut listed = listed.clone();
             listed.members.get_mut(&NodeId(2)).expect("n2").peer_address = address.to_owned();
-            let (links, _) = start(&listed, &own).expect("loopback is fine");
-            links.close().await;
+            let (connections, _) = start(&listed, &own).expect("loopback is fine");
+            connections.close().await;
         }
     });
 }
@@ -455,10 +456,11 @@ fn invalid_member_does_not_keep_a_removed_one_connected() {
         let ([one, two, _], mut listed) = format_cluster();
         let mut end_one = one.start(&listed, PeerSecurity::Tls);
         let end_two = two.start(&listed, PeerSecurity::Tls);
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
+        end_one.until(PeerEvent::Connected(NodeId(2))).await;
         listed.members.remove(&NodeId(2));
         listed.members.get_mut(&NodeId(3)).expect("n3").public_key.push(0);
-        let error = end_one.links.update_members(&listed).expect_err("an invalid key").to_string();
+        let error =
+            end_one.connections.update_members(&listed).expect_err("an invalid key").to_string();
         assert_eq!(error, "member n3: its public key has 33 bytes, not 32");
         end_two.until_error(NodeId(1), &["key does not belong to any member"]).await;
     });
@@ -472,7 +474,7 @@ fn connections_of_a_removed_member_are_no_events() {
         let mut end_two = two.start(&listed, PeerSecurity::Tls);
         listed.removed.insert(NodeId(2));
         let mut end_one = one.start(&listed, PeerSecurity::Tls);
-        end_two.until(LinkEvent::Connected(NodeId(1))).await;
+        end_two.until(PeerEvent::Connected(NodeId(1))).await;
         let question = Message::CatchUp { first_unchosen: Slot(1) };
         let reply = Message::Chosen { first: Slot(1), values: Vec::new() };
         // These two messages use different lanes.
@@ -482,7 +484,7 @@ fn connections_of_a_removed_member_are_no_events() {
             }
         }
         end_two.send(NodeId(1), &question);
-        assert!(matches!(end_one.next().await, LinkEvent::Received { .. }));
+        assert!(matches!(end_one.next().await, PeerEvent::Received { .. }));
     });
 }
 
@@ -494,31 +496,31 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         let ([one, two], mut listed) = format_cluster();
         let mut end_one = one.start(&listed, PeerSecurity::Tls);
         let mut end_two = two.start(&listed, PeerSecurity::Tls);
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
-        end_two.until(LinkEvent::Connected(NodeId(1))).await;
-        let introduced = || end_one.links.introduction(NodeId(2)).store_version_newest;
+        end_one.until(PeerEvent::Connected(NodeId(2))).await;
+        end_two.until(PeerEvent::Connected(NodeId(1))).await;
+        let introduced = || end_one.connections.introduction(NodeId(2)).store_version_newest;
         assert!(introduced().is_some());
 
         listed.removed.insert(NodeId(2));
-        end_one.links.update_members(&listed).expect("new members");
+        end_one.connections.update_members(&listed).expect("new members");
         assert_eq!(introduced(), None, "its handshake information, such as the time, is ignored");
-        end_two.links.send_states(NodeId(1), &[(Slot(1), 7)]);
-        end_two.links.send_snapshot(NodeId(1), part_of(10));
+        end_two.connections.send_states(NodeId(1), &[(Slot(1), 7)]);
+        end_two.connections.send_snapshot(NodeId(1), part_of(10));
         // A flood of pings would displace the heartbeats to the members, and a forged clock would
         // block reads.
         end_two.send(NodeId(1), &Message::Ping);
         end_two.send(NodeId(1), &Message::ReadFrom { read: 1, slot: None, clock_ms: u64::MAX });
         let question = Message::CatchUp { first_unchosen: Slot(1) };
         let only_question =
-            LinkEvent::Received { from: NodeId(2), frames: vec![Frame::Paxos(question.clone())] };
+            PeerEvent::Received { from: NodeId(2), frames: vec![Frame::Paxos(question.clone())] };
         end_two.send(NodeId(1), &question);
         assert_eq!(end_one.next().await, only_question);
         // An oversized frame closes its connection, even a newly opened one. The removed member can
         // still send requests afterward.
         for _ in 0..2 {
             end_two.send(NodeId(1), &accept(1, 20 << 10));
-            end_two.until(LinkEvent::Disconnected(NodeId(1))).await;
-            end_two.until(LinkEvent::Connected(NodeId(1))).await;
+            end_two.until(PeerEvent::Disconnected(NodeId(1))).await;
+            end_two.until(PeerEvent::Connected(NodeId(1))).await;
         }
         end_two.send(NodeId(1), &question);
         assert_eq!(end_one.next().await, only_question);
@@ -526,9 +528,9 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         for _ in 0..100 {
             end_two.send(NodeId(1), &question);
         }
-        let LinkEvent::Received { frames, .. } = end_one.next().await else { panic!("no frames") };
+        let PeerEvent::Received { frames, .. } = end_one.next().await else { panic!("no frames") };
         assert!(frames.len() <= 16, "{}", frames.len());
-        let sent = end_one.links.send_snapshot(NodeId(2), part_of(10));
+        let sent = end_one.connections.send_snapshot(NodeId(2), part_of(10));
         assert_eq!(sent, Sent::Unconnected);
     });
 }

@@ -14,7 +14,7 @@ async fn exchange(security: PeerSecurity) {
     for (end, own) in ends.iter_mut().zip(ids) {
         let mut missing = ids.iter().filter(|id| **id != own).collect::<Vec<_>>();
         while !missing.is_empty() {
-            if let LinkEvent::Connected(peer) = end.next().await {
+            if let PeerEvent::Connected(peer) = end.next().await {
                 missing.retain(|id| **id != peer);
             }
         }
@@ -34,13 +34,13 @@ async fn exchange(security: PeerSecurity) {
                         values: vec![batch(round, vec![1; len])],
                     };
                     let learned = Message::Learned { first_unchosen: Slot(round) };
-                    assert_eq!(end.links.send(*to, &learned), Sent::Queued);
-                    assert_eq!(end.links.send(*to, &chosen), Sent::Queued);
+                    assert_eq!(end.connections.send(*to, &learned), Sent::Queued);
+                    assert_eq!(end.connections.send(*to, &chosen), Sent::Queued);
                 }
-                end.links.flush();
+                end.connections.flush();
                 round += 1;
                 let event = tokio::time::timeout(Duration::from_millis(1), end.events.recv()).await;
-                let Ok(Some(LinkEvent::Received { from, frames })) = event else { continue };
+                let Ok(Some(PeerEvent::Received { from, frames })) = event else { continue };
                 for frame in frames {
                     let (kind, slot) = match frame {
                         Frame::Paxos(Message::Learned { first_unchosen }) => {
@@ -67,7 +67,8 @@ async fn exchange(security: PeerSecurity) {
     while let Some(end) = tasks.join_next().await {
         ends.push(end.expect("no task panics"));
     }
-    let counters = Vec::from_iter((1..=3).filter_map(|id| ends[0].links.counters(NodeId(id))));
+    let counters =
+        Vec::from_iter((1..=3).filter_map(|id| ends[0].connections.counters(NodeId(id))));
     assert_eq!(counters.len(), 2);
     let learned = Message::KINDS.iter().position(|kind| *kind == "learned").expect("a kind");
     assert!(counters.iter().all(|counters| counters.sent[learned].get() == ROUNDS));
@@ -95,7 +96,7 @@ fn short_forwarded_batch_does_not_overtake_a_long_one() {
         let ([one, two], listed) = format_cluster();
         let mut sender = one.start(&listed, PeerSecurity::Plain);
         let mut receiver = two.start(&listed, PeerSecurity::Plain);
-        sender.until(LinkEvent::Connected(NodeId(2))).await;
+        sender.until(PeerEvent::Connected(NodeId(2))).await;
         let forward = |len| Message::Forward { ballot: Ballot::ZERO, batch: vec![1; len].into() };
         let lengths = [2 << 20, 10, 100 << 10, 20];
         for len in lengths {
@@ -103,7 +104,7 @@ fn short_forwarded_batch_does_not_overtake_a_long_one() {
         }
         let mut arrived = Vec::new();
         while arrived.len() < lengths.len() {
-            let LinkEvent::Received { frames, .. } = receiver.next().await else { continue };
+            let PeerEvent::Received { frames, .. } = receiver.next().await else { continue };
             for frame in frames {
                 let Frame::Paxos(Message::Forward { batch, .. }) = frame else { continue };
                 arrived.push(batch.len());
@@ -120,7 +121,7 @@ fn largest_value_arrives_and_a_larger_one_is_rejected() {
         let (disks, configuration) = format_cluster::<2>();
         let [mut one, mut two] =
             disks.each_ref().map(|disk| disk.start(&configuration, PeerSecurity::Tls));
-        one.until(LinkEvent::Connected(NodeId(2))).await;
+        one.until(PeerEvent::Connected(NodeId(2))).await;
         let largest = accept(1, wire::VALUE_BYTES_MAX);
         assert_eq!(one.send(NodeId(2), &largest), Sent::Queued);
         assert_eq!(one.send(NodeId(2), &accept(2, 2 * wire::VALUE_BYTES_MAX)), Sent::TooLong);
@@ -135,17 +136,25 @@ fn restarted_node_learns_the_log_time_from_its_peer() {
         let (disks, configuration) = format_cluster::<2>();
         let [one, mut two] =
             disks.each_ref().map(|disk| disk.start(&configuration, PeerSecurity::Tls));
-        two.until(LinkEvent::Connected(NodeId(1))).await;
-        assert_eq!(two.links.introduction(NodeId(1)).log_time, None, "the peer has no sample yet");
+        two.until(PeerEvent::Connected(NodeId(1))).await;
+        assert_eq!(
+            two.connections.introduction(NodeId(1)).log_time,
+            None,
+            "the peer has no sample yet"
+        );
         two.end().await;
         let mono_us = node::os::clock::now().mono_us;
         let hour_ms = 3_600_000;
         let log_time = LogTimeSample::new(mono_us - 2_000_000, hour_ms);
-        one.links.note_state(Some(log_time), None);
+        one.connections.note_state(Some(log_time), None);
         let mut two = disks[1].start(&configuration, PeerSecurity::Tls);
-        two.until(LinkEvent::Connected(NodeId(1))).await;
-        let told =
-            two.links.introduction(NodeId(1)).log_time.expect("the peer has a sample").ms(mono_us);
+        two.until(PeerEvent::Connected(NodeId(1))).await;
+        let told = two
+            .connections
+            .introduction(NodeId(1))
+            .log_time
+            .expect("the peer has a sample")
+            .ms(mono_us);
         // The received time lags by the message's transit time, and is rounded twice.
         let error_ms_max = (node::os::clock::now().mono_us - mono_us).div_ceil(1_000) + 2;
         assert!(told.abs_diff(hour_ms + 2_000) <= error_ms_max, "{told}, ±{error_ms_max} ms");
@@ -171,7 +180,7 @@ fn buffer_for_a_peer_that_never_reads_stays_bounded() {
         let mut end_three = three.start(&listed, PeerSecurity::Plain);
         let mut missing = vec![NodeId(2), NodeId(3)];
         while !missing.is_empty() {
-            if let LinkEvent::Connected(peer) = end_one.next().await {
+            if let PeerEvent::Connected(peer) = end_one.next().await {
                 missing.retain(|id| *id != peer);
             }
         }
@@ -182,25 +191,25 @@ fn buffer_for_a_peer_that_never_reads_stays_bounded() {
             let heartbeat =
                 Message::Heartbeat(Heartbeat { sequence: slot, ..Heartbeat::default() });
             let sent = [
-                end_one.links.send(NodeId(2), &accept(slot, 20_000)),
-                end_one.links.send_snapshot(NodeId(2), part),
+                end_one.connections.send(NodeId(2), &accept(slot, 20_000)),
+                end_one.connections.send_snapshot(NodeId(2), part),
             ];
             full += sent.iter().filter(|sent| **sent == Sent::Full).count();
-            assert!(end_one.links.bulk_bytes_queued(NodeId(2)) <= limits.bulk_bytes_max);
-            assert_eq!(end_one.links.send(NodeId(3), &heartbeat), Sent::Queued);
-            end_one.links.flush();
+            assert!(end_one.connections.bulk_bytes_queued(NodeId(2)) <= limits.bulk_bytes_max);
+            assert_eq!(end_one.connections.send(NodeId(3), &heartbeat), Sent::Queued);
+            end_one.connections.flush();
             let Message::Heartbeat(heartbeat) = end_three.until_message(NodeId(1)).await else {
                 panic!("unexpected message")
             };
             assert_eq!(heartbeat.sequence, slot);
         }
-        let of_two = end_one.links.counters(NodeId(2)).expect("a peer");
+        let of_two = end_one.connections.counters(NodeId(2)).expect("a peer");
         assert!(of_two.dropped.get() >= 100);
         // The peer never reads, so its TCP window stays closed. The kernel drops the connection,
         // and this node reconnects.
-        end_one.until(LinkEvent::Disconnected(NodeId(2))).await;
+        end_one.until(PeerEvent::Disconnected(NodeId(2))).await;
         // The control and bulk connections close at different times.
-        while end_one.links.bulk_bytes_queued(NodeId(2)) > 0 {
+        while end_one.connections.bulk_bytes_queued(NodeId(2)) > 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         assert_eq!(end_one.disconnects(NodeId(3)), 0);
@@ -216,22 +225,22 @@ fn heartbeats_do_not_queue_behind_bulk() {
         let part = part_of(1 << 20);
         let values = (0..4).map(|counter| batch(counter, vec![0; 2_000])).collect();
         let chosen = Message::Chosen { first: Slot(1), values };
-        let fill: [&dyn Fn(&Links) -> Sent; 2] =
-            [&|links| links.send_snapshot(NodeId(2), part.clone()), &|links| {
-                links.send(NodeId(2), &chosen)
+        let fill: [&dyn Fn(&PeerConnections) -> Sent; 2] =
+            [&|connections| connections.send_snapshot(NodeId(2), part.clone()), &|connections| {
+                connections.send(NodeId(2), &chosen)
             }];
         for fill in fill {
             let (disks, configuration) = format_cluster::<2>();
             let [mut end_one, mut end_two] =
                 disks.each_ref().map(|disk| disk.start(&configuration, PeerSecurity::Tls));
-            end_one.until(LinkEvent::Connected(NodeId(2))).await;
-            while fill(&end_one.links) == Sent::Queued {}
-            let queued = end_one.links.bulk_bytes_queued(NodeId(2));
+            end_one.until(PeerEvent::Connected(NodeId(2))).await;
+            while fill(&end_one.connections) == Sent::Queued {}
+            let queued = end_one.connections.bulk_bytes_queued(NodeId(2));
             assert!(queued > 30 << 20, "only {queued} bytes are queued");
             assert_eq!(end_one.send(NodeId(2), &Message::Ping), Sent::Queued);
             let mut long_bytes = 0;
             'received: loop {
-                let LinkEvent::Received { frames, .. } = end_two.next().await else { continue };
+                let PeerEvent::Received { frames, .. } = end_two.next().await else { continue };
                 for frame in frames {
                     match frame {
                         Frame::Paxos(Message::Ping) => break 'received,
@@ -261,8 +270,8 @@ fn busy_node_slows_its_peers_down() {
         let mut end_one = one.start_as(one.begin_process(), &listed, settings.clone());
         settings.listen = two.config.listen.peer;
         let mut end_two = two.start_as(two.begin_process(), &listed, settings);
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
-        end_two.until(LinkEvent::Connected(NodeId(1))).await;
+        end_one.until(PeerEvent::Connected(NodeId(2))).await;
+        end_two.until(PeerEvent::Connected(NodeId(1))).await;
         let (mut queued, mut rejected) = (0, 0);
         // n2 does not handle its events, so all buffers between the two nodes fill up.
         while rejected < 50 {
@@ -279,7 +288,7 @@ fn busy_node_slows_its_peers_down() {
         assert_eq!(end_one.until_message(NodeId(2)).await, Message::Ping);
         let mut expected = 1;
         while expected <= queued {
-            let LinkEvent::Received { frames, .. } = end_two.next().await else {
+            let PeerEvent::Received { frames, .. } = end_two.next().await else {
                 panic!("the connection was lost")
             };
             for frame in frames {

@@ -48,7 +48,7 @@ pub(crate) fn restart_and_peer_with_a_wrong_memory_fence_nobody() {
 fn start_accuser(disk: &Disk, accused: &Disk, listed: &Configuration) -> End {
     let (node, incarnation) = (accused.id(), accused.identity.incarnation);
     let peer_disks = vec![PeerDisk { node, incarnation, starts: 99, ..PeerDisk::default() }];
-    let settings = LinkSettings { peer_disks, ..disk.settings(PeerSecurity::Tls) };
+    let settings = ConnectionSettings { peer_disks, ..disk.settings(PeerSecurity::Tls) };
     disk.start_as(disk.begin_process(), listed, settings)
 }
 
@@ -63,12 +63,12 @@ fn accusation_fences_on_a_connection_of_either_node() {
             let accused = one.start(&listed, PeerSecurity::Tls);
             let accuser = start_accuser(&two, &one, &listed);
             test_support::wait::until("the node to be fenced", async || {
-                accused.links.fence_reason().is_some()
+                accused.connections.fence_reason().is_some()
             })
             .await;
             accused.end().await;
             let (_, older_copy) = accuser
-                .links
+                .connections
                 .disk_rejection(NodeId(1))
                 .expect("the witness still reports the cause");
             assert_eq!(older_copy, Some(node::peers::OlderCopy::OfPeer));
@@ -91,7 +91,7 @@ pub(crate) fn removed_member_and_key_of_another_member_fence_nobody() {
             let _accuser = start_accuser(&two, &one, &listed);
             let accused = one.start(&of_one, PeerSecurity::Tls);
             accused.until_error(NodeId(2), &["disk"]).await;
-            assert_eq!(accused.links.fence_reason(), None);
+            assert_eq!(accused.connections.fence_reason(), None);
         }
     });
 }
@@ -105,10 +105,11 @@ pub(crate) fn original_directory_is_accepted_after_a_copy_that_only_sent_handsha
         let _end_one = one.start(&listed, PeerSecurity::Tls);
         for disk in [&copy_of(&two, two.config.listen.peer), &two] {
             let end = disk.start(&listed, PeerSecurity::Tls);
-            let is_judged =
-                async || end.links.is_connected(NodeId(1)) || end.links.fence_reason().is_some();
+            let is_judged = async || {
+                end.connections.is_connected(NodeId(1)) || end.connections.fence_reason().is_some()
+            };
             test_support::wait::until("n1's decision", is_judged).await;
-            assert_eq!(end.links.fence_reason(), None);
+            assert_eq!(end.connections.fence_reason(), None);
             end.end().await;
         }
     });
@@ -121,10 +122,10 @@ pub(crate) fn proposal_reports_the_earlier_votes_of_the_leader() {
         let ([one, two], listed) = format_cluster();
         let [mut leader, mut follower] =
             [&one, &two].map(|it| it.start(&listed, PeerSecurity::Tls));
-        leader.until(LinkEvent::Connected(NodeId(2))).await;
-        leader.links.note_durable(Remembered { promised: Ballot::ZERO, last_slot: Slot(7) });
+        leader.until(PeerEvent::Connected(NodeId(2))).await;
+        leader.connections.note_durable(Remembered { promised: Ballot::ZERO, last_slot: Slot(7) });
         leader.send(NodeId(2), &accept(8, 10));
         follower.until_message(NodeId(1)).await;
-        assert_eq!(follower.links.disks_for_journal(0, true).all[0].last_slot, Slot(7));
+        assert_eq!(follower.connections.disks_for_journal(0, true).all[0].last_slot, Slot(7));
     });
 }

@@ -16,12 +16,12 @@ fn end_and_return_of_a_peer_are_noticed_at_once() {
             let mut end_one = one.start_as(one.begin_process(), &listed, settings);
             for round in 1..=5 {
                 let mut end_two = two.start(&listed, security);
-                end_one.until(LinkEvent::Connected(NodeId(2))).await;
-                end_two.until(LinkEvent::Connected(NodeId(1))).await;
+                end_one.until(PeerEvent::Connected(NodeId(2))).await;
+                end_two.until(PeerEvent::Connected(NodeId(1))).await;
                 assert_eq!(end_one.send(NodeId(2), &Message::Ping), Sent::Queued);
                 assert_eq!(end_two.until_message(NodeId(1)).await, Message::Ping);
                 end_two.end().await;
-                end_one.until(LinkEvent::Disconnected(NodeId(2))).await;
+                end_one.until(PeerEvent::Disconnected(NodeId(2))).await;
                 assert_eq!(end_one.disconnects(NodeId(2)), 2 * round, "one for each lane");
                 assert_eq!(end_one.send(NodeId(2), &Message::Ping), Sent::Unconnected);
             }
@@ -42,8 +42,8 @@ fn paused_node_keeps_its_connections() {
             settings.limits.idle = Duration::from_millis(200);
             ends.push(disk.start_as(disk.begin_process(), &listed, settings));
         }
-        ends[0].until(LinkEvent::Connected(NodeId(2))).await;
-        ends[1].until(LinkEvent::Connected(NodeId(1))).await;
+        ends[0].until(PeerEvent::Connected(NodeId(2))).await;
+        ends[1].until(PeerEvent::Connected(NodeId(1))).await;
         for _ in 0..3 {
             // The whole thread pauses for five times the idle limit.
             std::thread::sleep(Duration::from_secs(1));
@@ -68,26 +68,26 @@ fn removed_member_is_disconnected_and_added_one_is_connected() {
         let mut end_one = one.start(&configuration([one, two]), PeerSecurity::Tls);
         let mut end_two = two.start(&all, PeerSecurity::Tls);
         let mut end_three = three.start(&all, PeerSecurity::Tls);
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
+        end_one.until(PeerEvent::Connected(NodeId(2))).await;
         // n2 also has its own connection to n1. Wait for that one too, because the test later waits
         // for it to close.
-        end_two.until(LinkEvent::Connected(NodeId(1))).await;
+        end_two.until(PeerEvent::Connected(NodeId(1))).await;
         end_three.until_error(NodeId(1), &["key does not belong to any member"]).await;
 
-        end_one.links.update_members(&without_two).expect("new members");
-        let mut wanted = vec![LinkEvent::Disconnected(NodeId(2)), LinkEvent::Connected(NodeId(3))];
+        end_one.connections.update_members(&without_two).expect("new members");
+        let mut wanted = vec![PeerEvent::Disconnected(NodeId(2)), PeerEvent::Connected(NodeId(3))];
         while !wanted.is_empty() {
             let event = end_one.next().await;
             wanted.retain(|wanted| *wanted != event);
         }
-        end_three.until(LinkEvent::Connected(NodeId(1))).await;
-        end_two.until(LinkEvent::Disconnected(NodeId(1))).await;
+        end_three.until(PeerEvent::Connected(NodeId(1))).await;
+        end_two.until(PeerEvent::Disconnected(NodeId(1))).await;
         end_two.until_error(NodeId(1), &["key does not belong to any member"]).await;
         assert_eq!(end_one.send(NodeId(2), &Message::Ping), Sent::Unconnected);
 
         // Set the same member list again. This must not close any connection.
         let before = end_one.disconnects(NodeId(3));
-        end_one.links.update_members(&without_two).expect("the same members");
+        end_one.connections.update_members(&without_two).expect("the same members");
         assert_eq!(end_one.send(NodeId(3), &Message::Ping), Sent::Queued);
         assert_eq!(end_three.until_message(NodeId(1)).await, Message::Ping);
         assert_eq!(end_one.disconnects(NodeId(3)), before);
@@ -98,9 +98,9 @@ fn removed_member_is_disconnected_and_added_one_is_connected() {
 /// nodes must detect this, even if they have no messages to send, and must reconnect afterward.
 #[test]
 #[ignore = "needs root"]
-fn a_half_open_link_is_noticed() {
+fn half_open_connection_is_detected() {
     if std::env::var_os("IN_OWN_NETWORK").is_some() {
-        return run(half_open_links());
+        return run(half_open_connections());
     }
     if let Err(why) = can_make_networks() {
         eprintln!("skipped: {why}");
@@ -139,7 +139,7 @@ fn sh(command: &str) {
     assert!(status.expect("sh runs").success(), "`{command}` failed");
 }
 
-async fn half_open_links() {
+async fn half_open_connections() {
     sh("ip link set lo up");
     let ([one, two], listed) = format_cluster();
     let [mut end_one, mut end_two] =
@@ -149,22 +149,25 @@ async fn half_open_links() {
     // only one direction is interrupted.
     let one_way = format!("ip saddr {at_two} drop");
     for rule in ["drop", one_way.as_str()] {
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
-        end_two.until(LinkEvent::Connected(NodeId(1))).await;
+        end_one.until(PeerEvent::Connected(NodeId(2))).await;
+        end_two.until(PeerEvent::Connected(NodeId(1))).await;
         sh("nft add table inet cut && \
             nft add chain inet cut input '{ type filter hook input priority 0; }'");
         sh(&format!("nft add rule inet cut input {rule}"));
-        end_one.until(LinkEvent::Disconnected(NodeId(2))).await;
+        end_one.until(PeerEvent::Disconnected(NodeId(2))).await;
         if rule == "drop" {
-            end_two.until(LinkEvent::Disconnected(NodeId(1))).await;
+            end_two.until(PeerEvent::Disconnected(NodeId(1))).await;
         }
         // Check that the fault works: no connection is possible while it lasts.
         tokio::time::sleep(Duration::from_millis(700)).await;
-        assert!(!end_one.links.is_connected(NodeId(2)), "packets to {at_one} are not dropped");
+        assert!(
+            !end_one.connections.is_connected(NodeId(2)),
+            "packets to {at_one} are not dropped"
+        );
         sh("nft delete table inet cut");
         if rule == "drop" {
             continue;
         }
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
+        end_one.until(PeerEvent::Connected(NodeId(2))).await;
     }
 }

@@ -20,14 +20,15 @@ fn stale_disk_is_rejected_after_all_other_nodes_restarted() {
             other.hear(&end_two, (2, id)).await;
         }
         end_two.end().await;
-        let journals = others.each_ref().map(|other| other.links.disks_for_journal(0, false).news);
+        let journals =
+            others.each_ref().map(|other| other.connections.disks_for_journal(0, false).news);
         for other in others {
             other.end().await;
         }
 
         let mut others = [(&one, &journals[0]), (&three, &journals[1])].map(|(disk, journal)| {
             let settings = disk.settings(PeerSecurity::Tls);
-            let settings = LinkSettings { peer_disks: journal.clone(), ..settings };
+            let settings = ConnectionSettings { peer_disks: journal.clone(), ..settings };
             disk.start_as(disk.begin_process(), &listed, settings)
         });
         let end_ancient = ancient.start(&listed, PeerSecurity::Tls);
@@ -39,18 +40,18 @@ fn stale_disk_is_rejected_after_all_other_nodes_restarted() {
         ];
         for (other, id) in others.iter().zip([1, 3]) {
             end_ancient.until_error(NodeId(id), &reason).await;
-            assert!(!other.links.is_connected(NodeId(2)), "n{id} accepted the stale copy");
+            assert!(!other.connections.is_connected(NodeId(2)), "n{id} accepted the stale copy");
         }
         end_ancient.end().await;
         // The original node is accepted, however often it starts.
         for _ in 0..2 {
             let end_two = two.start(&listed, PeerSecurity::Tls);
             for other in &mut others {
-                other.until(LinkEvent::Connected(NodeId(2))).await;
+                other.until(PeerEvent::Connected(NodeId(2))).await;
             }
             end_two.end().await;
             for other in &mut others {
-                other.until(LinkEvent::Disconnected(NodeId(2))).await;
+                other.until(PeerEvent::Disconnected(NodeId(2))).await;
             }
         }
     });
@@ -71,20 +72,24 @@ fn copy_missing_reported_data_is_rejected_after_a_restart() {
             let ([one, two], listed) = format_cluster();
             let start = |disk: &Disk, remembered, peer_disks| {
                 let settings = disk.settings(PeerSecurity::Tls);
-                let settings = LinkSettings { remembered, peer_disks, ..settings };
+                let settings = ConnectionSettings { remembered, peer_disks, ..settings };
                 disk.start_as(disk.begin_process(), &listed, settings)
             };
             let mut end_one = start(&one, Remembered::default(), Vec::new());
             let end_two = start(&two, Remembered::default(), Vec::new());
             end_one.hear(&end_two, (2, 1)).await;
-            assert_eq!(end_one.links.disks_for_journal(0, false).news.len(), 1, "a new process");
+            assert_eq!(
+                end_one.connections.disks_for_journal(0, false).news.len(),
+                1,
+                "a new process"
+            );
             while end_two.send(NodeId(1), &stated) != Sent::Queued {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             assert_eq!(end_one.until_message(NodeId(2)).await, stated);
             // n1 writes what it knows about n2's disk to the journal along with the next records.
             // If there are no records for a while, n1 writes it separately.
-            let disks = |us| end_one.links.disks_for_journal(us, with_records);
+            let disks = |us| end_one.connections.disks_for_journal(us, with_records);
             assert_eq!(disks(0).news.len(), usize::from(with_records));
             let journal = if with_records { disks(0).all } else { disks(250_000).news };
             assert_eq!(journal.len(), 1);
@@ -100,7 +105,7 @@ fn copy_missing_reported_data_is_rejected_after_a_restart() {
             end_two.until_error(NodeId(1), &reason).await;
             end_two.end().await;
             let _end_two = start(&two, full, Vec::new());
-            end_one.until(LinkEvent::Connected(NodeId(2))).await;
+            end_one.until(PeerEvent::Connected(NodeId(2))).await;
         }
     });
 }

@@ -11,11 +11,12 @@ fn view(disks: [&Disk; 3], moved: u32, at: SocketAddr) -> Configuration {
     listed
 }
 
-/// Sends heartbeats while `course` runs. Each element of `links` is a sender and its peer's id.
-async fn while_beating(links: &[(&End, u32)], course: impl Future<Output = ()>) {
+/// Sends heartbeats while `course` runs. Each element of `connections` is a sender and its peer's
+/// id.
+async fn while_beating(connections: &[(&End, u32)], course: impl Future<Output = ()>) {
     let beat = async {
         loop {
-            for (end, peer) in links {
+            for (end, peer) in connections {
                 end.send(NodeId(*peer), &Message::Heartbeat(Heartbeat::default()));
             }
             tokio::time::sleep(Duration::from_millis(25)).await;
@@ -45,8 +46,8 @@ fn both_copies_of_a_live_cloned_machine_are_rejected() {
         let end_double = start(&double, &view(all, 2, nowhere));
         let mut end_two = two.start(&configuration(all), PeerSecurity::Plain);
         let mut end_three = three.start(&view(all, 1, at), PeerSecurity::Plain);
-        end_two.until(LinkEvent::Connected(NodeId(1))).await;
-        end_three.until(LinkEvent::Connected(NodeId(1))).await;
+        end_two.until(PeerEvent::Connected(NodeId(1))).await;
+        end_three.until(PeerEvent::Connected(NodeId(1))).await;
 
         // The peers hear from both machines before they exchange heartbeats with each other.
         while_beating(&[(&end_one, 2), (&end_double, 3)], async {
@@ -54,7 +55,7 @@ fn both_copies_of_a_live_cloned_machine_are_rejected() {
             end_three.until_message(NodeId(1)).await;
         })
         .await;
-        let links = [
+        let connections = [
             (&end_one, 2),
             (&end_double, 3),
             (&end_two, 3),
@@ -62,7 +63,7 @@ fn both_copies_of_a_live_cloned_machine_are_rejected() {
             (&end_two, 1),
             (&end_three, 1),
         ];
-        while_beating(&links, async {
+        while_beating(&connections, async {
             for end in [&end_two, &end_three] {
                 end.until_error(NodeId(1), &["rejected this node", "n1 is running twice"]).await;
             }
@@ -75,7 +76,7 @@ fn both_copies_of_a_live_cloned_machine_are_rejected() {
         end_double.end().await;
         end_one.end().await;
         let _end_one = one.start(&view(all, 3, nowhere), PeerSecurity::Plain);
-        end_two.until(LinkEvent::Connected(NodeId(1))).await;
+        end_two.until(PeerEvent::Connected(NodeId(1))).await;
     });
 }
 
@@ -101,12 +102,12 @@ mod alone_on_machine {
             let mut end_two = two.start(&configuration(all), PeerSecurity::Plain);
             let mut end_three = three.start(&view(all, 1, at), PeerSecurity::Plain);
             // n1 and n3 may connect in any order.
-            while ![1, 3].iter().all(|id| end_two.links.is_connected(NodeId(*id))) {
+            while ![1, 3].iter().all(|id| end_two.connections.is_connected(NodeId(*id))) {
                 end_two.next().await;
             }
-            let links = [(&end_one, 2), (&end_two, 3)];
+            let connections = [(&end_one, 2), (&end_two, 3)];
             // n3 hears from n2 that the original is running.
-            while_beating(&links, async {
+            while_beating(&connections, async {
                 end_three.until_message(NodeId(2)).await;
                 tokio::time::sleep(Duration::from_millis(200)).await;
             })
@@ -114,16 +115,19 @@ mod alone_on_machine {
 
             let settings = double.settings(PeerSecurity::Plain);
             let end_double = double.start_as(process, &view(all, 2, nowhere), settings);
-            while_beating(&links, async {
+            while_beating(&connections, async {
                 let reason = ["rejected this node", "two processes claim to be", "connected to n2"];
                 end_double.until_error(NodeId(3), &reason).await;
-                assert!(end_two.links.is_connected(NodeId(1)), "the original lost its connection");
+                assert!(
+                    end_two.connections.is_connected(NodeId(1)),
+                    "the original lost its connection"
+                );
             })
             .await;
 
             // Once the original has exited, the copy is accepted.
             end_one.end().await;
-            end_three.until(LinkEvent::Connected(NodeId(1))).await;
+            end_three.until(PeerEvent::Connected(NodeId(1))).await;
         });
     }
 }

@@ -15,8 +15,8 @@ fn connections_of_unauthenticated_clients_are_closed() {
             settings.limits.handshake = Duration::from_millis(300);
             let mut end_one = one.start_as(one.begin_process(), &listed, settings);
             let mut end_two = two.start(&listed, security);
-            end_two.until(LinkEvent::Connected(NodeId(1))).await;
-            end_one.until(LinkEvent::Connected(NodeId(2))).await;
+            end_two.until(PeerEvent::Connected(NodeId(1))).await;
+            end_one.until(PeerEvent::Connected(NodeId(2))).await;
 
             let mut half_a_hello = bytes_of(&Frame::Hello(hello_of(&two, NodeId(1), 1)));
             half_a_hello.truncate(half_a_hello.len() / 2);
@@ -96,8 +96,8 @@ fn silent_unauthenticated_clients_cannot_keep_a_member_out() {
                 .push(TcpStream::connect(one.config.listen.peer).await.expect("dial"));
         }
         let mut end_two = two.start(&listed, PeerSecurity::Tls);
-        end_two.until(LinkEvent::Connected(NodeId(1))).await;
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
+        end_two.until(PeerEvent::Connected(NodeId(1))).await;
+        end_one.until(PeerEvent::Connected(NodeId(2))).await;
         // If the node does not close these connections, the test times out.
         while unauthenticated_clients.len() > 8 {
             let mut open = Vec::new();
@@ -123,7 +123,7 @@ fn unauthenticated_clients_do_not_take_the_places_of_members() {
         (settings.limits.half_open_max, settings.limits.handshake) = (4, TIMEOUT * 3);
         let mut end_one = one.start_as(one.begin_process(), &listed, settings);
         let _end_two = two.start(&listed, PeerSecurity::Plain);
-        end_one.until(LinkEvent::Connected(NodeId(2))).await;
+        end_one.until(PeerEvent::Connected(NodeId(2))).await;
         let mut streams = Vec::new();
         for from in [two.config.listen.peer.ip()]
             .into_iter()
@@ -197,7 +197,7 @@ fn connection_with_an_invalid_frame_is_closed() {
                 is_closed(&mut stream).await;
                 let event = end_one.next().await;
                 let frames = vec![Frame::Paxos(Message::Ping)];
-                assert_eq!(event, LinkEvent::Received { from: NodeId(2), frames });
+                assert_eq!(event, PeerEvent::Received { from: NodeId(2), frames });
             }
         }
     });

@@ -17,7 +17,7 @@ fn newer_node_uses_the_version_of_an_older_peer() {
         let (disks, configuration) = format_cluster::<3>();
         let [old, next, other] = disks.each_ref();
         let start = |disk: &Disk, versions| {
-            let settings = LinkSettings { versions, ..disk.settings(PeerSecurity::Tls) };
+            let settings = ConnectionSettings { versions, ..disk.settings(PeerSecurity::Tls) };
             disk.start_as(disk.begin_process(), &configuration, settings)
         };
         let mut ends = [start(old, Versions::OURS), start(next, NEXT), start(other, NEXT)];
@@ -31,20 +31,20 @@ fn newer_node_uses_the_version_of_an_older_peer() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             assert_eq!(receiver.until_message(from).await, message);
-            sender.links.send_states(to, &[(Slot(64), 7)]);
-            sender.links.flush();
+            sender.connections.send_states(to, &[(Slot(64), 7)]);
+            sender.connections.flush();
             receiver.until_frame(from, &Frame::States(vec![(Slot(64), 7)])).await;
             let part = part_of(4);
-            while sender.links.send_snapshot(to, part.clone()) != Sent::Queued {
+            while sender.connections.send_snapshot(to, part.clone()) != Sent::Queued {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
-            sender.links.flush();
+            sender.connections.flush();
             receiver.until_frame(from, &Frame::Snapshot(part)).await;
         }
         // Wait until the nodes have also exchanged keep-alive frames.
-        tokio::time::sleep(LinkLimits::for_window(16 << 20).idle).await;
+        tokio::time::sleep(ConnectionLimits::for_window(16 << 20).idle).await;
         for end in &ends {
-            let counters = (1..=2).filter_map(|id| end.links.counters(NodeId(id)));
+            let counters = (1..=2).filter_map(|id| end.connections.counters(NodeId(id)));
             let lost: u64 = counters.map(|peer| peer.disconnects.get()).sum();
             assert_eq!(
                 lost, 0,
@@ -69,7 +69,7 @@ fn pace_goes_only_to_peers_that_know_it() {
         let [sender, mut old, mut new] = [(0, Versions::OURS), (1, previous), (2, Versions::OURS)]
             .map(|(index, versions)| {
                 let disk: &Disk = &disks[index];
-                let settings = LinkSettings { versions, ..disk.settings(PeerSecurity::Tls) };
+                let settings = ConnectionSettings { versions, ..disk.settings(PeerSecurity::Tls) };
                 disk.start_as(disk.begin_process(), &configuration, settings)
             });
         let heartbeat = |pace| Message::Heartbeat(Heartbeat { pace, ..Heartbeat::default() });
@@ -81,8 +81,8 @@ fn pace_goes_only_to_peers_that_know_it() {
         }
         assert_eq!(new.until_message(NodeId(1)).await, sent);
         assert_eq!(old.until_message(NodeId(1)).await, heartbeat(Pace::Unknown));
-        sender.links.send_stats(wire::Stats::default());
-        sender.links.flush();
+        sender.connections.send_stats(wire::Stats::default());
+        sender.connections.flush();
         old.until_frame(NodeId(1), &Frame::Stats(wire::Stats::default())).await;
     });
 }

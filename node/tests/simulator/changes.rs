@@ -193,7 +193,7 @@ impl Simulation {
                 let source = other_source.unwrap_or_else(|| *self.chance.pick(&voters));
                 let named = newest.members.get(&source).cloned().unwrap_or_else(|| member(source));
                 self.at(id, |process, _| {
-                    process.links.introduce(process.node.configuration(), source, named);
+                    process.connections.introduce(process.node.configuration(), source, named);
                     process.node.ask(source);
                 });
             }

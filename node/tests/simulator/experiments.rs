@@ -181,11 +181,11 @@ impl Simulation {
             Experiment::OlderCopy => self.back_up(hub),
             Experiment::LostDisk => self.lose_disk(hub),
             Experiment::CorruptMajority => self.corrupt_all_but(hub, &voters),
-            Experiment::QuorumLoss => self.links(Fault::QuorumLoss, hub),
+            Experiment::QuorumLoss => self.cut_links(Fault::QuorumLoss, hub),
             Experiment::ConstrainedElection => {
                 self.cut.extend([(hub, leader), (leader, hub)]);
                 self.pass(BEFORE_US);
-                self.links(Fault::QuorumLoss, hub);
+                self.cut_links(Fault::QuorumLoss, hub);
                 // Reconnect `hub` to all nodes, including the old leader.
                 self.cut.retain(|(a, b)| *a != hub && *b != hub);
             }

@@ -50,14 +50,14 @@ impl Simulation {
             Fault::CutInWrite => self.cut_in_write(victim),
             Fault::CutInInstall if number % 2 == 0 => self.cut_next_install = true,
             Fault::CutInInstall => self.cut_next_storeless = true,
-            Fault::IsolateLeader => self.links(Fault::Isolate, leader),
+            Fault::IsolateLeader => self.cut_links(Fault::Isolate, leader),
             Fault::Isolate
             | Fault::OneWay
             | Fault::Split
             | Fault::RandomLinks
             | Fault::Chain
             | Fault::QuorumLoss
-            | Fault::HealLinks => self.links(fault, victim),
+            | Fault::HealLinks => self.cut_links(fault, victim),
             Fault::ConstrainedElection => self.constrain(victim, leader),
             Fault::Pause => self.pause(victim),
             Fault::PauseLeader => self.pause(leader),
@@ -205,7 +205,7 @@ impl Simulation {
 
     // ---- links --------------------------------------------------------------------------------
 
-    pub(super) fn links(&mut self, fault: Fault, victim: NodeId) {
+    pub(super) fn cut_links(&mut self, fault: Fault, victim: NodeId) {
         if fault == Fault::HealLinks {
             return self.heal_links();
         }
@@ -252,7 +252,7 @@ impl Simulation {
         if !self.calm {
             self.coverage.count(Rare::ConstrainedElection);
             self.heal_links();
-            self.links(Fault::QuorumLoss, hub);
+            self.cut_links(Fault::QuorumLoss, hub);
         }
     }
 

@@ -30,7 +30,7 @@ impl Simulation {
     pub(super) fn ask_witnesses(&mut self, node: NodeId, nonce: u64) {
         let asking = self.machines[&node].asking.as_ref();
         let Some(process) = asking.filter(|it| it.nonce == nonce) else { return };
-        for peer in Vec::from_iter(process.links.fence.silent()) {
+        for peer in Vec::from_iter(process.connections.fence.silent()) {
             let is_late =
                 self.replies_from_us.get(&(node, peer)).is_some_and(|at| *at > self.time_us);
             if self.can_shake_hands(node, peer) && !is_late {
@@ -41,7 +41,7 @@ impl Simulation {
             .asking
             .as_ref()
             .expect("the process is still handshaking")
-            .links
+            .connections
             .fence;
         if fence.wait_us(self.now(node).mono_us).is_some() {
             return self.after(ASK_EVERY_US, Event::Ask { node, nonce });
@@ -74,13 +74,17 @@ impl Simulation {
     /// lose writes, as the guide documents, so its up-to-date data directory is restored before it
     /// votes. Half of the fenced nodes get theirs back too.
     fn judge_forgetful(&mut self, node: NodeId, is_fenced: bool) {
-        let links =
-            &self.machines[&node].asking.as_ref().expect("the process is still handshaking").links;
+        let connections = &self.machines[&node]
+            .asking
+            .as_ref()
+            .expect("the process is still handshaking")
+            .connections;
         let is_witness = |peer: &NodeId| {
             let process = self.machines[peer].listening();
-            links.reaches(*peer)
+            connections.reaches(*peer)
                 && self.can_shake_hands(node, *peer)
-                && process.is_some_and(|it| it.links.remembers_more(&links.hello(*peer)))
+                && process
+                    .is_some_and(|it| it.connections.remembers_more(&connections.hello(*peer)))
         };
         let witnesses = Vec::from_iter(self.ids().into_iter().filter(is_witness));
         if !is_fenced && !witnesses.is_empty() {

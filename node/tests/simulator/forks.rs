@@ -157,7 +157,7 @@ impl Simulation {
 
     /// Waits until the running stale node is rejected, and lets it exit as a real node does.
     fn await_fence(&mut self) {
-        let is_fenced = |process: &Process| process.links.fence.reason().is_some();
+        let is_fenced = |process: &Process| process.connections.fence.reason().is_some();
         self.until("the stale node is fenced", |it| it.process(STALE).is_some_and(is_fenced));
         self.take_down(STALE);
     }

@@ -159,7 +159,7 @@ impl Simulation {
         let rare = match report {
             Report::NodeChanged { .. }
             | Report::PathChanged { .. }
-            | Report::LinkLost
+            | Report::UpstreamLost
             | Report::LeftInDoubt => return,
             Report::Settled { was_executed: true } => Some(Rare::SettledExecuted),
             Report::Settled { was_executed: false } => Some(Rare::SettledVoid),

@@ -34,7 +34,7 @@ use crate::broken::{Broken, LyingDisk};
 use crate::chance::Chance;
 use crate::clock::Clock;
 use crate::identities::{Backup, CLUSTER, Formatted, incarnation};
-use crate::links::Links;
+use crate::peer_connections::PeerConnections;
 use crate::plan::CHUNK_BYTES;
 
 /// The newest store version that the simulated binaries support. It is one higher than the real
@@ -116,7 +116,7 @@ pub struct Process {
     /// When the process next sends its state hashes.
     next_states_us: u64,
     pub snapshots: Snapshots,
-    pub links: Links,
+    pub connections: PeerConnections,
     decoder: FrameDecoder,
     outbox: Outbox,
     effects: Effects,
@@ -360,7 +360,7 @@ impl Machine {
             store_version_newest: None,
             led: None,
         };
-        let links = Links::new(
+        let connections = PeerConnections::new(
             own,
             node.configuration(),
             listed,
@@ -396,7 +396,7 @@ impl Machine {
             files: Files::new(snapshots),
             jobs,
             snapshots: core,
-            links,
+            connections,
             decoder: FrameDecoder::new(wire::FRAME_BYTES_MAX),
             outbox: Outbox::default(),
             effects: Effects::default(),

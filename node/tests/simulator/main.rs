@@ -32,9 +32,9 @@ mod fencing;
 mod forks;
 mod gateways;
 mod identities;
-mod links;
 mod lives;
 mod machine;
+mod peer_connections;
 mod plan;
 #[path = "../../paxos/tests/harness/rare.rs"]
 mod rare;

@@ -75,12 +75,12 @@ impl Simulation {
             Single::Freeze => self.pause(victim),
             Single::Stop => self.stop(victim),
             Single::CutOffPeers => {
-                self.links(Fault::Isolate, victim);
+                self.cut_links(Fault::Isolate, victim);
                 lasts_us = self.chance.between(100 * MS, 2 * SECOND);
             }
             Single::CutOffGateways => lasts_us = self.cut_gateways(victim),
             Single::CutOffAll => {
-                self.links(Fault::Isolate, victim);
+                self.cut_links(Fault::Isolate, victim);
                 lasts_us = self.cut_gateways(victim);
             }
             Single::BreakWires => lasts_us = self.make_wires_fragile(),

@@ -205,7 +205,7 @@ impl Simulation {
     fn carry(&mut self, (from, nonce): (NodeId, u64), sent: Sent) {
         let Sent { to, frame, is_bulk } = sent;
         let lossy = !self.calm;
-        let leads_there = |process: &Process| process.links.reaches(to);
+        let leads_there = |process: &Process| process.connections.reaches(to);
         if !self.process(from).is_some_and(leads_there) {
             return;
         }

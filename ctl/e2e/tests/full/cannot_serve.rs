@@ -118,7 +118,7 @@ async fn returning_follower_is_not_ready_until_it_has_caught_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn follower_that_loses_only_its_link_to_the_leader_gives_no_error() {
+async fn follower_that_loses_only_its_connection_to_the_leader_returns_no_error() {
     let mut cluster = start_with_faults().await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let follower = others(leader)[0];

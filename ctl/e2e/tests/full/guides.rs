@@ -262,7 +262,7 @@ fn actionlint_accepts_all_workflows() {
 }
 
 #[test]
-fn links_lead_to_existing_files_and_sections() {
+fn links_point_to_existing_files_and_sections() {
     let mut seen = 0;
     for guide in Guide::all() {
         for (file, anchor) in guide.links() {

@@ -480,7 +480,7 @@ mod long_runs {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long run"]
-    async fn members_come_and_go_over_plain_links() {
+    async fn members_join_and_leave_over_plain_tcp() {
         come_and_go(PeerSecurity::Plain).await;
     }
 }

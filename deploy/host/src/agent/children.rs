@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal};
 use tokio::time::Instant;
 
 use super::backup_job::BackupJobs;
-use super::link::{Running, TimedDeployment};
+use super::socket::{Running, TimedDeployment};
 use crate::protocol::{Deployment, STOP_BOUND};
 
 /// A node, gateway or monitor process.

@@ -44,7 +44,7 @@ fn release_that_cannot_run_is_not_kept() {
 }
 
 #[test]
-fn file_is_not_written_through_a_link_and_rests_of_a_power_cut_are_removed() {
+fn write_does_not_follow_symlinks_and_removes_partial_files() {
     let host = Host::plain();
     let mut serve = host.locked();
     serve.as_node("echo kept > ../other && ln -s ../other members.toml && touch replaced-part.1");

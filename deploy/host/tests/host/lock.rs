@@ -86,7 +86,7 @@ fn changes_without_the_lock_are_rejected() {
 }
 
 #[test]
-fn test_of_the_lock_creates_nothing_and_no_lock_is_written_through_a_link() {
+fn lock_test_creates_nothing_and_lock_does_not_follow_symlinks() {
     let host = Host::plain();
     let mut serve = host.connect();
     serve.ask(TestLock);

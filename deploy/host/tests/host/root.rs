@@ -350,7 +350,7 @@ fn bootstrap_for_the_wrong_account_changes_nothing() {
 
 #[test]
 #[ignore = "needs root"]
-fn bootstrap_follows_no_link_of_the_account() {
+fn bootstrap_does_not_follow_the_accounts_symlinks() {
     for prepare in [
         "ln -s ../vault ops/.ssh",
         "mkdir ops/.ssh; ln -s ../../vault/file ops/.ssh/authorized_keys",

@@ -37,11 +37,11 @@ pub type OnProgress<'a> = &'a (dyn Fn(u64, u64) + Send + Sync);
 pub struct Session(Arc<Shared>);
 
 struct Shared {
-    link: Mutex<Link>,
+    transport: Mutex<Transport>,
     destination: Destination,
 }
 
-struct Link {
+struct Transport {
     /// `None` after an interrupted request. The next request starts a new `paxos-host`, which does
     /// not hold the operator lock.
     channel: Option<Channel>,
@@ -52,13 +52,19 @@ struct Link {
 /// notice the lost connection.
 pub(crate) struct Absence<'a> {
     session: &'a Session,
-    link: MutexGuard<'a, Link>,
+    transport: MutexGuard<'a, Transport>,
 }
 
 impl Absence<'_> {
     pub(crate) async fn ask<R: Request>(&mut self, doing: &str, request: R) -> Result<R::Response> {
         self.session
-            .exchange_on(&mut self.link, doing, request, None, &mut Collector::expecting_no_data())
+            .exchange_on(
+                &mut self.transport,
+                doing,
+                request,
+                None,
+                &mut Collector::expecting_no_data(),
+            )
             .await
     }
 
@@ -69,7 +75,7 @@ impl Absence<'_> {
 
     /// Resumes the session on the connection of `new`.
     pub(crate) async fn end(mut self, new: Session) {
-        std::mem::swap(&mut *self.link, &mut *new.0.link.lock().await);
+        std::mem::swap(&mut *self.transport, &mut *new.0.transport.lock().await);
     }
 }
 
@@ -98,12 +104,12 @@ impl Session {
             outcome => outcome?,
         };
         let channel = Some(Channel::open(&connection, destination).await?);
-        let link = Mutex::new(Link { channel, connection });
-        Ok(Session(Arc::new(Shared { link, destination: destination.clone() })))
+        let transport = Mutex::new(Transport { channel, connection });
+        Ok(Session(Arc::new(Shared { transport, destination: destination.clone() })))
     }
 
     pub(crate) async fn absence(&self) -> Absence<'_> {
-        Absence { session: self, link: self.0.link.lock().await }
+        Absence { session: self, transport: self.0.transport.lock().await }
     }
 
     pub fn name(&self) -> &str {
@@ -112,7 +118,7 @@ impl Session {
 
     /// Returns whether a request is in progress.
     pub(crate) fn is_busy(&self) -> bool {
-        self.0.link.try_lock().is_err()
+        self.0.transport.try_lock().is_err()
     }
 
     /// Sends a request and returns its response. `doing` describes the action in errors.
@@ -192,14 +198,15 @@ impl Session {
         payload: Option<Payload<'_>>,
         receiver: &mut impl Receiver,
     ) -> Result<R::Response> {
-        self.exchange_on(&mut *self.0.link.lock().await, doing, request, payload, receiver).await
+        self.exchange_on(&mut *self.0.transport.lock().await, doing, request, payload, receiver)
+            .await
     }
 
     /// Sends a request and waits for its response. Opens a new channel if the previous request was
     /// interrupted.
     async fn exchange_on<R: Request>(
         &self,
-        link: &mut Link,
+        transport: &mut Transport,
         doing: &str,
         request: R,
         payload: Option<Payload<'_>>,
@@ -209,9 +216,9 @@ impl Session {
         let request: AnyRequest = request.into();
         // Take the channel, so that dropping this future also discards the channel and the unread
         // rest of its response.
-        let mut channel = match link.channel.take() {
+        let mut channel = match transport.channel.take() {
             Some(channel) => channel,
-            None => Box::pin(Channel::open(&link.connection, &self.0.destination)).await?,
+            None => Box::pin(Channel::open(&transport.connection, &self.0.destination)).await?,
         };
         let within = request.within();
         let exchanged =
@@ -223,7 +230,7 @@ impl Session {
             let error = self.error(Kind::Ssh, doing).because(cause);
             error.hint("check the host and the network, then run the command again")
         })?;
-        link.channel = Some(channel);
+        transport.channel = Some(channel);
         response.map_err(|failure| self.explain(doing, failure))
     }
 

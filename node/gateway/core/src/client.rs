@@ -10,7 +10,6 @@ use rules::{required, rule};
 use self::sharing::Sharing;
 use crate::abandonment::{AbandonmentDetector, Stall};
 use crate::events::{Event, Reason};
-use crate::link::{Awaited, Link};
 use crate::new_chunk::Form;
 use crate::nodes::{NodeKey, Nodes};
 use crate::offers::Key;
@@ -20,6 +19,7 @@ use crate::sent_chunk::{Delay, Receipt, SentChunk};
 use crate::sessions::Sessions;
 use crate::sockets::{Role, Socket, Sockets};
 use crate::state::{Effect, State, is_error};
+use crate::upstream::{Awaited, Upstream};
 
 /// Backpressure threshold. The gateway stops reading from a client that has this many bytes of
 /// pending commands, and stops reading from the upstream connection if the client has this many
@@ -51,7 +51,7 @@ pub(crate) struct Client {
     phase: Phase,
     requests: Requests,
     state: State,
-    link: Option<Link>,
+    upstream: Option<Upstream>,
     /// The in-flight chunk, whose outcome is not known yet. It outlives a broken upstream
     /// connection, so that the next one can settle it.
     chunk: Option<SentChunk>,
@@ -96,7 +96,7 @@ impl Client {
             phase: Phase::Open,
             requests: Requests::default(),
             state: State::default(),
-            link: None,
+            upstream: None,
             chunk: None,
             first_sent_us: None,
             further_count_max: FURTHER_COUNT_MAX,
@@ -138,29 +138,30 @@ impl Client {
         self.end_input();
     }
 
-    pub(crate) fn note_link_input(&mut self, shared: &Shared) {
-        if let Some(link) = &mut self.link {
-            link.input_tick = Some(shared.nodes.current_tick());
+    pub(crate) fn note_upstream_input(&mut self, shared: &Shared) {
+        if let Some(upstream) = &mut self.upstream {
+            upstream.input_tick = Some(shared.nodes.current_tick());
         }
     }
 
     pub(crate) fn tick(&mut self, shared: &mut Shared) {
         self.search.tick(shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES, &shared.nodes);
         if self.is_left_behind(&shared.nodes) {
-            return self.lose_link(shared);
+            return self.on_upstream_lost(shared);
         }
         self.leave_lost_node(shared);
     }
 
     pub(crate) fn leave_lost_node(&mut self, shared: &mut Shared) {
         let is_urgent = self.is_urgent() && self.state.can_move();
-        let Some(link) = &self.link else { return };
+        let Some(upstream) = &self.upstream else { return };
         // Keep a connection that is still delivering a chunk's replies, even if its node is
         // shutting down. The replies may be too large for the other nodes to cache.
-        let is_active = link.input_tick.is_some_and(|tick| tick + 1 >= shared.nodes.current_tick());
+        let is_active =
+            upstream.input_tick.is_some_and(|tick| tick + 1 >= shared.nodes.current_tick());
         let gets_replies = is_active && self.chunk.is_some();
-        if !gets_replies && self.search.suspect(link.node, is_urgent, &shared.nodes) {
-            self.lose_link(shared);
+        if !gets_replies && self.search.suspect(upstream.node, is_urgent, &shared.nodes) {
+            self.on_upstream_lost(shared);
         }
     }
 
@@ -186,7 +187,7 @@ impl Client {
             self.close(None, shared);
         }
         if self.phase != Phase::Closing {
-            self.choose_link(shared);
+            self.choose_upstream(shared);
             self.send(shared);
         }
 
@@ -203,26 +204,27 @@ impl Client {
         let reads_ahead = rule!(PostponedClientIsRead, is_postponed && shared.has_spare_memory);
         shared.sockets.set_may_read(self.socket, has_room || reads_ahead);
         self.abandonment.note_reading(has_room || reads_ahead, shared.now_us);
-        if let Some(link) = &self.link {
+        if let Some(upstream) = &self.upstream {
             // Always read a chunk's replies, because nodes cache them only briefly.
             let may_read = unread_bytes < PAUSE_BYTES || self.chunk.is_some();
-            shared.sockets.set_may_read(link.socket, may_read);
+            shared.sockets.set_may_read(upstream.socket, may_read);
         }
         true
     }
 
     /// Opens an upstream connection if the client needs one. Closes the client if it has waited too
     /// long for a node.
-    fn choose_link(&mut self, shared: &mut Shared) {
-        if let Some(link) = &self.link {
-            let is_at_rest = link.awaited.is_empty()
+    fn choose_upstream(&mut self, shared: &mut Shared) {
+        if let Some(upstream) = &self.upstream {
+            let is_at_rest = upstream.awaited.is_empty()
                 && !self.is_searching()
                 && self.chunk.is_none()
                 && !self.is_sharing();
-            if !(link.has_better_node(&shared.nodes) && is_at_rest && self.state.moves_freely()) {
+            if !(upstream.has_better_node(&shared.nodes) && is_at_rest && self.state.moves_freely())
+            {
                 return;
             }
-            self.drop_link(shared);
+            self.close_upstream(shared);
         }
         if self.requests.is_empty() && self.chunk.is_none() && !self.state.listens() {
             self.search.end();
@@ -234,24 +236,26 @@ impl Client {
             return self.give_up(b"", Reason::NoService, shared);
         }
         let avoids = |node| self.search.avoids(node);
-        let Some((node, socket)) =
-            shared.nodes.link(Role::Link { client: self.socket }, avoids, &mut shared.sockets)
-        else {
+        let Some((node, socket)) = shared.nodes.open_upstream(
+            Role::Upstream { client: self.socket },
+            avoids,
+            &mut shared.sockets,
+        ) else {
             self.search.begin(&shared.nodes);
             return;
         };
-        let mut link = Link::new(socket, node, &shared.nodes);
+        let mut upstream = Upstream::new(socket, node, &shared.nodes);
         for command in self.state.greeting() {
-            link.send(command, Awaited::Repeated { has_failed: false }, &mut shared.sockets);
+            upstream.send(command, Awaited::Repeated { has_failed: false }, &mut shared.sockets);
         }
-        self.link = Some(link);
+        self.upstream = Some(upstream);
     }
 
     pub(crate) fn on_frame(&mut self, frame: Frame<'_>, shared: &mut Shared) {
-        let Some(link) = &mut self.link else { return };
+        let Some(upstream) = &mut self.upstream else { return };
         let awaited = match frame {
-            Frame::Reply(_) | Frame::End => link.awaited.pop_front(),
-            _ => link.awaited.front().copied(),
+            Frame::Reply(_) | Frame::End => upstream.awaited.pop_front(),
+            _ => upstream.awaited.front().copied(),
         };
         match (awaited, frame) {
             (Some(Awaited::Plain), Frame::Reply(reply)) => {
@@ -296,8 +300,8 @@ impl Client {
             {
                 // The new connection missed any invalidations before its `CLIENT TRACKING`, so the
                 // client must flush its cache once the state is fully restored.
-                let is_last = !matches!(link.awaited.front(), Some(Awaited::Repeated { .. }));
-                if is_last && link.has_state {
+                let is_last = !matches!(upstream.awaited.front(), Some(Awaited::Repeated { .. }));
+                if is_last && upstream.has_state {
                     shared.sockets.send(self.socket, self.state.invalidate_cache());
                 }
             }
@@ -307,7 +311,7 @@ impl Client {
                 self.try_other_node(b"", Reason::UnknownOutcome, shared),
                 instead_of = {
                     self.chunk = None;
-                    self.drop_link(shared);
+                    self.close_upstream(shared);
                 }
             ),
             (Some(Awaited::Resume), Frame::Unknown) => {
@@ -377,7 +381,7 @@ impl Client {
             // The `EXEC` ended the transaction on the node. Reconnect, so that the queued commands
             // are replayed.
             if rule!(VoidTransactionIsQueuedAgain, self.state.is_in_transaction()) {
-                self.lose_link(shared);
+                self.on_upstream_lost(shared);
             }
             return;
         }
@@ -389,10 +393,10 @@ impl Client {
     }
 
     /// Call this when the upstream connection has broken.
-    pub(crate) fn lose_link(&mut self, shared: &mut Shared) {
-        let Some(node) = self.drop_link(shared) else { return };
-        shared.sockets.report(Event::LinkLost);
-        self.search.note_broken_link(node, &shared.nodes);
+    pub(crate) fn on_upstream_lost(&mut self, shared: &mut Shared) {
+        let Some(node) = self.close_upstream(shared) else { return };
+        shared.sockets.report(Event::UpstreamLost);
+        self.search.note_broken_upstream(node, &shared.nodes);
         self.chunk = rule!(ChunkIsSettledBeforeItIsRepeated, self.chunk.take());
         shared.sockets.send(self.socket, self.state.invalidate_cache());
         if !self.state.can_move() && self.phase < Phase::Leaving {
@@ -404,21 +408,22 @@ impl Client {
     /// Leaves a node that cannot serve this client. Closes the client if there is no other node to
     /// try.
     fn try_other_node(&mut self, error: &[u8], reason: Reason, shared: &mut Shared) {
-        let node = self.link.as_ref().expect("the node replied on the upstream connection").node;
-        self.lose_link(shared);
+        let node =
+            self.upstream.as_ref().expect("the node replied on the upstream connection").node;
+        self.on_upstream_lost(shared);
         if !self.search.rule_out(node, reason, &shared.nodes) {
             self.give_up(error, reason, shared);
         }
     }
 
-    fn drop_link(&mut self, shared: &mut Shared) -> Option<NodeKey> {
+    fn close_upstream(&mut self, shared: &mut Shared) -> Option<NodeKey> {
         // A shared connection to the same node has probably failed too, so stop waiting for it.
         if self.is_sharing() {
             self.sharing = Sharing::Returned;
         }
-        let link = self.link.take()?;
-        shared.sockets.close(link.socket);
-        Some(link.node)
+        let upstream = self.upstream.take()?;
+        shared.sockets.close(upstream.socket);
+        Some(upstream.node)
     }
 
     /// Closes the client, and sends `error` if a command is pending. A command in a chunk gets no
@@ -436,14 +441,14 @@ impl Client {
     /// Closes the upstream connection and stops sending this client's commands. An in-flight chunk
     /// is still settled.
     pub(crate) fn leave(&mut self, shared: &mut Shared) {
-        if let (Some(node), Phase::Leaving) = (self.drop_link(shared), self.phase) {
-            self.search.note_broken_link(node, &shared.nodes);
+        if let (Some(node), Phase::Leaving) = (self.close_upstream(shared), self.phase) {
+            self.search.note_broken_upstream(node, &shared.nodes);
         }
         self.phase = self.phase.max(Phase::Leaving);
     }
 
     pub(crate) fn close(&mut self, reason: Option<Reason>, shared: &mut Shared) {
-        self.drop_link(shared);
+        self.close_upstream(shared);
         if let Some(reason) = reason.filter(|_| self.phase < Phase::Leaving) {
             shared.sockets.report(Event::ClientClosed(reason));
         }
@@ -466,27 +471,29 @@ impl Client {
     }
 
     fn has_no_serving_node(&self, nodes: &Nodes) -> bool {
-        self.is_searching() || self.link.as_ref().is_some_and(|link| !nodes.serves(link.node))
+        self.is_searching()
+            || self.upstream.as_ref().is_some_and(|upstream| !nodes.serves(upstream.node))
     }
 
     /// Whether this client must be rerouted even though its node is still serving.
     fn is_left_behind(&self, nodes: &Nodes) -> bool {
-        let Some(link) = &self.link else { return false };
+        let Some(upstream) = &self.upstream else { return false };
         // Both connections of a `CLIENT TRACKING … REDIRECT` must use the same node, and new
         // connections go to the preferred node.
-        if link.has_better_node(nodes) && self.state.takes_part_in_redirect() {
-            return link.awaited.is_empty();
+        if upstream.has_better_node(nodes) && self.state.takes_part_in_redirect() {
+            return upstream.awaited.is_empty();
         }
         // An in-flight write waits for its reply first, because the reply may be too large for the
         // other nodes to cache.
-        rule!(WaitingClientLeavesLossyPath, link.has_become_lossy(nodes))
+        rule!(WaitingClientLeavesLossyPath, upstream.has_become_lossy(nodes))
             && (self.chunk.is_none() || self.delay() == Some(Delay::Blocked))
             && self.state.can_move()
     }
 
     pub(crate) fn memory_bytes(&self, sockets: &Sockets) -> usize {
-        let link_bytes = self.link.as_ref().map_or(0, |link| sockets.memory_bytes(link.socket));
+        let upstream_bytes =
+            self.upstream.as_ref().map_or(0, |upstream| sockets.memory_bytes(upstream.socket));
         let own_bytes = self.requests.memory_bytes() + self.state.memory_bytes();
-        own_bytes + link_bytes + sockets.memory_bytes(self.socket)
+        own_bytes + upstream_bytes + sockets.memory_bytes(self.socket)
     }
 }

@@ -15,7 +15,7 @@ pub enum Event {
         is_lossy: bool,
     },
     /// A client's upstream connection broke, or its node is considered lost.
-    LinkLost,
+    UpstreamLost,
     Settled {
         was_executed: bool,
     },

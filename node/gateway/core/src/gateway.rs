@@ -11,7 +11,7 @@ use crate::clients::Clients;
 use crate::events::{Condition, Event, Reason};
 use crate::nodes::Nodes;
 use crate::sessions::Sessions;
-use crate::shared_links::SharedLinks;
+use crate::shared_upstreams::SharedUpstreams;
 use crate::sockets::{Buffer, Output, Role, Socket, Sockets};
 
 /// Maximum length of a heartbeat reply. A server that sends more is not a node.
@@ -41,7 +41,7 @@ pub struct Stats {
     pub reply_count: u64,
     /// Number of commands sent on shared upstream connections since startup.
     pub shared_count: u64,
-    pub shared_link_count: usize,
+    pub shared_upstream_count: usize,
 }
 
 /// The gateway state machine. The caller owns the sockets and the clock, and drives it as follows:
@@ -61,7 +61,7 @@ pub struct Stats {
 pub struct Gateway {
     shared: Shared,
     clients: Clients,
-    shared_links: SharedLinks,
+    shared_upstreams: SharedUpstreams,
     memory_bytes_max: usize,
 }
 
@@ -79,8 +79,8 @@ impl Gateway {
             reply_count: 0,
             shared_count: 0,
         };
-        let (clients, shared_links) = Default::default();
-        Gateway { shared, clients, shared_links, memory_bytes_max }
+        let (clients, shared_upstreams) = Default::default();
+        Gateway { shared, clients, shared_upstreams, memory_bytes_max }
     }
 
     pub fn tick(&mut self, now_us: u64) {
@@ -94,7 +94,7 @@ impl Gateway {
                 self.change(socket, |it, shared| it.close(Some(Reason::ClusterReplaced), shared));
             }
         }
-        self.shared_links.tick(&mut self.clients, &mut self.shared);
+        self.shared_upstreams.tick(&mut self.clients, &mut self.shared);
         for socket in self.clients.sockets_where(|client| client.needs_tick(&self.shared.nodes)) {
             self.change(socket, Client::tick);
         }
@@ -107,7 +107,7 @@ impl Gateway {
 
     /// Sends the commands that were held back to be batched on a shared upstream connection.
     pub fn flush(&mut self) {
-        self.shared_links.flush(&mut self.clients, &mut self.shared);
+        self.shared_upstreams.flush(&mut self.clients, &mut self.shared);
     }
 
     /// Whether any new commands are waiting for [`Gateway::flush`].
@@ -139,8 +139,10 @@ impl Gateway {
     /// before other new upstream connections.
     pub fn is_urgent(&self, socket: Socket) -> bool {
         match self.shared.sockets.role(socket) {
-            Some(Role::Link { client }) => self.clients.get(client).is_some_and(Client::is_urgent),
-            Some(Role::SharedLink) => true,
+            Some(Role::Upstream { client }) => {
+                self.clients.get(client).is_some_and(Client::is_urgent)
+            }
+            Some(Role::SharedUpstream) => true,
             Some(Role::Client | Role::Heartbeat) | None => false,
         }
     }
@@ -155,25 +157,25 @@ impl Gateway {
             Some(Role::Client) => self.change(socket, |client, shared| {
                 read(shared, socket, bytes, |shared, input| client.on_input(input, shared));
             }),
-            Some(Role::Link { client }) => self.change(client, |client, shared| {
-                client.note_link_input(shared);
+            Some(Role::Upstream { client }) => self.change(client, |client, shared| {
+                client.note_upstream_input(shared);
                 if read_frames(shared, socket, bytes, |it, frame| client.on_frame(frame, it))
                     .is_err()
                 {
-                    client.lose_link(shared);
+                    client.on_upstream_lost(shared);
                 } else if client.skips_next_reply() {
                     // Otherwise every client of the shared chunk would buffer the same large reply.
                     shared.sockets.drop_partial_reply(socket);
                 }
             }),
-            Some(Role::SharedLink) => {
-                let Gateway { shared, clients, shared_links, .. } = self;
+            Some(Role::SharedUpstream) => {
+                let Gateway { shared, clients, shared_upstreams, .. } = self;
                 let result = read_frames(shared, socket, bytes, |shared, frame| {
-                    shared_links.on_frame(socket, frame, clients, shared);
+                    shared_upstreams.on_frame(socket, frame, clients, shared);
                 });
                 match result {
-                    Ok(()) => shared_links.note_input(socket, clients, shared),
-                    Err(InvalidFrame) => shared_links.fail(socket, clients, shared),
+                    Ok(()) => shared_upstreams.note_input(socket, clients, shared),
+                    Err(InvalidFrame) => shared_upstreams.fail(socket, clients, shared),
                 }
             }
             Some(Role::Heartbeat) => self.read_status(socket, bytes),
@@ -228,9 +230,9 @@ impl Gateway {
                 sockets.close(socket);
                 self.change(socket, Client::hang_up);
             }
-            Some(Role::Link { client }) => self.change(client, Client::lose_link),
-            Some(Role::SharedLink) => {
-                self.shared_links.fail(socket, &mut self.clients, &mut self.shared)
+            Some(Role::Upstream { client }) => self.change(client, Client::on_upstream_lost),
+            Some(Role::SharedUpstream) => {
+                self.shared_upstreams.fail(socket, &mut self.clients, &mut self.shared)
             }
             Some(Role::Heartbeat) => {
                 nodes.disconnect(socket, Condition::Unreachable(why.to_owned()), sockets);
@@ -248,8 +250,8 @@ impl Gateway {
         self.shared.sockets.sent(socket, count);
         match self.shared.sockets.role(socket) {
             Some(Role::Client) => self.change(socket, |_, _| {}),
-            Some(Role::Link { client }) => self.change(client, |_, _| {}),
-            Some(Role::SharedLink | Role::Heartbeat) | None => {}
+            Some(Role::Upstream { client }) => self.change(client, |_, _| {}),
+            Some(Role::SharedUpstream | Role::Heartbeat) | None => {}
         }
     }
 
@@ -297,7 +299,7 @@ impl Gateway {
             moving_count: self.clients.iter().filter(|client| client.is_searching()).count(),
             memory_bytes: self.memory_bytes(),
             shared_count: self.shared.shared_count,
-            shared_link_count: self.shared_links.count(),
+            shared_upstream_count: self.shared_upstreams.count(),
             reply_count: self.shared.reply_count,
         }
     }
@@ -312,16 +314,16 @@ impl Gateway {
     }
 
     fn memory_bytes(&self) -> usize {
-        self.clients.memory_bytes() + self.shared_links.memory_bytes()
+        self.clients.memory_bytes() + self.shared_upstreams.memory_bytes()
     }
 
     fn limit_memory(&mut self) {
         self.shared.has_spare_memory = self.memory_bytes() < self.memory_bytes_max / 2;
         while self.memory_bytes() > self.memory_bytes_max
-            && let Some((_, socket)) = self.clients.largest().max(self.shared_links.largest())
+            && let Some((_, socket)) = self.clients.largest().max(self.shared_upstreams.largest())
         {
             self.shared.sockets.close(socket);
-            self.shared_links.close(socket, &mut self.clients, &mut self.shared);
+            self.shared_upstreams.close(socket, &mut self.clients, &mut self.shared);
             self.change(socket, |client, shared| client.close(Some(Reason::Memory), shared));
         }
     }

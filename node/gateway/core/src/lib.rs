@@ -22,8 +22,8 @@
 //!    chunk immediately.
 //!
 //! `client.rs` implements these rules, and `nodes.rs` decides which node to use. Under load, short
-//! commands from many clients are batched together (`shared_links.rs`). [`Gateway`] is the entry
-//! point.
+//! commands from many clients are batched together (`shared_upstreams.rs`). [`Gateway`] is the
+//! entry point.
 
 #![forbid(unsafe_code)]
 
@@ -32,7 +32,6 @@ mod client;
 mod clients;
 mod events;
 mod gateway;
-mod link;
 mod losses;
 mod new_chunk;
 mod nodes;
@@ -43,14 +42,15 @@ mod rule;
 mod search;
 mod sent_chunk;
 mod sessions;
-mod shared_links;
+mod shared_upstreams;
 mod sockets;
 mod state;
+mod upstream;
 
 pub use events::{Condition, Event, Reason};
 pub use gateway::{Gateway, Settings, Stats};
 pub use nodes::TICK_US;
 #[cfg(debug_assertions)]
 pub use rule::{Rule, break_rules, broken_rules};
-pub use shared_links::SHARED_LINKS_MAX;
+pub use shared_upstreams::SHARED_UPSTREAMS_MAX;
 pub use sockets::{Output, Socket};

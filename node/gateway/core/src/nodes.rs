@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use resp::Command;
 use resp::gateway::{
-    Abilities, FURTHER_BYTES_MAX, Frame, InvalidFrame, LinkKind, Request, Status, VERSION,
+    Abilities, FURTHER_BYTES_MAX, Frame, InvalidFrame, Request, Status, UpstreamKind, VERSION,
 };
 use rustc_hash::FxHashSet;
 
@@ -292,7 +292,7 @@ impl Nodes {
     }
 
     /// Opens an upstream connection to the serving node with the lowest [`Nodes::rank`].
-    pub(crate) fn link(
+    pub(crate) fn open_upstream(
         &self,
         role: Role,
         avoids: impl Fn(NodeKey) -> bool,
@@ -302,11 +302,14 @@ impl Nodes {
         let key = self.serving().filter(|key| !avoids(*key)).min_by_key(|key| self.rank(*key))?;
         let socket = sockets.connect(role, &self.by_key[&key].address);
         let kind = match role {
-            Role::Link { client } => LinkKind::Own(sockets.address(client)),
-            _ => LinkKind::Shared,
+            Role::Upstream { client } => UpstreamKind::Own(sockets.address(client)),
+            _ => UpstreamKind::Shared,
         };
-        let request =
-            Request::Link { version: VERSION, cluster_uuid: cluster.cluster_uuid.clone(), kind };
+        let request = Request::Upstream {
+            version: VERSION,
+            cluster_uuid: cluster.cluster_uuid.clone(),
+            kind,
+        };
         sockets.write(socket, |out| request.put(out));
         Some((key, socket))
     }

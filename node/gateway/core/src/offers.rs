@@ -1,5 +1,5 @@
 //! Decides which client commands can be batched on a shared upstream connection (see
-//! `shared_links.rs`).
+//! `shared_upstreams.rs`).
 
 use std::sync::Arc;
 

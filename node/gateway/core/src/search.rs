@@ -54,7 +54,7 @@ impl Search {
         self.broken.contains(&node) || self.useless.contains(&node)
     }
 
-    pub(crate) fn note_broken_link(&mut self, node: NodeKey, nodes: &Nodes) {
+    pub(crate) fn note_broken_upstream(&mut self, node: NodeKey, nodes: &Nodes) {
         self.begin(nodes);
         self.broken.push(node);
     }

@@ -35,8 +35,8 @@ pub enum Output {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Role {
     Client,
-    Link { client: Socket },
-    SharedLink,
+    Upstream { client: Socket },
+    SharedUpstream,
     Heartbeat,
 }
 

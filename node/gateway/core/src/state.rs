@@ -375,7 +375,8 @@ impl State {
     /// Whether the client can be rerouted without noticing anything but a new `CLIENT ID`.
     pub(crate) fn moves_freely(&self) -> bool {
         // The node tracks reads in RESP2 too, because `HELLO 3` may follow.
-        let has_keys = rule!(TrackerUsesItsOwnLink, self.is_tracking()) || self.is_watching;
+        let has_keys =
+            rule!(TrackingClientUsesItsOwnUpstream, self.is_tracking()) || self.is_watching;
         self.can_move() && !self.listens() && !has_keys && !self.is_in_transaction()
     }
 

@@ -28,7 +28,7 @@ impl ConsensusThread {
                 let in_place_of = in_place_of.map(|old| self.member_id(&old)).transpose()?;
                 let (node, member) = new_member(node)?;
                 next.members.entry(node).or_insert_with(|| member.clone());
-                self.links.check_members(&next)?;
+                self.connections.check_members(&next)?;
                 Change::Add { node, member, in_place_of, store_version: store_version_newest }
             }
             MemberChange::Promote(member) => Change::Promote(self.member_id(&member)?),
@@ -44,7 +44,7 @@ impl ConsensusThread {
                 let to = addresses(&to)?;
                 let node = self.member_id(&member)?;
                 next.members.entry(node).and_modify(|member| member.peer_address = to.peer.clone());
-                self.links.check_members(&next)?;
+                self.connections.check_members(&next)?;
                 Change::Move { node, to }
             }
             // The leader later checks that these are valid in combination with the unchanged

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use rules::rule;
 use store::commands::TrackingMode;
 use store::resp::ReplyWriter;
-use store::resp::gateway::{Chunk, FURTHER_BYTES_MAX, Frame, LinkKind, header, kind};
+use store::resp::gateway::{Chunk, FURTHER_BYTES_MAX, Frame, UpstreamKind, header, kind};
 
 use super::reply_buffer::SharedBytes;
 use super::{Client, ClientId, ClientTable, Clients, LONG_REPLY_BYTES, RequestId, Sequence};
 use crate::status::metrics::Op;
 
 #[derive(Debug)]
-pub(super) struct LinkChunk {
+pub(super) struct UpstreamChunk {
     chunk: Chunk,
     /// The request for its first command. `None` until that command has passed validation.
     sequence: Option<Sequence>,
@@ -46,7 +46,7 @@ impl Client {
 
     /// Leaves only the first command in the chunk.
     pub(in crate::data) fn drop_further_commands(&mut self) {
-        if let Some(LinkChunk { chunk, .. }) = &mut self.chunk {
+        if let Some(UpstreamChunk { chunk, .. }) = &mut self.chunk {
             chunk.further = Vec::new();
         }
     }
@@ -93,8 +93,8 @@ impl Clients {
         {
             // The gateway then settles the chunk. Cached replies need no additional memory.
             return rule!(
-                LinkWithoutMemoryIsSettled,
-                self.table.end_link(id.client_id),
+                UpstreamWithoutMemoryIsSettled,
+                self.table.close_upstream(id.client_id),
                 instead_of = self.table.dismiss_now(id.client_id)
             );
         }
@@ -137,18 +137,19 @@ impl ClientTable {
         if has_chunk || chunk.further.len() > FURTHER_BYTES_MAX {
             return self.dismiss_now(id);
         }
-        let chunk = LinkChunk { chunk, sequence: None };
+        let chunk = UpstreamChunk { chunk, sequence: None };
         self.update(id, |client| client.chunk = Some(chunk));
     }
 
     /// Call this when the store has postponed a request. Does nothing unless this is an upstream
     /// connection.
     pub(in crate::data) fn report_postponement(&mut self, id: ClientId) {
-        let kind = self.get(id).and_then(|client| client.connection.link_kind).unwrap_or_default();
-        if rule!(PostponedChunkDropsNeighbours, kind == LinkKind::Shared) {
+        let kind =
+            self.get(id).and_then(|client| client.connection.upstream_kind).unwrap_or_default();
+        if rule!(PostponedChunkDropsNeighbours, kind == UpstreamKind::Shared) {
             self.update(id, Client::drop_further_commands);
         }
-        if kind != LinkKind::Unstated {
+        if kind != UpstreamKind::Unstated {
             self.send_frame(id, &Frame::Postponed);
         }
     }

@@ -85,7 +85,7 @@ impl Client {
         let is_delayed = self.postponement.is_some() && self.has_pipeline();
         // Only a client that has already lost its socket drops replies without closing.
         let has_rest = self.drops_replies && self.has_held();
-        !self.closing && !self.connection.is_link() && (is_delayed || has_rest)
+        !self.closing && !self.connection.is_upstream() && (is_delayed || has_rest)
     }
 }
 
@@ -94,7 +94,7 @@ impl Clients {
     /// client with no other pending request.
     pub(in crate::data) fn allow_postponement(&mut self, id: RequestId) {
         let Some(client) = self.table.get(id.client_id) else { return };
-        if !client.connection.is_link() && !client.has_pipeline() {
+        if !client.connection.is_upstream() && !client.has_pipeline() {
             rule!(LoneScriptIsPostponable, self.set_postponement(id, Postponement::Possible));
         }
     }

@@ -196,7 +196,7 @@ impl Client {
     /// Stores the reply to a request. Replies are sent in request order.
     pub(super) fn complete(&mut self, sequence: Sequence, reply: &[u8]) {
         let reply = if self.wants_reply(sequence) { reply } else { b"" };
-        let header = self.connection.is_link().then(|| header(kind::REPLY, reply.len()));
+        let header = self.connection.is_upstream().then(|| header(kind::REPLY, reply.len()));
         let header = header.as_slice().as_flattened();
         if self.drops_replies {
             return self.park(sequence, Vec::new());
@@ -213,7 +213,7 @@ impl Client {
         if !self.wants_reply(sequence) {
             return self.complete(sequence, b"");
         }
-        if self.connection.is_link() {
+        if self.connection.is_upstream() {
             pieces.insert(0, header(kind::REPLY, pieces.iter().map(Vec::len).sum()).to_vec());
         }
         self.complete_verbatim(sequence, pieces);
@@ -235,7 +235,7 @@ impl Client {
 
     /// Queues push data (output that is not a reply) after all replies produced so far.
     pub(super) fn push_unasked(&mut self, bytes: &[u8]) {
-        if self.connection.is_link() {
+        if self.connection.is_upstream() {
             self.push_verbatim(&header(kind::PUSH, bytes.len()));
         }
         self.push_verbatim(bytes);
@@ -258,7 +258,7 @@ impl Client {
 
     /// Like [`Client::push_unasked`], but does not copy a long message that can be sent now.
     pub(super) fn push_shared(&mut self, position: Option<Position>, message: &Arc<SharedBytes>) {
-        if self.connection.is_link() {
+        if self.connection.is_upstream() {
             let Some(position) = position else { return };
             let mut encoded = [0; POSITION_BYTES];
             borsh::to_writer(&mut encoded[..], &position).expect("the buffer fits a position");
@@ -366,7 +366,7 @@ impl Client {
     /// Discards the first `bytes` bytes of the replies after they have been sent.
     pub fn has_sent(&mut self, bytes: usize) {
         let ReplyQueue { ready, frame_rest_bytes, .. } = &mut self.replies;
-        if self.connection.is_link() {
+        if self.connection.is_upstream() {
             while *frame_rest_bytes < bytes {
                 let next_bytes = frame_bytes(&ready.next_bytes()[*frame_rest_bytes..]);
                 debug_assert!(next_bytes.is_some(), "a frame header spans two pieces");

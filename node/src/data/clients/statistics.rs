@@ -27,13 +27,13 @@ impl Statistics {
         }
     }
 
-    pub fn note_rejected_session(&self, link: &ConnectionState, user: &str) {
+    pub fn note_rejected_session(&self, upstream: &ConnectionState, user: &str) {
         let Some(metrics) = &self.metrics else { return };
         metrics.rejected_sessions().inc();
         self.warnings.log(user.to_owned(), |more| {
             tracing::warn!(
                 user,
-                gateway = %link.address,
+                gateway = %upstream.address,
                 "rejected a new session because all sessions are in use; reduce the number of this \
                  user's clients that write or block at the same time{more}"
             );

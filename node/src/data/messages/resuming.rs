@@ -117,12 +117,12 @@ impl Messages {
     }
 
     pub(super) fn send_position(&self, clients: &mut ClientTable, id: ClientId) {
-        if !clients.is_link(id) {
+        if !clients.is_upstream(id) {
             return;
         }
         // A closing upstream connection gets no messages, so its position must not advance.
-        if rule!(ClosingLinkGetsNoPosition, !clients.admit_unasked(id, POSITION_BYTES)) {
-            return clients.end_link(id);
+        if rule!(ClosingUpstreamGetsNoPosition, !clients.admit_unasked(id, POSITION_BYTES)) {
+            return clients.close_upstream(id);
         }
         clients.send_frame(id, &Frame::Position(self.ring.end()));
     }

@@ -1,6 +1,6 @@
 //! Tests gateways' upstream and heartbeat connections with real sockets.
 
-use store::resp::gateway::{Frame, LinkKind, Request, VERSION};
+use store::resp::gateway::{Frame, Request, UpstreamKind, VERSION};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -12,20 +12,25 @@ async fn send(stream: &mut TcpStream, request: Request) {
     stream.write_all(&bytes).await.expect("the connection is open");
 }
 
-async fn link(alone: &Alone) -> TcpStream {
-    let mut link = TcpStream::connect(alone.listen().await).await.expect("the node is listening");
+async fn upstream(alone: &Alone) -> TcpStream {
+    let mut upstream =
+        TcpStream::connect(alone.listen().await).await.expect("the node is listening");
     send(
-        &mut link,
-        Request::Link { version: VERSION, cluster_uuid: String::new(), kind: LinkKind::Unstated },
+        &mut upstream,
+        Request::Upstream {
+            version: VERSION,
+            cluster_uuid: String::new(),
+            kind: UpstreamKind::Unstated,
+        },
     )
     .await;
-    assert_eq!(ask(&mut link, "PING\r\n").await, "R\x07\0\0\0+PONG\r\n");
-    link
+    assert_eq!(ask(&mut upstream, "PING\r\n").await, "R\x07\0\0\0+PONG\r\n");
+    upstream
 }
 
-async fn rest(mut link: TcpStream) -> String {
+async fn rest(mut upstream: TcpStream) -> String {
     let mut rest = String::new();
-    link.read_to_string(&mut rest).await.expect("the connection is not reset");
+    upstream.read_to_string(&mut rest).await.expect("the connection is not reset");
     rest
 }
 
@@ -38,16 +43,16 @@ async fn beat(stream: &mut TcpStream) {
 }
 
 #[test]
-fn kill_and_quit_close_the_client_but_a_stop_only_ends_the_link() {
+fn kill_and_quit_close_the_client_but_shutdown_only_closes_the_upstream() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
-        let (killed, mut quitting) = (link(alone).await, link(alone).await);
+        let (killed, mut quitting) = (upstream(alone).await, upstream(alone).await);
         quitting
             .write_all(b"CLIENT KILL TYPE normal\r\nQUIT\r\n")
             .await
             .expect("the connection is open");
         assert_eq!(rest(killed).await, "C\0\0\0\0");
         assert_eq!(rest(quitting).await, "R\x04\0\0\0:1\r\nR\x05\0\0\0+OK\r\nC\0\0\0\0");
-        let moving = link(alone).await;
+        let moving = upstream(alone).await;
         alone.stop();
         assert_eq!(rest(moving).await, "");
     });
@@ -71,14 +76,14 @@ fn kill_spares_a_heartbeat_but_no_client_that_imitates_one() {
 }
 
 #[test]
-fn new_links_neither_displace_nor_delay_the_heartbeat_of_their_gateway() {
+fn new_upstreams_neither_displace_nor_delay_their_gateways_heartbeat() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = alone.listen().await;
         alone.handle.thread.borrow_mut().set_open(false);
         alone.handle.thread.borrow_mut().behaviour.connections_max = 8;
         let mut heartbeat = TcpStream::connect(address).await.expect("the node is listening");
         beat(&mut heartbeat).await;
-        let _links = [(); 20]
+        let _upstreams = [(); 20]
             .map(|()| std::net::TcpStream::connect(address).expect("the node is listening"));
         until(&alone.handle, |it| {
             it.data.clients.statistics.activity.totals.connections_received == 21

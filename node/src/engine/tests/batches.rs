@@ -2,7 +2,7 @@
 
 use paxos::{Message, NodeId, Slot, Value};
 use store::resp::CommandBuf;
-use store::resp::gateway::{Chunk, ChunkId, LinkKind, Request, SessionId};
+use store::resp::gateway::{Chunk, ChunkId, Request, SessionId, UpstreamKind};
 
 use super::TestNode;
 use crate::log::entry::Entry;
@@ -72,16 +72,16 @@ fn writes_gather_only_while_earlier_ones_are_in_flight() {
 #[test]
 fn writes_gather_until_they_are_as_many_as_the_commands_of_a_chunk_in_flight() {
     let mut node = TestNode::leader_with_preset("default");
-    let (link, write): (_, [&[u8]; 3]) = (node.connect(), [b"SET", b"k", b"v"]);
+    let (upstream, write): (_, [&[u8]; 3]) = (node.connect(), [b"SET", b"k", b"v"]);
     let id = ChunkId { session: SessionId(1), number: 1 };
     let mut chunk = Chunk { id, waited_ms: 0, further: Vec::new() };
     for _ in 0..4 {
         chunk.push(CommandBuf::of(write).as_command());
     }
-    let client = node.engine.data.clients.table.get_mut(link).expect("a client");
-    client.connection.become_link(LinkKind::Shared);
-    node.ask(link, &[b"GATEWAY", &borsh::to_vec(&Request::Chunk(chunk)).unwrap()]);
-    node.ask(link, &write);
+    let client = node.engine.data.clients.table.get_mut(upstream).expect("a client");
+    client.connection.become_upstream(UpstreamKind::Shared);
+    node.ask(upstream, &[b"GATEWAY", &borsh::to_vec(&Request::Chunk(chunk)).unwrap()]);
+    node.ask(upstream, &write);
     node.turn();
     assert_eq!(sizes(&node.proposals_for(4)), [1], "only the chunk");
     assert_eq!(sizes(&node.proposals_for(1)), [5]);

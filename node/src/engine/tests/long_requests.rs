@@ -158,7 +158,7 @@ fn read_in_a_batch_is_not_the_last_write_of_its_client() {
 /// only for the part in flight. The large writes are not rejected, even though they wait longer
 /// than `hold_ms`.
 #[test]
-fn small_write_passes_large_writes_on_a_slow_link() {
+fn small_write_overtakes_large_writes_on_a_slow_link() {
     let (mut node, small) = TestNode::single();
     let large = [(); 4].map(|()| node.connect());
     large.iter().for_each(|client| node.ask(*client, &[b"SET", b"k", &vec![b'v'; 4_000_000]]));

@@ -108,7 +108,7 @@ fn a_large_file_does_not_fill_the_memory_with_log() {
 }
 
 #[test]
-fn writers_that_the_link_can_carry_are_not_slowed() {
+fn writers_within_the_link_capacity_are_not_throttled() {
     let mut race = Race::new(1 << 30, 20 * MIB);
     assert_eq!(race.run(600, 4 * MIB, MIB), Some(End::CaughtUp));
     assert_eq!(race.slowed_us, 0);
@@ -162,7 +162,7 @@ fn log_is_kept_for_a_peer_that_reads_the_file_for_a_long_time() {
 }
 
 #[test]
-fn writers_are_not_slowed_for_a_peer_whose_link_is_cut() {
+fn writers_are_not_throttled_for_a_disconnected_peer() {
     let mut race = Race::new(1 << 30, 100 * MIB);
     assert_eq!(race.run(2, MIB, 10 * MIB), None);
     race.is_connected = false;

@@ -98,9 +98,9 @@ pub fn authorize(connection: &ConnectionState, spec: &Spec, users: &Users) -> Re
     if connection.is_unauthenticated() && !spec.serves_unauthenticated {
         return Err(Reply::error(if users.is_empty() { NO_USERS } else { NO_LOGIN }));
     }
-    if connection.is_link()
+    if connection.is_upstream()
         && let Some((container, _)) = spec.name.split_once('|')
-        && let Some(error) = super::lookup(container.as_bytes()).and_then(|it| it.error_on_links)
+        && let Some(error) = super::lookup(container.as_bytes()).and_then(|it| it.error_via_gateway)
     {
         return Err(Reply::error(error));
     }

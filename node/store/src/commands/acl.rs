@@ -136,7 +136,7 @@ pub fn forbidden_setting(
     login: LoginId,
     connection: &ConnectionState,
 ) -> Option<&'static str> {
-    if !connection.is_link() {
+    if !connection.is_upstream() {
         return None;
     }
     let is_forbidden = |name: &&str| {

@@ -93,7 +93,7 @@ fn shards(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Re
     Ok(Reply::Array(vec![Reply::map([("slots", all), ("nodes", nodes)])]))
 }
 
-/// One line per node: `id host:port@bus flags master ping pong epoch link slots`.
+/// One line per node: `id host:port@bus flags master ping pong epoch link_state slots`.
 fn nodes(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let cluster = &context.server.cluster();
     let primary =
@@ -106,12 +106,12 @@ fn nodes(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Rep
         let (own, pong_ms) = if myself { ("myself,", 0) } else { ("", now_ms) };
         let (role, master, hash_slots) =
             if index == 0 { ("master", "-", " 0-16383") } else { ("slave", &*primary, "") };
-        let (failure, link) =
+        let (failure, link_state) =
             if *reachable { ("", "connected") } else { (",fail?", "disconnected") };
         let (name, round) = (node_name(cluster, *id), cluster.round);
         text.push_str(&format!(
             "{name} {host}:{port}@{peer_port} {own}{role}{failure} {master} 0 {pong_ms} {round} \
-             {link}{hash_slots}\n"
+             {link_state}{hash_slots}\n"
         ));
     }
     Ok(Reply::Verbatim(text))

@@ -6,7 +6,7 @@ use std::time::Duration;
 use config::Behaviour;
 
 use crate::activity::{Activity, Caller};
-use crate::resp::gateway::LinkKind;
+use crate::resp::gateway::UpstreamKind;
 use crate::resp::{Protocol, Reply};
 use crate::state::{DatabaseStats, EventFlags, LoginId, ScriptCounts, StoreStats, Users};
 
@@ -41,7 +41,7 @@ pub struct ConnectionState {
     /// The number of watched keys. The node sets it when it copies the state for a command.
     pub watched_count: usize,
     /// `None` unless the client is behind a gateway.
-    pub link_kind: Option<LinkKind>,
+    pub upstream_kind: Option<UpstreamKind>,
     /// The address of the client behind a gateway. Only the gateway vouches for it, so log output
     /// uses `address` instead.
     pub application_address: Option<String>,
@@ -140,12 +140,12 @@ impl ConnectionState {
         self.is_subscriber() && self.protocol == Protocol::Resp2
     }
 
-    pub fn is_link(&self) -> bool {
-        self.link_kind.is_some()
+    pub fn is_upstream(&self) -> bool {
+        self.upstream_kind.is_some()
     }
 
-    pub fn become_link(&mut self, kind: LinkKind) {
-        self.link_kind = Some(kind);
+    pub fn become_upstream(&mut self, kind: UpstreamKind) {
+        self.upstream_kind = Some(kind);
         self.application_address = kind.client_address(&self.address);
     }
 
@@ -161,9 +161,9 @@ impl ConnectionState {
     }
 
     pub fn caller(&self) -> Caller<'_> {
-        match self.link_kind {
-            Some(LinkKind::Shared) => {
-                Caller::SharedLink { address: &self.address, user: self.user_name() }
+        match self.upstream_kind {
+            Some(UpstreamKind::Shared) => {
+                Caller::SharedUpstream { address: &self.address, user: self.user_name() }
             }
             _ => Caller::Client { address: self.shown_address(), name: &self.name },
         }

@@ -136,7 +136,7 @@ impl Rig {
 
     /// Like [`Rig::ask_both`], but the client's dedicated upstream connection breaks as the
     /// commands are sent. The neighbor sends its command twice.
-    pub(crate) fn ask_both_without_own_link(
+    pub(crate) fn ask_both_and_break_own_upstream(
         &mut self,
         of_neighbour: &str,
         own: &str,
@@ -144,9 +144,11 @@ impl Rig {
         self.send_as(self.neighbour, of_neighbour);
         self.send(own);
         self.carry_out();
-        let links = self.wires.iter().filter(|(_, wire)| !wire.is_heartbeat);
-        let oldest =
-            *links.map(|(socket, _)| socket).next().expect("the client has an upstream connection");
+        let upstreams = self.wires.iter().filter(|(_, wire)| !wire.is_heartbeat);
+        let oldest = *upstreams
+            .map(|(socket, _)| socket)
+            .next()
+            .expect("the client has an upstream connection");
         self.gateway.failed(self.now_us(), oldest, "reset");
         // The new connection is slow, and the neighbor writes again in the meantime.
         self.carry_out();
@@ -222,7 +224,7 @@ impl Rig {
     }
 
     /// Returns the node index of every upstream connection, whether dedicated or shared.
-    pub(crate) fn link_places(&self) -> Vec<usize> {
+    pub(crate) fn upstream_nodes(&self) -> Vec<usize> {
         self.wires.values().filter(|wire| !wire.is_heartbeat).map(|wire| wire.place).collect()
     }
 

@@ -1,7 +1,7 @@
 //! Passively observes a connection between a gateway and a node in order to count rare events.
 
 use bytes::{Buf, BytesMut};
-use store::resp::gateway::{Frame, LinkKind, Request};
+use store::resp::gateway::{Frame, Request, UpstreamKind};
 use store::resp::{Command, CommandBuf, RequestLimits, RequestParser};
 
 use crate::coverage::{Coverage, Rare};
@@ -26,7 +26,8 @@ impl Tap {
             (RequestParser::default(), RequestLimits::authenticated(1 << 20));
         while let Some(parsed) = parser.parse(bytes, &limits).expect("a gateway speaks RESP") {
             if let Some(request) = Request::read(parsed.command) {
-                self.is_shared |= matches!(request, Request::Link { kind: LinkKind::Shared, .. });
+                self.is_shared |=
+                    matches!(request, Request::Upstream { kind: UpstreamKind::Shared, .. });
                 self.request = Some(request);
                 self.executed_count = 0;
                 self.is_blocked = false;
@@ -67,7 +68,7 @@ impl Tap {
                     coverage.count(Rare::ChunkDeclined);
                     self.request = None;
                 }
-                (Frame::Reply(reply), Some(Request::Link { .. }))
+                (Frame::Reply(reply), Some(Request::Upstream { .. }))
                     if self.is_shared && reply.starts_with(b"$") =>
                 {
                     coverage.count(Rare::SharedRead);

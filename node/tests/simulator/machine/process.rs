@@ -22,13 +22,13 @@ impl Process {
     // ---- input --------------------------------------------------------------------------------
 
     pub fn receive(&mut self, now: Now, to: NodeId, from: NodeId, frame: &Bytes) {
-        self.links.met(from);
+        self.connections.met(from);
         self.decoder.spare().extend_from_slice(frame);
         let read = self.decoder.next_frame();
         assert_eq!(self.decoder.spare().len(), 0, "more than one frame from {from}");
         match read {
             Ok(Some(Frame::Paxos(message))) => {
-                self.links.heard(from, &message);
+                self.connections.heard(from, &message);
                 if self.state.takes_in(&message, &self.node.replica) {
                     self.node.received(now, Envelope { from, to, message });
                 }
@@ -37,7 +37,7 @@ impl Process {
                 self.snapshots.received(now, from, part, &self.node.replica, &self.outbox);
             }
             Ok(Some(Frame::Durable { promised, last_slot })) => {
-                self.links.stated(from, Remembered { promised, last_slot });
+                self.connections.stated(from, Remembered { promised, last_slot });
             }
             Ok(Some(Frame::States(states))) => {
                 self.node.receive_states(from, states);
@@ -113,7 +113,7 @@ impl Process {
     }
 
     pub fn peer_lost(&mut self, now: Now, peer: NodeId) {
-        self.links.closed(peer);
+        self.connections.closed(peer);
         self.node.disconnected(now, peer);
     }
 
@@ -131,16 +131,17 @@ impl Process {
         if !self.appender.journal.reader().take_corrupt_segments().is_empty() {
             self.snapshots.renew(&self.node.replica);
         }
-        let (stale, links) = (std::mem::take(&mut self.links.stale_peers), &self.links);
-        self.snapshots.note_peers(&self.node, stale, |peer| links.is_open(peer));
+        let (stale, connections) =
+            (std::mem::take(&mut self.connections.stale_peers), &self.connections);
+        self.snapshots.note_peers(&self.node, stale, |peer| connections.is_open(peer));
         self.snapshots.tick(now, &mut self.node, &self.outbox, journal_bytes);
         if now.mono_us >= self.next_states_us {
             self.next_states_us = now.mono_us + 100 * crate::MS;
             self.node.ask_for_confirmation();
             self.send_states();
         }
-        let Remembered { promised, last_slot } = self.links.durable;
-        for peer in self.links.due(now) {
+        let Remembered { promised, last_slot } = self.connections.durable;
+        for peer in self.connections.due(now) {
             self.outbox.push(peer, Frame::Durable { promised, last_slot }, false);
         }
     }
@@ -217,7 +218,7 @@ impl Process {
         turned.position = effects.position;
         turned.records_hash = effects.confirmed.is_some();
         let disks = match effects.has_records() {
-            true => self.links.disks_for_journal(),
+            true => self.connections.disks_for_journal(),
             false => PeerDisks::default(),
         };
         if let Some(append) = Append::of(&mut effects, &disks) {
@@ -231,7 +232,7 @@ impl Process {
         let (position, remembered) = self.claim;
         if position <= self.synced {
             turned.claimed = Some(remembered);
-            self.links.durable = remembered;
+            self.connections.durable = remembered;
             self.claim = (effects.position, Remembered::durable(&self.node.replica));
         }
         for read in effects.journal_reads.drain(..) {
@@ -244,7 +245,7 @@ impl Process {
         effects.notes.iter().for_each(|note| self.leaving.on_note(&self.node, now, note));
         turned.notes.append(&mut effects.notes);
         turned.has_left = self.stops_at_once || self.leaving.is_over(&self.node, now);
-        self.links.follow(now, self.node.configuration(), self.node.replica.happy_with(now));
+        self.connections.follow(now, self.node.configuration(), self.node.replica.happy_with(now));
         turned.is_gone =
             turned.notes.iter().any(|note| matches!(note, paxos::Note::Removed { .. }));
         self.node.take_outcomes();

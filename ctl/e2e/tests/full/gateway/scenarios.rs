@@ -10,7 +10,7 @@ use e2e::local_cluster::start;
 
 #[test]
 #[ignore = "needs root"]
-fn client_moves_if_only_its_own_link_loses_all_packets() {
+fn client_is_rerouted_if_only_its_upstream_drops_all_packets() {
     let Some(site) = Site::new("gwlink", 1) else { return };
     site.ctl(&site.open_inventory(), &["up", "--yes"]).expect(0);
     let gateway = Gateway::start(&format!("{}:6379", site.address("n1")));
@@ -32,7 +32,7 @@ fn client_moves_if_only_its_own_link_loses_all_packets() {
 }
 
 #[tokio::test]
-async fn link_stays_while_its_node_reads_nothing() {
+async fn upstream_stays_open_while_its_node_reads_nothing() {
     let mut cluster = start(1, |_| {}).await;
     let gateway = Gateway::start(&cluster.client_addresses()[0]);
     let mut client = gateway.connect();

@@ -22,7 +22,7 @@ async fn problems(pair: &Pair) -> String {
 }
 
 #[tokio::test]
-async fn replica_is_a_source_only_while_its_link_is_up_and_without_a_switch() {
+async fn replica_is_a_valid_source_only_while_connected_and_without_a_cutover() {
     let Some(mut pair) = Pair::start() else { return };
     let master = Redis::start(INSTALLED, "--repl-diskless-sync-delay 0").unwrap();
     master.call("SET a 1");

@@ -119,7 +119,7 @@ fn root_never_runs_binaries_of_an_unprivileged_login() {
 
 #[test]
 #[ignore = "needs root"]
-fn second_bootstrap_follows_no_link_of_the_account() {
+fn second_bootstrap_does_not_follow_the_accounts_symlinks() {
     let Some(site) = Site::new("bootstrap", 1) else { return };
     let inventory = &inventory_of(&site, "paxos");
     let on = |script: &str| site.lab.output("n1", script).unwrap();
@@ -160,7 +160,7 @@ fn second_bootstrap_follows_no_link_of_the_account() {
 
 #[test]
 #[ignore = "needs root"]
-fn systemd_follows_no_link_of_the_account() {
+fn systemd_does_not_follow_the_accounts_symlinks() {
     let Some(site) = Site::with_systemd("links", 1) else { return };
     let inventory = &site.open_inventory();
     let on = |script: &str| site.lab.output("n1", script).unwrap();

@@ -36,7 +36,7 @@ const STEPS: Excess = Excess {
     expected_error: "it ran too long",
     nodes: Nodes::Reduced { store_mib: STORE_MIB },
     forms: &[Form::Eval, Form::Fcall, Form::EvalRo, Form::Multi],
-    ways: &[Way::Direct, Way::OwnLink, Way::SharedLink],
+    ways: &[Way::Direct, Way::DedicatedUpstream, Way::SharedUpstream],
     item_count: 1,
 };
 
@@ -71,14 +71,14 @@ pub const EXCESSES: [Excess; 6] = [
         expected_error: "too much working memory",
         nodes: Nodes::Default,
         forms: &[Form::Eval],
-        ways: &[Way::OwnLink],
+        ways: &[Way::DedicatedUpstream],
         ..STEPS
     },
     Excess {
         name: "endless beside LRANGE",
         nodes: Nodes::Default,
         forms: &[Form::EvalRo],
-        ways: &[Way::OwnLink],
+        ways: &[Way::DedicatedUpstream],
         item_count: 20_000,
         ..STEPS
     },
@@ -95,8 +95,8 @@ enum Form {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Way {
     Direct,
-    OwnLink,
-    SharedLink,
+    DedicatedUpstream,
+    SharedUpstream,
 }
 
 pub struct Case<'a> {
@@ -112,7 +112,7 @@ impl Excess {
             for &way in self.ways {
                 // A gateway sends transactions and `EVAL_RO` only over the client's dedicated
                 // upstream connection.
-                if way != Way::SharedLink || matches!(form, Form::Eval | Form::Fcall) {
+                if way != Way::SharedUpstream || matches!(form, Form::Eval | Form::Fcall) {
                     cases.push(Case { excess: self, form, way });
                 }
             }
@@ -132,8 +132,8 @@ impl Case<'_> {
         };
         let way = match self.way {
             Way::Direct => "direct",
-            Way::OwnLink => "own link",
-            Way::SharedLink => "shared link",
+            Way::DedicatedUpstream => "own link",
+            Way::SharedUpstream => "shared link",
         };
         [self.excess.name, form, way]
     }

@@ -51,8 +51,8 @@ pub async fn measure(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
     let has_ended = AtomicBool::new(false);
     let greedy = async {
         let measured = match case.way {
-            Way::Direct | Way::OwnLink => exceed_alone(case, address).await,
-            Way::SharedLink => exceed_on_shared_link(case, servers).await,
+            Way::Direct | Way::DedicatedUpstream => exceed_alone(case, address).await,
+            Way::SharedUpstream => exceed_on_shared_upstream(case, servers).await,
         };
         has_ended.store(true, Relaxed);
         measured
@@ -124,7 +124,7 @@ async fn exceed_alone(case: &Case<'_>, address: SocketAddr) -> Result<Measured> 
 }
 
 /// Makes several attempts, because the gateway does not always share an upstream connection.
-async fn exceed_on_shared_link(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
+async fn exceed_on_shared_upstream(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
     for _ in 0..SHARING_ATTEMPTS {
         if let Some(measured) = exceed_between_neighbours(case, servers).await? {
             return Ok(measured);

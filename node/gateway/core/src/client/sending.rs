@@ -5,10 +5,10 @@ use resp::gateway::{Abilities, Chunk, Request};
 use rules::{required, rule};
 
 use super::{Client, PAUSE_BYTES, Shared};
-use crate::link::Awaited;
 use crate::new_chunk::{self, Form};
 use crate::sent_chunk::SentChunk;
 use crate::state::Effect;
+use crate::upstream::Awaited;
 
 /// Maximum number of in-flight *plain* commands (sent outside a chunk) per upstream connection.
 const PLAIN_MAX: usize = 1_024;
@@ -16,43 +16,43 @@ const PLAIN_MAX: usize = 1_024;
 impl Client {
     pub(super) fn send(&mut self, shared: &mut Shared) {
         let is_sharing = self.is_sharing();
-        let Some(link) = self.link.as_mut().filter(|_| !is_sharing) else { return };
+        let Some(upstream) = self.upstream.as_mut().filter(|_| !is_sharing) else { return };
         if let Some(chunk) = &mut self.chunk {
             // The chunk was sent on a different connection, so settle it on this one.
-            if !matches!(link.awaited.back(), Some(Awaited::Chunk(_) | Awaited::Settle)) {
+            if !matches!(upstream.awaited.back(), Some(Awaited::Chunk(_) | Awaited::Settle)) {
                 let request =
-                    chunk.begin_settle(shared.nodes.has(link.node, Abilities::RELEASE_0_3));
-                link.ask(&request, Some(Awaited::Settle), &mut shared.sockets);
+                    chunk.begin_settle(shared.nodes.has(upstream.node, Abilities::RELEASE_0_3));
+                upstream.ask(&request, Some(Awaited::Settle), &mut shared.sockets);
             }
             return;
         }
         // Restore the client's state on a new connection only after the chunk is settled, because
         // an `EXEC` in the chunk changes that state.
-        if !link.has_state {
-            link.restore(&self.state, &mut shared.sockets);
+        if !upstream.has_state {
+            upstream.restore(&self.state, &mut shared.sockets);
         }
         if shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES {
             return;
         }
-        match link.awaited.back() {
+        match upstream.awaited.back() {
             None if self.requests.is_empty() => self.search.end(),
-            None => link.queues = self.state.is_in_transaction(),
+            None => upstream.queues = self.state.is_in_transaction(),
             Some(Awaited::Plain) => {}
             Some(_) => return,
         }
         // Send nothing to an unresponsive node. If it is merely busy, it could execute a write
         // after the client has timed out and retried.
         if !self.requests.is_empty()
-            && rule!(SilentNodeGetsNoWrite, shared.nodes.is_silent(link.node))
+            && rule!(SilentNodeGetsNoWrite, shared.nodes.is_silent(upstream.node))
         {
             self.search.begin(&shared.nodes);
             return;
         }
-        if link.awaited.is_empty() {
+        if upstream.awaited.is_empty() {
             self.offer(shared);
         }
         if !self.is_sharing() {
-            self.send_on_own_link(shared);
+            self.send_on_own_upstream(shared);
         }
     }
 
@@ -63,19 +63,19 @@ impl Client {
             || self.state.login().is_some()
     }
 
-    fn send_on_own_link(&mut self, shared: &mut Shared) {
+    fn send_on_own_upstream(&mut self, shared: &mut Shared) {
         let has_access = self.has_access(shared);
-        let link = self.link.as_mut().expect("the caller has an upstream connection");
-        while link.awaited.len() < PLAIN_MAX
-            && let Some(command) = self.requests.get(link.awaited.len())
+        let upstream = self.upstream.as_mut().expect("the caller has an upstream connection");
+        while upstream.awaited.len() < PLAIN_MAX
+            && let Some(command) = self.requests.get(upstream.awaited.len())
         {
             let effect = Effect::of(command);
             if effect == Effect::Multi
-                && link.awaited.is_empty()
+                && upstream.awaited.is_empty()
                 && has_access
                 && !self.is_declined
                 && self.state.moves_freely()
-                && shared.nodes.has(link.node, Abilities::BLOCKS)
+                && shared.nodes.has(upstream.node, Abilities::BLOCKS)
             {
                 let unsent = self.requests.iter().take(self.further_count_max);
                 let count = new_chunk::further_count(unsent, shared.nodes.further_bytes_max());
@@ -84,28 +84,28 @@ impl Client {
                 }
             }
             let may_write = match effect {
-                Effect::None => !link.queues && !shared.nodes.is_repeatable(command),
+                Effect::None => !upstream.queues && !shared.nodes.is_repeatable(command),
                 _ => effect == Effect::Exec,
             };
             if may_write {
-                if !required!(ChunkWaitsForEarlierReplies, link.awaited.is_empty()) {
+                if !required!(ChunkWaitsForEarlierReplies, upstream.awaited.is_empty()) {
                     return;
                 }
                 if has_access {
                     let bytes_max =
                         shared.nodes.further_bytes_max().saturating_sub(command.encoded().len());
-                    let behind = self.requests.iter().skip(link.awaited.len() + 1);
+                    let behind = self.requests.iter().skip(upstream.awaited.len() + 1);
                     let count =
                         new_chunk::further_count(behind.take(self.further_count_max), bytes_max);
                     return self.send_chunk(Form::Command, 1 + count, shared);
                 }
             }
             match effect {
-                Effect::Multi => link.queues = true,
-                Effect::Discard | Effect::Reset => link.queues = false,
+                Effect::Multi => upstream.queues = true,
+                Effect::Discard | Effect::Reset => upstream.queues = false,
                 _ => {}
             }
-            link.send(command, Awaited::Plain, &mut shared.sockets);
+            upstream.send(command, Awaited::Plain, &mut shared.sockets);
         }
     }
 
@@ -116,17 +116,17 @@ impl Client {
             self.chunk.is_none(),
             "a chunk was sent while the outcome of the previous one was unknown"
         );
-        let link = self.link.as_mut().expect("the caller has an upstream connection");
+        let upstream = self.upstream.as_mut().expect("the caller has an upstream connection");
         let Some(id) = shared.sessions.take() else {
             let id = shared.sessions.new_id();
-            return link.ask(&Request::Open(id), Some(Awaited::Open(id)), &mut shared.sockets);
+            return upstream.ask(&Request::Open(id), Some(Awaited::Open(id)), &mut shared.sockets);
         };
         assert!(id.number > 0, "a chunk has number 0, which the store never executes");
         let waited_us = shared.now_us - *self.first_sent_us.get_or_insert(shared.now_us);
         let chunk = Chunk { id, waited_ms: waited_us / 1_000, further: Vec::new() };
-        let commands = self.requests.iter().skip(link.awaited.len()).take(count);
-        shared.sockets.write(link.socket, |out| new_chunk::put(out, form, chunk, commands));
-        link.awaited.push_back(Awaited::Chunk(form));
+        let commands = self.requests.iter().skip(upstream.awaited.len()).take(count);
+        shared.sockets.write(upstream.socket, |out| new_chunk::put(out, form, chunk, commands));
+        upstream.awaited.push_back(Awaited::Chunk(form));
         self.chunk = Some(SentChunk::own(id, count));
     }
 }

@@ -1,4 +1,4 @@
-//! The per-client side of shared upstream connections. The rules are in `shared_links.rs`.
+//! The per-client side of shared upstream connections. The rules are in `shared_upstreams.rs`.
 
 use std::ops::Range;
 
@@ -31,10 +31,12 @@ impl Client {
     /// Offers the pending commands if they are eligible for a shared connection. Call this only
     /// while the client's own upstream connection is idle.
     pub(super) fn offer(&mut self, shared: &mut Shared) {
-        let Some(link) = self.link.as_ref().filter(|_| self.sharing == Sharing::No) else { return };
+        let Some(upstream) = self.upstream.as_ref().filter(|_| self.sharing == Sharing::No) else {
+            return;
+        };
         // Wait for a first reply on the client's own connection. Only that proves that the node
         // knows about this client.
-        if link.input_tick.is_none()
+        if upstream.input_tick.is_none()
             || self.requests.is_empty()
             || !required!(OnlyPlainClientShares, self.state.moves_freely())
             || !self.has_access(shared)
@@ -43,13 +45,13 @@ impl Client {
         {
             return;
         }
-        let Some(offer) = Offer::of(&self.requests, link.node, &shared.nodes) else { return };
+        let Some(offer) = Offer::of(&self.requests, upstream.node, &shared.nodes) else { return };
         if offer.kind == Kind::Pop && std::mem::take(&mut self.has_waited) {
             self.sharing = Sharing::Returned;
             return;
         }
-        let mode = rule!(SharedLinkHasModeOfItsClients, self.state.mode());
-        let key = Key { node: link.node, kind: offer.kind, mode };
+        let mode = rule!(SharedUpstreamMatchesClientMode, self.state.mode());
+        let key = Key { node: upstream.node, kind: offer.kind, mode };
         shared.offers.push((key.clone(), self.socket));
         self.sharing = Sharing::Offered(key, offer);
     }
@@ -66,8 +68,8 @@ impl Client {
         }
     }
 
-    pub(crate) fn has_lent_to(&self, link: Socket) -> bool {
-        self.sharing == Sharing::Lent(link)
+    pub(crate) fn has_lent_to(&self, upstream: Socket) -> bool {
+        self.sharing == Sharing::Lent(upstream)
     }
 
     pub(crate) fn pending_commands(&self) -> impl Iterator<Item = Command<'_>> {
@@ -84,7 +86,7 @@ impl Client {
     /// `indexes` are their positions in it.
     pub(crate) fn lend(
         &mut self,
-        link: Socket,
+        upstream: Socket,
         chunk: Option<ChunkId>,
         indexes: Range<usize>,
         now_us: u64,
@@ -93,13 +95,13 @@ impl Client {
             self.chunk.is_none(),
             "a write joined a batch while the outcome of the previous one was unknown"
         );
-        self.sharing = Sharing::Lent(link);
+        self.sharing = Sharing::Lent(upstream);
         self.first_sent_us.get_or_insert(now_us);
         let indexes = rule!(SettleSkipsRepliesOfOthers, indexes, instead_of = 0..indexes.len());
         self.chunk = chunk.map(|id| SentChunk::shared(id, indexes));
     }
 
-    pub(crate) fn on_shared_reply(&mut self, link: Socket, reply: &[u8], shared: &mut Shared) {
+    pub(crate) fn on_shared_reply(&mut self, upstream: Socket, reply: &[u8], shared: &mut Shared) {
         if reply.len() > REPLY_BYTES_MAX {
             self.stop_sharing(shared);
         }
@@ -110,7 +112,7 @@ impl Client {
         self.chunk
             .take_if(|chunk| required!(ChunkIsKeptUntilAllRepliesArrive, chunk.is_complete()));
         if self.chunk.is_some() {
-            self.sharing = Sharing::Lent(link);
+            self.sharing = Sharing::Lent(upstream);
         }
     }
 
@@ -126,8 +128,8 @@ impl Client {
 
     /// Stops waiting for a shared connection. A write that may have been executed keeps its chunk,
     /// which is settled next.
-    pub(crate) fn take_back(&mut self, link: Socket, may_be_executed: bool) {
-        if self.has_lent_to(link) {
+    pub(crate) fn take_back(&mut self, upstream: Socket, may_be_executed: bool) {
+        if self.has_lent_to(upstream) {
             self.sharing = Sharing::Returned;
             self.chunk.take_if(|_| !may_be_executed);
         }

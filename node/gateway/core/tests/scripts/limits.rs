@@ -12,8 +12,8 @@ fn client_that_never_reads_is_closed_alone() {
     stage.send(modest, "GET k");
     stage.send(greedy, "GET large");
     stage.expect("link; GET large", &[Reply(&vec![b'x'; 2 << 20])]);
-    let (link, _) = stage.link();
-    assert!(!stage.gateway.may_read(link));
+    let (upstream, _) = stage.upstream();
+    assert!(!stage.gateway.may_read(upstream));
     for _ in 0..MEMORY_BYTES_MAX / 64 {
         stage.send(greedy, "GET large");
         assert!(stage.gateway.stats().memory_bytes <= MEMORY_BYTES_MAX);
@@ -33,8 +33,8 @@ fn slow_node_pauses_a_fast_client() {
         stage.send(client, "GET k");
     }
     assert_eq!(stage.reasons(), []);
-    let (link, _) = stage.link();
-    stage.reply(link, &[Reply(OK)]);
+    let (upstream, _) = stage.upstream();
+    stage.reply(upstream, &[Reply(OK)]);
     assert!(stage.gateway.may_read(client));
 }
 
@@ -82,7 +82,7 @@ fn client_that_reads_late_survives_two_moves() {
     stage.send(client, "GET large; GET k");
     stage.expect("link; GET large; GET k", &[Reply(&vec![b'x'; 2 << 20])]);
     for _ in 0..2 {
-        stage.break_link();
+        stage.break_upstream();
         stage.pass(2 * HOLD_TICKS);
     }
     assert_eq!(stage.replies(client).len(), 2 << 20);

@@ -19,7 +19,7 @@ fn gateway_outlives_all_members_that_it_began_with() {
     for members in [[2, 3, 4], [3, 4, 5], [4, 5, 6]] {
         stage.set_members(&members);
         stage.pass(10);
-        assert_eq!(stage.link().1, format!("n{}", members[0]));
+        assert_eq!(stage.upstream().1, format!("n{}", members[0]));
     }
     let addresses = Vec::from_iter(stage.gateway.conditions().map(|(address, _)| address));
     assert_eq!(addresses, ["n1", "n4", "n5", "n6"]);
@@ -35,7 +35,7 @@ fn client_follows_a_new_leader_only_if_it_loses_nothing() {
         stage.set_members(&[2, 1, 3]);
         stage.pass(10);
         stage.send(client, "GET k");
-        assert_eq!(stage.link().1, address);
+        assert_eq!(stage.upstream().1, address);
     }
 }
 
@@ -43,12 +43,12 @@ fn client_follows_a_new_leader_only_if_it_loses_nothing() {
 fn pause_of_all_nodes_moves_no_client() {
     let mut stage = Stage::new(&["n1"]);
     reader(&mut stage);
-    let (link, _) = stage.link();
+    let (upstream, _) = stage.upstream();
     stage.nodes.clear();
     stage.pass(HOLD_TICKS - 10);
     stage.set_members(&[1, 2, 3]);
     stage.pass(HOLD_TICKS);
-    assert!(!stage.is_closed(link));
+    assert!(!stage.is_closed(upstream));
 }
 
 #[test]
@@ -81,10 +81,10 @@ fn command_that_silences_each_node_for_a_second_moves_only_once() {
     let mut stage = Stage::new(&["n1"]);
     reader(&mut stage);
     for must_move in [true, false] {
-        let (link, address) = stage.link();
+        let (upstream, address) = stage.upstream();
         stage.nodes.remove(&address);
         stage.pass(10);
-        assert_eq!(stage.is_closed(link), must_move);
+        assert_eq!(stage.is_closed(upstream), must_move);
     }
 }
 

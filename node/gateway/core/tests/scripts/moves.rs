@@ -24,7 +24,7 @@ fn pipeline_continues_behind_the_last_executed_command() {
     stage.expect("link; GET n; Object Encoding n", &[Reply(b"a"), Reply(b"b")]);
     stage.expect("open 1", &[End]);
     stage.expect("chunk 1.1+2; INCR n", &[Executed(b"c")]);
-    stage.break_link();
+    stage.break_upstream();
     stage.expect("link; settle 1.1", &[Executed(b"c"), Executed(b"d"), End]);
     stage.expect("chunk 1.2+0; INCR n", &[Executed(b"e"), End]);
     assert_eq!(stage.replies(client), "abcde");
@@ -62,13 +62,13 @@ fn node_that_cuts_before_each_transaction_gets_the_long_pipeline_only_once() {
 }
 
 #[test]
-fn new_link_gets_the_last_successful_settings() {
+fn new_upstream_gets_the_last_successful_settings() {
     let mut stage = Stage::new(&["n1"]);
     let client = stage.gateway.accept();
     let commands = "SELECT 1; HELLO 3 AUTH app right SETNAME me; SELECT 2; AUTH wrong";
     stage.send(client, commands);
     stage.expect(&format!("link; {commands}"), &[Reply(OK), Reply(OK), Reply(OK), Reply(b"-NO")]);
-    stage.break_link();
+    stage.break_upstream();
     stage.send(client, "GET k");
     stage
         .expect("link; AUTH app right; HELLO 2 SETNAME me; HELLO 3; SELECT 2", &vec![Reply(OK); 4]);
@@ -76,7 +76,7 @@ fn new_link_gets_the_last_successful_settings() {
 }
 
 #[test]
-fn new_link_gets_no_touch_and_the_library_from_before_a_reset() {
+fn new_upstream_gets_no_touch_and_the_library_name_from_before_a_reset() {
     let mut stage = Stage::new(&["n1"]);
     let client = stage.gateway.accept();
     stage.send(client, "CLIENT SETINFO LIB-NAME mine");
@@ -85,7 +85,7 @@ fn new_link_gets_no_touch_and_the_library_from_before_a_reset() {
         stage.send(client, command);
         stage.expect(command, &[Reply(OK)]);
     }
-    stage.break_link();
+    stage.break_upstream();
     stage.send(client, "GET k");
     stage.expect("link; CLIENT SETINFO LIB-NAME mine; CLIENT NO-TOUCH ON", &[Reply(OK), Reply(OK)]);
     stage.expect("GET k", &[]);
@@ -102,7 +102,7 @@ fn client_is_closed_at_a_move_if_a_command_without_reply_may_have_changed_its_st
         stage.send(client, &commands);
         stage.expect(&format!("link; {commands}"), &[Reply(b""), Reply(b""), Reply(OK)]);
         stage.replies(client);
-        stage.break_link();
+        stage.break_upstream();
         assert_eq!(stage.is_closed(client), is_closed, "{muted}");
     }
 }
@@ -113,7 +113,7 @@ fn writes_after_a_rejected_multi_are_sent_in_a_chunk() {
     let client = stage.gateway.accept();
     stage.send(client, "MULTI; INCR n; EXEC");
     stage.expect("link; MULTI; INCR n", &[Reply(b"-NOPERM\r\n")]);
-    stage.break_link();
+    stage.break_upstream();
     stage.expect("link; open 1", &[End]);
     stage.expect("chunk 1.1+0; INCR n", &[]);
 }
@@ -121,9 +121,9 @@ fn writes_after_a_rejected_multi_are_sent_in_a_chunk() {
 #[test]
 fn client_is_closed_without_a_reply_if_no_node_knows_the_outcome() {
     let (mut stage, client) = writing("INCR n");
-    stage.break_link();
+    stage.break_upstream();
     for address in ["n2", "n3", "n1"] {
-        assert_eq!(stage.link().1, address);
+        assert_eq!(stage.upstream().1, address);
         stage.pass(u64::from(address == "n3"));
         stage.expect("link; settle 1.1", &[Unknown]);
     }
@@ -200,7 +200,7 @@ fn client_cannot_speak_for_the_gateway() {
 fn write_of_a_closed_client_is_repeated_unless_it_has_timed_out() {
     for (ticks, is_repeated) in [(0, true), (20, false)] {
         let (mut stage, client) = writing("INCR n");
-        stage.break_link();
+        stage.break_upstream();
         stage.pass(ticks);
         stage.end(client);
         stage.expect("link; settle 1.1", &[End]);
@@ -250,14 +250,14 @@ fn stopping_gateway_finishes_a_move() {
 }
 
 #[test]
-fn link_stays_at_a_stopping_node_while_its_reply_arrives() {
+fn upstream_to_a_stopping_node_stays_open_while_a_reply_is_arriving() {
     let (mut stage, client) = writing("LPOP jobs");
-    let ((link, _), mut bytes) = (stage.link(), Vec::new());
+    let ((upstream, _), mut bytes) = (stage.upstream(), Vec::new());
     Executed(b"a long job").put(&mut bytes);
     stage.nodes.get_mut("n1").unwrap().serves = false;
     for byte in bytes {
         stage.pass(1);
-        stage.receive(link, &[byte]);
+        stage.receive(upstream, &[byte]);
     }
     assert_eq!(stage.replies(client), "a long job");
 }
@@ -270,7 +270,7 @@ fn failed_select_in_a_transaction_is_not_repeated() {
     stage.expect("link; MULTI; SELECT 2; SELECT 99", &vec![Reply(OK); 3]);
     stage.expect("open 1", &[End]);
     stage.expect("chunk 1.1+1; EXEC", &[Executed(b"*2\r\n+OK\r\n-ERR\r\n"), End]);
-    stage.break_link();
+    stage.break_upstream();
     stage.expect("link; SELECT 2", &[]);
 }
 
@@ -303,7 +303,7 @@ fn client_waits_a_moment_for_the_only_node_that_can_have_its_reply() {
 fn write_of_a_client_that_has_timed_out_is_reported_unless_it_is_void() {
     for (frames, count) in [(&[Executed(OK), End][..], 1), (&[End], 0)] {
         let (mut stage, client) = writing("INCR n");
-        stage.break_link();
+        stage.break_upstream();
         stage.pass(10);
         stage.end(client);
         stage.expect("link; settle 1.1", frames);
@@ -325,7 +325,7 @@ fn waiting_write_leaves_a_silent_leader_as_soon_as_another_node_leads() {
     stage.pass(1);
     stage.nodes.get_mut("n2").unwrap().leads = true;
     stage.pass(1);
-    assert_eq!(stage.link().1, "n2");
+    assert_eq!(stage.upstream().1, "n2");
     stage.expect("link; settle 1.1", &[]);
     stage.pass(2);
     stage.expect("link; settle 2.1", &[]);

@@ -8,8 +8,8 @@ use crate::stage::{OK, Stage};
 /// Returns the node that receives this client's next read.
 fn node_of(stage: &mut Stage, client: Socket) -> String {
     stage.send(client, "GET k");
-    let (link, address) = stage.link();
-    stage.reply(link, &[Reply(OK)]);
+    let (upstream, address) = stage.upstream();
+    stage.reply(upstream, &[Reply(OK)]);
     address
 }
 
@@ -60,7 +60,7 @@ fn late_replies_stalls_and_rare_losses_cause_no_reroute() {
     let mut stage = Stage::new(&["n1"]);
     let client = stage.gateway.accept();
     node_of(&mut stage, client);
-    let (link, _) = stage.link();
+    let (upstream, _) = stage.upstream();
     for _ in 0..20 {
         stage.retransmit_heartbeat("n1");
         stage.stall(30);
@@ -68,7 +68,7 @@ fn late_replies_stalls_and_rare_losses_cause_no_reroute() {
             silence_leader(&mut stage, 3);
         }
     }
-    assert!(!stage.is_closed(link));
+    assert!(!stage.is_closed(upstream));
 }
 
 #[test]

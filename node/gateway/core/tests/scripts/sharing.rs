@@ -40,7 +40,7 @@ impl Crowd {
             stage.send(client, "AUTH app secret; SELECT 2");
             stage.expect("link; AUTH app secret; SELECT 2", &vec![Reply(OK); 2]);
             stage.replies(client);
-            stage.link().0
+            stage.upstream().0
         });
         // The first commands do not wait for the shared connection to open.
         for client in clients {
@@ -48,13 +48,13 @@ impl Crowd {
         }
         let greeting = "link; AUTH app secret; HELLO 2 SETNAME gateway-shared; SELECT 2";
         stage.expect(greeting, &vec![Reply(OK); 3]);
-        let shared = stage.link().0;
-        for (client, link) in clients.into_iter().zip(own) {
-            if stage.sent_on(link).starts_with("open") {
-                stage.reply(link, &[End]);
-                stage.sent_on(link);
+        let shared = stage.upstream().0;
+        for (client, upstream) in clients.into_iter().zip(own) {
+            if stage.sent_on(upstream).starts_with("open") {
+                stage.reply(upstream, &[End]);
+                stage.sent_on(upstream);
             }
-            stage.reply(link, &[Reply(OK)]);
+            stage.reply(upstream, &[Reply(OK)]);
             stage.replies(client);
         }
         Crowd { stage, clients, own, shared }
@@ -79,7 +79,7 @@ impl Crowd {
     }
 
     fn sent_on_own(&mut self) -> [String; 3] {
-        self.own.map(|link| self.stage.sent_on(link))
+        self.own.map(|upstream| self.stage.sent_on(upstream))
     }
 
     fn replies(&mut self) -> [String; 3] {
@@ -106,7 +106,7 @@ fn next_command_waits_for_the_shared_one() {
 }
 
 #[test]
-fn error_of_the_first_client_sends_the_others_to_their_own_links() {
+fn error_for_the_first_client_returns_the_others_to_their_own_upstreams() {
     let mut crowd = Crowd::writing();
     crowd.stage.reply(crowd.shared, &[Reply(b"-NOPERM\r\n")]);
     assert_eq!(crowd.replies(), ["-NOPERM\r\n", "", ""]);
@@ -118,8 +118,8 @@ fn each_client_settles_a_broken_chunk_and_gets_only_its_own_reply() {
     let mut crowd = Crowd::writing();
     crowd.stage.reply(crowd.shared, &[Close]);
     assert_eq!(crowd.sent_on_own(), ["settle 3.2"; 3]);
-    for link in crowd.own {
-        crowd.stage.reply(link, &[Executed(b"a"), Executed(b"b"), End]);
+    for upstream in crowd.own {
+        crowd.stage.reply(upstream, &[Executed(b"a"), Executed(b"b"), End]);
     }
     assert_eq!(crowd.replies(), ["a", "b", ""]);
     assert_eq!(crowd.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
@@ -131,19 +131,22 @@ fn unknown_outcome_closes_the_clients_of_the_chunk_that_have_no_reply() {
     crowd.stage.reply(crowd.shared, &[Executed(b"a"), Executed(b"b")]);
     crowd.stage.end(crowd.shared);
     for _ in ["n1", "n2", "n3"] {
-        let link =
-            if crowd.stage.is_closed(crowd.own[2]) { crowd.stage.link().0 } else { crowd.own[2] };
-        if crowd.stage.sent_on(link).starts_with("link") {
-            crowd.stage.reply(link, &[Reply(OK)]);
+        let upstream = if crowd.stage.is_closed(crowd.own[2]) {
+            crowd.stage.upstream().0
+        } else {
+            crowd.own[2]
+        };
+        if crowd.stage.sent_on(upstream).starts_with("link") {
+            crowd.stage.reply(upstream, &[Reply(OK)]);
         }
-        crowd.stage.reply(link, &[Unknown]);
+        crowd.stage.reply(upstream, &[Unknown]);
     }
     assert_eq!(crowd.clients.map(|it| crowd.stage.is_closed(it)), [false, false, true]);
     assert_eq!(crowd.stage.reasons(), [Reason::UnknownOutcome]);
 }
 
 #[test]
-fn postponed_write_keeps_the_link_and_its_neighbours_go_on_at_once() {
+fn postponed_write_keeps_the_upstream_and_the_others_continue_immediately() {
     let mut crowd = Crowd::writing();
     crowd.stage.reply(crowd.shared, &[Postponed]);
     assert_eq!(crowd.sent_on_own(), ["", "chunk 2.2+0; INCR n", "chunk 1.2+0; INCR n"]);
@@ -154,7 +157,7 @@ fn postponed_write_keeps_the_link_and_its_neighbours_go_on_at_once() {
 }
 
 #[test]
-fn hang_up_during_a_dry_run_closes_the_shared_link_and_settles() {
+fn hang_up_during_a_dry_run_closes_the_shared_upstream_and_settles() {
     let mut crowd = Crowd::writing();
     crowd.stage.reply(crowd.shared, &[Postponed]);
     crowd.stage.pass(4);
@@ -171,8 +174,8 @@ fn slow_read_delays_its_neighbours_only_once() {
     assert_eq!(crowd.sent_on_shared(), "GET k; GET k; GET k");
     crowd.stage.pass(3);
     assert_eq!(crowd.sent_on_own(), ["GET k"; 3]);
-    for link in crowd.own {
-        crowd.stage.reply(link, &[Reply(OK)]);
+    for upstream in crowd.own {
+        crowd.stage.reply(upstream, &[Reply(OK)]);
     }
     crowd.stage.send(crowd.clients[0], "GET k");
     assert!(
@@ -182,7 +185,7 @@ fn slow_read_delays_its_neighbours_only_once() {
 }
 
 #[test]
-fn slow_write_keeps_its_link_until_its_node_is_lost() {
+fn slow_write_keeps_its_upstream_until_its_node_is_lost() {
     let mut crowd = Crowd::writing();
     crowd.stage.pass(30);
     assert!(!crowd.stage.is_closed(crowd.shared));
@@ -193,7 +196,7 @@ fn slow_write_keeps_its_link_until_its_node_is_lost() {
 }
 
 #[test]
-fn first_command_of_a_client_uses_its_own_link() {
+fn first_command_of_a_client_uses_its_own_upstream() {
     let mut stage = Stage::sharing();
     for client in [(); 2].map(|()| stage.gateway.accept()) {
         stage.send(client, "GET k");
@@ -204,14 +207,18 @@ fn first_command_of_a_client_uses_its_own_link() {
 #[test]
 fn rejected_upstream_pauses_sharing_only_for_its_user() {
     for rejection in [Reply(b"-NOPERM\r\n"), Close] {
-        for (user, ticks, link_count) in [("bob", 0, 1), ("ann", 0, 0), ("ann", 2, 1)] {
+        for (user, ticks, upstream_count) in [("bob", 0, 1), ("ann", 0, 0), ("ann", 2, 1)] {
             let mut stage = Stage::sharing();
             read_in_pair(&mut stage, "ann");
-            let (shared, _) = stage.link();
+            let (shared, _) = stage.upstream();
             stage.reply(shared, std::slice::from_ref(&rejection));
             stage.pass(ticks);
             read_in_pair(&mut stage, user);
-            assert_eq!(stage.gateway.stats().shared_link_count, link_count, "{user} {ticks}");
+            assert_eq!(
+                stage.gateway.stats().shared_upstream_count,
+                upstream_count,
+                "{user} {ticks}"
+            );
         }
     }
 }
@@ -230,7 +237,7 @@ fn read_in_pair(stage: &mut Stage, user: &str) {
 }
 
 #[test]
-fn long_reply_to_a_read_comes_on_the_own_link() {
+fn read_with_a_large_reply_is_retried_on_its_own_upstream() {
     let mut crowd = Crowd::new("GET k");
     crowd.send_all("GET k");
     crowd.sent_on_shared();
@@ -242,7 +249,7 @@ fn long_reply_to_a_read_comes_on_the_own_link() {
 }
 
 #[test]
-fn reply_on_a_shared_link_counts_for_the_memory_limit() {
+fn reply_on_a_shared_upstream_counts_toward_the_memory_limit() {
     let mut crowd = Crowd::writing();
     let mut frame = Vec::new();
     Executed(&vec![b'x'; 2 * MEMORY_BYTES_MAX]).put(&mut frame);
@@ -263,11 +270,11 @@ fn killed_client_gets_no_reply_and_its_neighbours_go_on() {
 }
 
 #[test]
-fn idle_shared_link_is_closed() {
+fn idle_shared_upstream_is_closed() {
     let mut crowd = Crowd::new("GET k");
     crowd.stage.pass(20);
     assert!(crowd.stage.is_closed(crowd.shared));
-    assert_eq!(crowd.own.map(|link| crowd.stage.is_closed(link)), [false; 3]);
+    assert_eq!(crowd.own.map(|upstream| crowd.stage.is_closed(upstream)), [false; 3]);
 }
 
 #[test]
@@ -280,8 +287,8 @@ fn only_its_own_client_collects_a_long_reply_of_a_broken_chunk() {
         frame.put(&mut frames);
     }
     for piece in frames.chunks(64 << 10) {
-        for link in crowd.own {
-            crowd.stage.receive(link, piece);
+        for upstream in crowd.own {
+            crowd.stage.receive(upstream, piece);
         }
     }
     assert_eq!(crowd.stage.reasons(), []);
@@ -312,7 +319,7 @@ fn only_short_complete_pipelines_that_start_with_a_write_are_shared() {
 
 #[test]
 fn declined_transaction_is_queued_and_the_next_one_takes_one_trip_again() {
-    let Crowd { mut stage, clients: [client, ..], own: [link, ..], .. } =
+    let Crowd { mut stage, clients: [client, ..], own: [upstream, ..], .. } =
         Crowd::with_blocks("INCR n");
     stage.send(client, TRANSACTION);
     for (sent, frames) in [
@@ -320,22 +327,22 @@ fn declined_transaction_is_queued_and_the_next_one_takes_one_trip_again() {
         ("MULTI; INCR n", vec![Reply(OK), Reply(b"+QUEUED\r\n")]),
         ("chunk 3.3+0; EXEC", vec![Executed(b"*0\r\n"), End]),
     ] {
-        assert_eq!(stage.sent_on(link), sent);
-        stage.reply(link, &frames);
+        assert_eq!(stage.sent_on(upstream), sent);
+        stage.reply(upstream, &frames);
     }
     assert_eq!(stage.replies(client), "+OK\r\n+QUEUED\r\n*0\r\n");
     stage.send(client, TRANSACTION);
-    assert_eq!(stage.sent_on(link), "blocks 3.4+3");
+    assert_eq!(stage.sent_on(upstream), "blocks 3.4+3");
 }
 
 #[test]
 fn error_behind_a_part_of_the_replies_does_not_repeat_the_transaction() {
-    let Crowd { mut stage, clients: [client, ..], own: [link, ..], .. } =
+    let Crowd { mut stage, clients: [client, ..], own: [upstream, ..], .. } =
         Crowd::with_blocks("INCR n");
     stage.send(client, TRANSACTION);
-    assert_eq!(stage.sent_on(link), "blocks 3.2+3");
-    stage.reply(link, &[Executed(OK), Reply(b"-ERR unexpected\r\n")]);
-    assert_eq!(stage.sent_on(link), "");
+    assert_eq!(stage.sent_on(upstream), "blocks 3.2+3");
+    stage.reply(upstream, &[Executed(OK), Reply(b"-ERR unexpected\r\n")]);
+    assert_eq!(stage.sent_on(upstream), "");
     assert_eq!(stage.replies(client), "+OK\r\n");
 }
 
@@ -359,15 +366,15 @@ fn client_with_partial_replies_skips_other_replies_from_an_old_node() {
     crowd.stage.reply(crowd.shared, &frames[..1]);
     crowd.stage.end(crowd.shared);
     assert_eq!(crowd.sent_on_own(), ["settle 3.2"; 3]);
-    for link in crowd.own {
-        crowd.stage.reply(link, &frames);
+    for upstream in crowd.own {
+        crowd.stage.reply(upstream, &frames);
     }
     assert_eq!(crowd.replies(), ["ab", "cd", "e"]);
     assert_eq!(crowd.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
 }
 
 #[test]
-fn pop_waits_on_its_own_link_and_the_next_one_is_not_shared() {
+fn pop_blocks_on_its_own_upstream_and_the_next_one_is_not_shared() {
     let mut crowd = Crowd::with_blocks("BLPOP q 0");
     crowd.send_all("BLPOP q 0");
     assert_eq!(crowd.sent_on_shared(), "blocks 3.2+3");

@@ -17,7 +17,7 @@ pub(crate) struct Stage {
     pub(crate) nodes: BTreeMap<String, Status>,
     now_us: u64,
     heartbeats: BTreeMap<Socket, String>,
-    links: BTreeMap<Socket, String>,
+    upstreams: BTreeMap<Socket, String>,
     closed: BTreeSet<Socket>,
     reasons: Vec<Reason>,
     /// Number of [`Event::LeftInDoubt`] events.
@@ -50,9 +50,17 @@ impl Stage {
             memory_bytes_max: MEMORY_BYTES_MAX,
             secret: 0,
         });
-        let (nodes, heartbeats, links, closed, reasons, doubt_count) = Default::default();
-        let mut stage =
-            Stage { gateway, nodes, now_us: 0, heartbeats, links, closed, reasons, doubt_count };
+        let (nodes, heartbeats, upstreams, closed, reasons, doubt_count) = Default::default();
+        let mut stage = Stage {
+            gateway,
+            nodes,
+            now_us: 0,
+            heartbeats,
+            upstreams,
+            closed,
+            reasons,
+            doubt_count,
+        };
         stage.set_members(&[1, 2, 3]);
         stage.pass(2);
         stage
@@ -102,12 +110,13 @@ impl Stage {
         while let Some(output) = self.gateway.next_output() {
             match output {
                 Output::Connect { socket, address } => {
-                    let is_link = show(self.gateway.unsent(socket)).starts_with("link");
-                    let sockets = if is_link { &mut self.links } else { &mut self.heartbeats };
+                    let is_upstream = show(self.gateway.unsent(socket)).starts_with("link");
+                    let sockets =
+                        if is_upstream { &mut self.upstreams } else { &mut self.heartbeats };
                     sockets.insert(socket, address);
                 }
                 Output::Close(socket) => {
-                    self.links.remove(&socket);
+                    self.upstreams.remove(&socket);
                     self.heartbeats.remove(&socket);
                     self.closed.insert(socket);
                 }
@@ -137,30 +146,30 @@ impl Stage {
     }
 
     /// Returns the newest open upstream connection and its address.
-    pub(crate) fn link(&mut self) -> (Socket, String) {
+    pub(crate) fn upstream(&mut self) -> (Socket, String) {
         self.take_outputs();
         let (socket, address) =
-            self.links.last_key_value().expect("an upstream connection is open");
+            self.upstreams.last_key_value().expect("an upstream connection is open");
         (*socket, address.clone())
     }
 
     /// Asserts what was sent on the newest upstream connection, and replies with `frames`.
     #[track_caller]
     pub(crate) fn expect(&mut self, requests: &str, frames: &[Frame<'_>]) {
-        let (link, _) = self.link();
-        assert_eq!(show(&self.take(link)), requests);
-        self.reply(link, frames);
+        let (upstream, _) = self.upstream();
+        assert_eq!(show(&self.take(upstream)), requests);
+        self.reply(upstream, frames);
     }
 
     /// Returns what the gateway sent on this connection since the last call.
-    pub(crate) fn sent_on(&mut self, link: Socket) -> String {
+    pub(crate) fn sent_on(&mut self, upstream: Socket) -> String {
         self.take_outputs();
-        show(&self.take(link))
+        show(&self.take(upstream))
     }
 
-    pub(crate) fn break_link(&mut self) {
-        let (link, _) = self.link();
-        self.end(link);
+    pub(crate) fn break_upstream(&mut self) {
+        let (upstream, _) = self.upstream();
+        self.end(upstream);
     }
 
     pub(crate) fn end(&mut self, socket: Socket) {
@@ -207,7 +216,7 @@ fn show(mut bytes: &[u8]) -> String {
 fn show_command(command: Command<'_>) -> String {
     match Request::read(command) {
         None => Vec::from_iter(command.words().map(String::from_utf8_lossy)).join(" "),
-        Some(Request::Link { .. }) => "link".into(),
+        Some(Request::Upstream { .. }) => "link".into(),
         Some(Request::Open(session)) => format!("open {}", session.0),
         Some(Request::Chunk(chunk)) => {
             let further_count = Command::decode(&chunk.further).len();

@@ -27,7 +27,7 @@ impl Client {
     pub(super) fn dismiss_now(&mut self) {
         let rest_bytes = self.replies.frame_rest_bytes;
         let takes_frame = !self.drops_replies && rest_bytes <= DISMISSED_BYTES_MAX;
-        if rule!(DismissedClientDoesNotMove, self.connection.is_link()) && takes_frame {
+        if rule!(DismissedClientDoesNotMove, self.connection.is_upstream()) && takes_frame {
             if self.unread_bytes() > DISMISSED_BYTES_MAX {
                 self.replies.ready.truncate(rest_bytes);
             }
@@ -63,7 +63,7 @@ impl Clients {
     pub(in crate::data) fn reply_to_heartbeat(&mut self, id: ClientId, status: Status) {
         let (now_us, frame) = (self.table.now_us, bytes_of(&Frame::Status(Box::new(status))));
         self.table.change(id, |client| {
-            client.is_heartbeat |= client.is_new() && !client.connection.is_link();
+            client.is_heartbeat |= client.is_new() && !client.connection.is_upstream();
             let sequence = client.add_own_request(Op::Local, now_us, 0);
             client.complete_verbatim(sequence, vec![frame]);
         });
@@ -71,22 +71,22 @@ impl Clients {
 }
 
 impl ClientTable {
-    pub fn is_link(&self, id: ClientId) -> bool {
-        self.get(id).is_some_and(|client| client.connection.is_link())
+    pub fn is_upstream(&self, id: ClientId) -> bool {
+        self.get(id).is_some_and(|client| client.connection.is_upstream())
     }
 
     /// Sends a frame that completes no request, after all replies produced so far. Does nothing
     /// unless this is an upstream connection.
     pub fn send_frame(&mut self, id: ClientId, frame: &Frame<'_>) {
-        if self.is_link(id) {
+        if self.is_upstream(id) {
             self.change(id, |client| client.push_verbatim(&bytes_of(frame)));
         }
     }
 
     /// Closes an upstream connection after the frames that are ready. Call this before rejecting a
     /// request that another node might accept. Does nothing for other connections.
-    pub fn end_link(&mut self, id: ClientId) {
-        if rule!(UpstreamClosesInsteadOfRejecting, self.is_link(id)) {
+    pub fn close_upstream(&mut self, id: ClientId) {
+        if rule!(UpstreamClosesInsteadOfRejecting, self.is_upstream(id)) {
             self.change(id, |client| client.close_behind(b""));
             self.progressed(id);
         }
@@ -113,7 +113,7 @@ mod tests {
     fn dismissed_upstream_with_long_backlog_closes_at_a_frame_boundary() {
         for sent_bytes in [0, 1, 1_004, 1_005, 1_007, 100_000] {
             let mut client = Client::default();
-            client.connection.become_link(Default::default());
+            client.connection.become_upstream(Default::default());
             for _ in 0..1_000 {
                 client.push_unasked(&[b'x'; 1_000]);
             }

@@ -5,7 +5,7 @@ use config::Behaviour;
 use node::data::clients::ClientId;
 use store::UserChange;
 use store::resp::CommandBuf;
-use store::resp::gateway::{Frame, LinkKind, NAME, Request, Status, VERSION};
+use store::resp::gateway::{Frame, NAME, Request, Status, UpstreamKind, VERSION};
 
 use super::cluster::Cluster;
 use super::dispatch;
@@ -14,33 +14,33 @@ use super::waiting::tell;
 
 /// An upstream connection from a gateway to a node.
 #[derive(Clone, Copy)]
-pub(super) struct Link {
+pub(super) struct Upstream {
     pub(super) place: usize,
     pub(super) id: ClientId,
 }
 
-impl Link {
-    pub(super) fn open(cluster: &mut Cluster, place: usize) -> Link {
-        Link { place, id: cluster.client(place) }.greet(cluster)
+impl Upstream {
+    pub(super) fn open(cluster: &mut Cluster, place: usize) -> Upstream {
+        Upstream { place, id: cluster.client(place) }.greet(cluster)
     }
 
-    pub(super) fn open_as_unauthenticated(cluster: &mut Cluster, place: usize) -> Link {
-        Link { place, id: unauthenticated_client(cluster, place) }.greet(cluster)
+    pub(super) fn open_as_unauthenticated(cluster: &mut Cluster, place: usize) -> Upstream {
+        Upstream { place, id: unauthenticated_client(cluster, place) }.greet(cluster)
     }
 
-    pub(super) fn log_in(cluster: &mut Cluster, place: usize) -> Link {
-        let link = Link::open_as_unauthenticated(cluster, place);
-        assert_eq!(link.ask(cluster, &format!("AUTH app {}", password(1))), "Reply(+OK)");
-        link
+    pub(super) fn log_in(cluster: &mut Cluster, place: usize) -> Upstream {
+        let upstream = Upstream::open_as_unauthenticated(cluster, place);
+        assert_eq!(upstream.ask(cluster, &format!("AUTH app {}", password(1))), "Reply(+OK)");
+        upstream
     }
 
-    fn greet(self, cluster: &mut Cluster) -> Link {
+    fn greet(self, cluster: &mut Cluster) -> Upstream {
         self.request(
             cluster,
-            &Request::Link {
+            &Request::Upstream {
                 version: VERSION,
                 cluster_uuid: String::new(),
-                kind: LinkKind::Unstated,
+                kind: UpstreamKind::Unstated,
             },
         );
         self
@@ -100,7 +100,7 @@ pub(super) fn show(frame: &Frame<'_>) -> String {
 const HEARTBEAT: Request = Request::Status { version: VERSION, with_commands: true };
 
 fn status(cluster: &mut Cluster, place: usize) -> Status {
-    let heartbeat = Link { place, id: unauthenticated_client(cluster, place) };
+    let heartbeat = Upstream { place, id: unauthenticated_client(cluster, place) };
     heartbeat.request(cluster, &HEARTBEAT);
     match &parse(&heartbeat.bytes(cluster))[..] {
         [Frame::Status(status)] => Status::clone(status),
@@ -130,16 +130,16 @@ fn status_tells_an_unauthenticated_client_who_serves_and_which_commands_it_may_r
 pub(crate) fn upstream_for_another_cluster_or_version_is_rejected() {
     let (mut cluster, place, _) = Cluster::with_follower();
     for (version, uuid) in [(VERSION, "other"), (VERSION + 1, "")] {
-        let link = Link { place, id: cluster.client(place) };
-        link.request(
+        let upstream = Upstream { place, id: cluster.client(place) };
+        upstream.request(
             &mut cluster,
-            &Request::Link { version, cluster_uuid: uuid.into(), kind: LinkKind::Unstated },
+            &Request::Upstream { version, cluster_uuid: uuid.into(), kind: UpstreamKind::Unstated },
         );
         assert!(
-            !cluster.nodes[place].data.clients.table.has_room(link.id),
+            !cluster.nodes[place].data.clients.table.has_room(upstream.id),
             "the node still executes commands from the rejected connection"
         );
-        assert!(link.frames(&mut cluster).starts_with("Refusal(-ERR this node"));
+        assert!(upstream.frames(&mut cluster).starts_with("Refusal(-ERR this node"));
     }
 }
 
@@ -148,81 +148,84 @@ fn each_reply_and_each_push_is_one_frame() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let long = "v".repeat(700_000);
     tell(&mut cluster, leader, &format!("MSET k 1 long {long}"));
-    let link = Link::open(&mut cluster, follower);
-    let frames = link.ask(&mut cluster, "GET long; PING; GET k");
+    let upstream = Upstream::open(&mut cluster, follower);
+    let frames = upstream.ask(&mut cluster, "GET long; PING; GET k");
     assert!(frames == format!("Reply({long}) Reply(+PONG) Reply(1)"));
-    assert_eq!(link.ask(&mut cluster, "CLIENT REPLY SKIP; GET long"), "Reply() Reply()");
+    assert_eq!(upstream.ask(&mut cluster, "CLIENT REPLY SKIP; GET long"), "Reply() Reply()");
     // The reply to a wrong password waits for a barrier, which produces no frame of its own.
-    let frames = link.ask(&mut cluster, &format!("AUTH app {}", password(1)));
+    let frames = upstream.ask(&mut cluster, &format!("AUTH app {}", password(1)));
     assert!(frames.starts_with("Reply(-WRONGPASS"), "{frames}");
-    link.ask(&mut cluster, "HELLO 3; CLIENT TRACKING ON; GET k");
+    upstream.ask(&mut cluster, "HELLO 3; CLIENT TRACKING ON; GET k");
     tell(&mut cluster, leader, "SET k 2");
-    assert_eq!(link.frames(&mut cluster), "Push(>2 invalidate *1 k)");
-    let frames = link.ask(&mut cluster, "SUBSCRIBE a b");
+    assert_eq!(upstream.frames(&mut cluster), "Push(>2 invalidate *1 k)");
+    let frames = upstream.ask(&mut cluster, "SUBSCRIBE a b");
     assert!(frames.contains("Position Reply(>3 subscribe a :1 >3 subscribe b :2)"), "{frames}");
 }
 
 #[test]
 fn request_of_a_gateway_keeps_its_place_and_is_no_command_of_the_client() {
     let (mut cluster, _, follower) = Cluster::with_follower();
-    let link = Link::open(&mut cluster, follower);
-    cluster.send(follower, link.id, "GET k; CLIENT REPLY SKIP");
-    link.request(&mut cluster, &HEARTBEAT);
+    let upstream = Upstream::open(&mut cluster, follower);
+    cluster.send(follower, upstream.id, "GET k; CLIENT REPLY SKIP");
+    upstream.request(&mut cluster, &HEARTBEAT);
     assert_eq!(
-        link.ask(&mut cluster, "PING; MULTI"),
+        upstream.ask(&mut cluster, "PING; MULTI"),
         "Reply($-1) Reply() Status Reply() Reply(+OK)"
     );
-    link.request(&mut cluster, &HEARTBEAT);
+    upstream.request(&mut cluster, &HEARTBEAT);
     let error = "Reply(-ERR GATEWAY is only for `paxosctl gateway`)";
     assert_eq!(
-        link.ask(&mut cluster, "GATEWAY; GATEWAY secret"),
+        upstream.ask(&mut cluster, "GATEWAY; GATEWAY secret"),
         format!("Status {error} {error}")
     );
 }
 
 #[test]
-fn link_is_never_led_to_another_node() {
+fn upstream_is_never_redirected_to_another_node() {
     let behaviour = Behaviour { redirect: true, ..Behaviour::default() };
     let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
     let follower = (cluster.leader() + 1) % 3;
-    let link = Link::open(&mut cluster, follower);
-    assert_eq!(link.ask(&mut cluster, "GET k"), "Reply($-1)");
+    let upstream = Upstream::open(&mut cluster, follower);
+    assert_eq!(upstream.ask(&mut cluster, "GET k"), "Reply($-1)");
     for line in ["CLUSTER SLOTS", "SENTINEL MASTERS"] {
-        assert!(link.ask(&mut cluster, line).ends_with("like a single Redis)"), "{line}");
+        assert!(upstream.ask(&mut cluster, line).ends_with("like a single Redis)"), "{line}");
     }
 }
 
 #[test]
-pub(crate) fn isolated_node_ends_its_links_without_an_error() {
+pub(crate) fn isolated_node_closes_its_upstreams_without_an_error() {
     let (mut cluster, _, follower) = Cluster::with_follower();
-    let subscriber = Link::open(&mut cluster, follower);
+    let subscriber = Upstream::open(&mut cluster, follower);
     subscriber.ask(&mut cluster, "SUBSCRIBE news");
     cluster.cut_off(follower);
     cluster.wait(1_000);
-    let mut links = vec![subscriber];
+    let mut upstreams = vec![subscriber];
     for lines in ["GET k; PING", "SUBSCRIBE news", &format!("AUTH app {}", password(1))] {
-        let link = Link::open(&mut cluster, follower);
-        cluster.send(follower, link.id, lines);
-        links.push(link);
+        let upstream = Upstream::open(&mut cluster, follower);
+        cluster.send(follower, upstream.id, lines);
+        upstreams.push(upstream);
     }
     subscriber.frames(&mut cluster);
     cluster.wait(6_000);
-    for link in links {
-        assert_eq!(link.frames(&mut cluster), "");
-        assert!(link.has_ended(&cluster));
+    for upstream in upstreams {
+        assert_eq!(upstream.frames(&mut cluster), "");
+        assert!(upstream.has_ended(&cluster));
     }
 }
 
 #[test]
 pub(crate) fn client_that_is_closed_on_purpose_is_told_not_to_move() {
     let (mut cluster, leader, follower) = with_user(ALL);
-    let link = Link::log_in(&mut cluster, follower);
-    cluster.send(follower, link.id, "GET k");
-    cluster.nodes[follower].data.clients.reply_protocol_error(link.id, b"-ERR Protocol error\r\n");
-    assert_eq!(link.frames(&mut cluster), "Reply($-1) Reply(-ERR Protocol error) Close");
+    let upstream = Upstream::log_in(&mut cluster, follower);
+    cluster.send(follower, upstream.id, "GET k");
+    cluster.nodes[follower]
+        .data
+        .clients
+        .reply_protocol_error(upstream.id, b"-ERR Protocol error\r\n");
+    assert_eq!(upstream.frames(&mut cluster), "Reply($-1) Reply(-ERR Protocol error) Close");
 
-    let link = Link::log_in(&mut cluster, follower);
-    cluster.send(follower, link.id, "PING");
+    let upstream = Upstream::log_in(&mut cluster, follower);
+    cluster.send(follower, upstream.id, "PING");
     change(&mut cluster, leader, UserChange::Remove);
-    assert_eq!(link.frames(&mut cluster), "Reply(+PONG) Close");
+    assert_eq!(upstream.frames(&mut cluster), "Reply(+PONG) Close");
 }

@@ -3,7 +3,7 @@
 //!
 //! 1. A client *offers* its pending commands if they are few and short (`offers.rs`). It sends
 //!    nothing else until their replies arrive, which preserves its command order.
-//! 2. [`SharedLinks::flush`] sends all offers with the same [`Key`] as one *batch*: writes as a
+//! 2. [`SharedUpstreams::flush`] sends all offers with the same [`Key`] as one *batch*: writes as a
 //!    single chunk, reads as plain commands. A shared connection has at most one batch in flight.
 //! 3. **A shared connection never retries a command and is never rerouted.** If anything unexpected
 //!    happens, each command without a reply is returned to its client. If the command may have been
@@ -17,7 +17,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use resp::gateway::{Chunk, ChunkId, Frame, Request, SHARED_LINK_NAME, SessionId, put_command};
+use resp::gateway::{Chunk, ChunkId, Frame, Request, SHARED_UPSTREAM_NAME, SessionId, put_command};
 use rules::rule;
 
 use crate::client::Shared;
@@ -30,9 +30,9 @@ use crate::state::{Mode, is_error};
 
 /// Maximum number of shared connections per key. If all are busy, offers wait for one to become
 /// free.
-const LINKS_OF_KEY_MAX: usize = 4;
+const UPSTREAMS_PER_KEY_MAX: usize = 4;
 /// Maximum number of shared upstream connections per gateway.
-pub const SHARED_LINKS_MAX: usize = 64;
+pub const SHARED_UPSTREAMS_MAX: usize = 64;
 /// Batch size limits. They are below the limits at which a node ends a chunk early.
 const BATCH_COUNT_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 48 << 10;
@@ -44,8 +44,8 @@ const IDLE_TICKS: u64 = 20;
 const PAUSE_TICKS: u64 = 2;
 
 #[derive(Debug, Default)]
-pub(crate) struct SharedLinks {
-    links: BTreeMap<Socket, SharedLink>,
+pub(crate) struct SharedUpstreams {
+    upstreams: BTreeMap<Socket, SharedUpstream>,
     /// The clients that have offered commands, oldest first. Some may have withdrawn their offer
     /// since.
     offers: BTreeMap<Key, VecDeque<Socket>>,
@@ -55,14 +55,14 @@ pub(crate) struct SharedLinks {
 }
 
 #[derive(Debug)]
-struct SharedLink {
+struct SharedUpstream {
     key: Key,
     work: Work,
     /// The clients in the batch that are still waiting for a reply, in command order.
     clients: VecDeque<Lender>,
     /// When the connection last received input or started its current work.
     active_at_tick: u64,
-    /// This connection's contribution to [`SharedLinks::memory_bytes`].
+    /// This connection's contribution to [`SharedUpstreams::memory_bytes`].
     bytes: usize,
 }
 
@@ -92,14 +92,13 @@ enum Work {
     },
 }
 
-impl SharedLinks {
+impl SharedUpstreams {
     /// Sends or declines all offers, except those that are waiting for a busy connection.
     pub(crate) fn flush(&mut self, clients: &mut Clients, shared: &mut Shared) {
         // Close abandoned connections: the node cancels a dry run when its connection closes.
-        let abandoned = self
-            .links
-            .iter()
-            .filter(|(socket, link)| link.is_postponed() && link.is_abandoned(**socket, clients));
+        let abandoned = self.upstreams.iter().filter(|(socket, upstream)| {
+            upstream.is_postponed() && upstream.is_abandoned(**socket, clients)
+        });
         for socket in Vec::from_iter(abandoned.map(|(socket, _)| *socket)) {
             self.close(socket, clients, shared);
         }
@@ -128,22 +127,26 @@ impl SharedLinks {
         shared: &mut Shared,
     ) -> bool {
         while !offers.is_empty() {
-            let links =
-                || self.links.iter().filter(|(_, link)| link.key == *key && !link.is_postponed());
-            let busy_count = links().filter(|(_, link)| link.has_batch()).count();
+            let upstreams = || {
+                self.upstreams
+                    .iter()
+                    .filter(|(_, upstream)| upstream.key == *key && !upstream.is_postponed())
+            };
+            let busy_count = upstreams().filter(|(_, upstream)| upstream.has_batch()).count();
             // Sharing does not speed up a single offer.
             if offers.len() == 1 && busy_count == 0 {
                 return false;
             }
-            let Some((&socket, _)) = links().find(|(_, link)| link.work == Work::Idle) else {
-                let count = links().count();
-                if count == busy_count && count < LINKS_OF_KEY_MAX {
+            let Some((&socket, _)) = upstreams().find(|(_, upstream)| upstream.work == Work::Idle)
+            else {
+                let count = upstreams().count();
+                if count == busy_count && count < UPSTREAMS_PER_KEY_MAX {
                     self.open(key, shared);
                 }
-                return busy_count >= LINKS_OF_KEY_MAX;
+                return busy_count >= UPSTREAMS_PER_KEY_MAX;
             };
-            let link = self.links.get_mut(&socket).expect("it was just found");
-            link.send_batch(socket, offers, clients, shared);
+            let upstream = self.upstreams.get_mut(&socket).expect("it was just found");
+            upstream.send_batch(socket, offers, clients, shared);
         }
         false
     }
@@ -151,14 +154,15 @@ impl SharedLinks {
     fn open(&mut self, key: &Key, shared: &mut Shared) {
         let Shared { nodes, sockets, .. } = shared;
         let is_paused = rule!(
-            FailedLinkPausesOnlyItsKey,
+            FailedUpstreamPausesOnlyItsKey,
             self.paused.contains_key(key),
             instead_of = !self.paused.is_empty()
         );
-        if self.links.len() >= SHARED_LINKS_MAX || is_paused {
+        if self.upstreams.len() >= SHARED_UPSTREAMS_MAX || is_paused {
             return;
         }
-        let Some((_, socket)) = nodes.link(Role::SharedLink, |node| node != key.node, sockets)
+        let Some((_, socket)) =
+            nodes.open_upstream(Role::SharedUpstream, |node| node != key.node, sockets)
         else {
             return;
         };
@@ -169,12 +173,12 @@ impl SharedLinks {
             greeting
                 .push([&b"AUTH"[..]].into_iter().chain(login.iter().map(Vec::as_slice)).collect());
         }
-        greeting.push(vec![b"HELLO", protocol, b"SETNAME", SHARED_LINK_NAME.as_bytes()]);
+        greeting.push(vec![b"HELLO", protocol, b"SETNAME", SHARED_UPSTREAM_NAME.as_bytes()]);
         // Skip `SELECT 0`: a user without permission to run `SELECT` is always in database 0.
         if db != "0" {
             greeting.push(vec![b"SELECT", db.as_bytes()]);
         }
-        let link = SharedLink {
+        let upstream = SharedUpstream {
             key: key.clone(),
             work: Work::Greeting(greeting.len()),
             clients: VecDeque::new(),
@@ -184,7 +188,7 @@ impl SharedLinks {
         for words in greeting {
             sockets.write(socket, |out| put_command(out, words.into_iter()));
         }
-        self.links.insert(socket, link);
+        self.upstreams.insert(socket, upstream);
     }
 
     pub(crate) fn on_frame(
@@ -194,8 +198,8 @@ impl SharedLinks {
         clients: &mut Clients,
         shared: &mut Shared,
     ) {
-        let Some(link) = self.links.get_mut(&socket) else { return };
-        if !link.on_frame(socket, frame, clients, shared) {
+        let Some(upstream) = self.upstreams.get_mut(&socket) else { return };
+        if !upstream.on_frame(socket, frame, clients, shared) {
             self.fail(socket, clients, shared);
         }
     }
@@ -207,21 +211,22 @@ impl SharedLinks {
         clients: &mut Clients,
         shared: &mut Shared,
     ) {
-        let Some(link) = self.links.get_mut(&socket) else { return };
-        link.active_at_tick = shared.nodes.current_tick();
+        let Some(upstream) = self.upstreams.get_mut(&socket) else { return };
+        upstream.active_at_tick = shared.nodes.current_tick();
         let bytes = shared.sockets.memory_bytes(socket);
-        self.memory_bytes = self.memory_bytes - std::mem::replace(&mut link.bytes, bytes) + bytes;
+        self.memory_bytes =
+            self.memory_bytes - std::mem::replace(&mut upstream.bytes, bytes) + bytes;
         if bytes <= REPLY_BYTES_MAX {
             return;
         }
-        if link.work == Work::Reads {
+        if upstream.work == Work::Reads {
             return self.close(socket, clients, shared);
         }
         // A large reply to a write is read to the end, because it may be too large for the nodes to
         // cache. Its clients must stay on this node in the meantime.
-        for Lender { client, .. } in &link.clients {
+        for Lender { client, .. } in &upstream.clients {
             if let Some(client) = clients.get_mut(*client).filter(|it| it.has_lent_to(socket)) {
-                client.note_link_input(shared);
+                client.note_upstream_input(shared);
             }
         }
     }
@@ -229,16 +234,16 @@ impl SharedLinks {
     pub(crate) fn tick(&mut self, clients: &mut Clients, shared: &mut Shared) {
         let tick = shared.nodes.current_tick();
         self.paused.retain(|_, ends_at_tick| tick < *ends_at_tick);
-        let is_over = |socket: Socket, link: &SharedLink| {
-            match link.work {
-                Work::Idle => tick >= link.active_at_tick + IDLE_TICKS,
+        let is_over = |socket: Socket, upstream: &SharedUpstream| {
+            match upstream.work {
+                Work::Idle => tick >= upstream.active_at_tick + IDLE_TICKS,
                 // A write would be no faster on another connection. If the node is lost, the
                 // clients leave it on their own.
-                Work::Chunk { .. } if !link.is_abandoned(socket, clients) => false,
-                _ => tick >= link.active_at_tick + STALLED_TICKS,
+                Work::Chunk { .. } if !upstream.is_abandoned(socket, clients) => false,
+                _ => tick >= upstream.active_at_tick + STALLED_TICKS,
             }
         };
-        let ended = self.links.iter().filter(|(socket, link)| is_over(**socket, link));
+        let ended = self.upstreams.iter().filter(|(socket, upstream)| is_over(**socket, upstream));
         for socket in Vec::from_iter(ended.map(|(socket, _)| *socket)) {
             self.close(socket, clients, shared);
         }
@@ -246,28 +251,28 @@ impl SharedLinks {
 
     /// Call this when a shared connection has broken.
     pub(crate) fn fail(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
-        let Some(link) = self.links.get(&socket) else { return };
-        self.paused.insert(link.key.clone(), shared.nodes.current_tick() + PAUSE_TICKS);
+        let Some(upstream) = self.upstreams.get(&socket) else { return };
+        self.paused.insert(upstream.key.clone(), shared.nodes.current_tick() + PAUSE_TICKS);
         self.close(socket, clients, shared);
     }
 
     /// Closes a shared connection and returns its commands to their clients.
     pub(crate) fn close(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
-        let Some(link) = self.links.remove(&socket) else { return };
+        let Some(upstream) = self.upstreams.remove(&socket) else { return };
         shared.sockets.close(socket);
-        self.memory_bytes -= link.bytes;
+        self.memory_bytes -= upstream.bytes;
         // The first command may have caused this, for example with a long reply.
-        if let Some(first) = link.clients.front() {
+        if let Some(first) = upstream.clients.front() {
             clients.change(first.client, shared, |client, shared| client.stop_sharing(shared));
         }
-        let may_be_executed = rule!(ClosedSharedLinkIsSettled, true);
-        for Lender { client, .. } in link.clients {
+        let may_be_executed = rule!(ClosedSharedUpstreamIsSettled, true);
+        for Lender { client, .. } in upstream.clients {
             clients.change(client, shared, |client, _| client.take_back(socket, may_be_executed));
         }
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.links.len()
+        self.upstreams.len()
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
@@ -276,11 +281,11 @@ impl SharedLinks {
 
     /// Returns the memory usage and socket of the connection that uses the most memory.
     pub(crate) fn largest(&self) -> Option<(usize, Socket)> {
-        self.links.iter().map(|(socket, link)| (link.bytes, *socket)).max()
+        self.upstreams.iter().map(|(socket, upstream)| (upstream.bytes, *socket)).max()
     }
 }
 
-impl SharedLink {
+impl SharedUpstream {
     fn has_batch(&self) -> bool {
         matches!(self.work, Work::Reads | Work::Chunk { .. })
     }

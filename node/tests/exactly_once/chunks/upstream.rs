@@ -4,7 +4,7 @@ use store::resp::CommandBuf;
 use store::resp::gateway::{Chunk, ChunkId, Frame, Request, SessionId};
 
 use crate::exactly_once::cluster::Cluster;
-use crate::exactly_once::links::{Link, parse};
+use crate::exactly_once::upstreams::{Upstream, parse};
 
 pub(crate) const SESSION: SessionId = SessionId(7);
 
@@ -20,17 +20,17 @@ pub(crate) fn chunk(number: u64, further: &str) -> Chunk {
 
 /// Settles a chunk on a new upstream connection.
 pub(crate) fn settle(cluster: &mut Cluster, place: usize, number: u64) -> String {
-    let link = Link::open(cluster, place);
-    link.request(cluster, &Request::Settle(ChunkId { session: SESSION, number }));
-    link.await_reply(cluster)
+    let upstream = Upstream::open(cluster, place);
+    upstream.request(cluster, &Request::Settle(ChunkId { session: SESSION, number }));
+    upstream.await_reply(cluster)
 }
 
-impl Link {
-    pub(crate) fn with_session(cluster: &mut Cluster, place: usize) -> Link {
-        let link = Link::open(cluster, place);
-        link.request(cluster, &Request::Open(SESSION));
-        assert_eq!(link.await_reply(cluster), "end");
-        link
+impl Upstream {
+    pub(crate) fn with_session(cluster: &mut Cluster, place: usize) -> Upstream {
+        let upstream = Upstream::open(cluster, place);
+        upstream.request(cluster, &Request::Open(SESSION));
+        assert_eq!(upstream.await_reply(cluster), "end");
+        upstream
     }
 
     pub(crate) fn send_chunk(self, cluster: &mut Cluster, number: u64, lines: &str) {

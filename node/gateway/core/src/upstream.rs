@@ -12,7 +12,7 @@ use crate::sockets::{Socket, Sockets};
 use crate::state::State;
 
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct Upstream {
     pub(crate) socket: Socket,
     pub(crate) node: NodeKey,
     /// The preferred node at the time this connection was opened. It ensures that the client is
@@ -45,9 +45,9 @@ pub(crate) enum Awaited {
     Resume,
 }
 
-impl Link {
-    pub(crate) fn new(socket: Socket, node: NodeKey, nodes: &Nodes) -> Link {
-        Link {
+impl Upstream {
+    pub(crate) fn new(socket: Socket, node: NodeKey, nodes: &Nodes) -> Upstream {
+        Upstream {
             socket,
             node,
             preferred: nodes.preferred(),

@@ -19,7 +19,7 @@ const TELL_US: u64 = 500 * MS;
 /// Time in µs that a rejected process waits before it reconnects.
 const RETRY_US: u64 = 250 * MS;
 
-pub struct Links {
+pub struct PeerConnections {
     /// This node's handshake message.
     own: Hello,
     membership: Membership,
@@ -35,14 +35,14 @@ pub struct Links {
     told_us: u64,
 }
 
-impl Links {
+impl PeerConnections {
     pub fn new(
         own: Hello,
         known: &Configuration,
         initial: Configuration,
         peer_disks: &[PeerDisk],
         deadline_us: u64,
-    ) -> Links {
+    ) -> PeerConnections {
         let disks: BTreeMap<(NodeId, u64), DiskHistory> = BTreeMap::new();
         let disks = peer_disks.iter().fold(disks, |mut disks, disk| {
             let memory = disks.entry((disk.node, disk.incarnation)).or_default();
@@ -54,7 +54,7 @@ impl Links {
         let durable = Remembered { promised: own.promised, last_slot: own.last_slot };
         let others = reachable.members.keys().copied().filter(|id| *id != own.id);
         let fence = Fence::new(others.collect(), deadline_us);
-        Links {
+        PeerConnections {
             own,
             fence,
             stale_peers: BTreeSet::new(),
@@ -171,7 +171,7 @@ impl Simulation {
     /// Before the first frame, the two processes exchange handshake messages.
     pub(super) fn is_let_in(&mut self, from: NodeId, nonce: u64, to: NodeId) -> bool {
         let open = |process: &super::machine::Process| {
-            process.links.open.get(&from).map(|hello| hello.process)
+            process.connections.open.get(&from).map(|hello| hello.process)
         };
         match self.process(to) {
             None => return false,
@@ -205,10 +205,10 @@ impl Simulation {
             self.judge_hello(to, from)?;
         }
         for (node, peer) in [(from, to), (to, from)] {
-            let hello = self.listening(peer).links.hello(node);
+            let hello = self.listening(peer).connections.hello(node);
             let process = self.listening(node);
-            process.links.open.insert(peer, hello);
-            process.links.fence.on_welcome(peer);
+            process.connections.open.insert(peer, hello);
+            process.connections.fence.on_welcome(peer);
             process.node.replica.introduced(peer, Some(STORE_VERSION_NEWEST));
         }
         self.coverage.count(Rare::Introduced);
@@ -216,14 +216,14 @@ impl Simulation {
     }
 
     fn judge_hello(&mut self, from: NodeId, to: NodeId) -> Result<(), Rejection> {
-        let hello = self.listening(from).links.hello(to);
-        let Err(rejection) = self.listening(to).links.admits(&hello) else { return Ok(()) };
+        let hello = self.listening(from).connections.hello(to);
+        let Err(rejection) = self.listening(to).connections.admits(&hello) else { return Ok(()) };
         if rejection.code == RejectionCode::OlderCopy {
-            self.listening(to).links.stale_peers.insert(from);
+            self.listening(to).connections.stale_peers.insert(from);
             // A real node only logs this error.
             let _ = stale_peers::record(&self.machines[&to].snapshots, from);
         }
-        let fence = &mut self.listening(from).links.fence;
+        let fence = &mut self.listening(from).connections.fence;
         fence.on_rejection(to, &rejection);
         if fence.reason().is_some() && !self.current_dirs.contains_key(&from) {
             self.checker

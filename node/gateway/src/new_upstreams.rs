@@ -13,26 +13,26 @@ const CONNECTING_MAX: usize = 128;
 /// The upstream connections that have not received anything yet, grouped by urgency and
 /// `host:port`.
 #[derive(Default)]
-pub(crate) struct NewLinks(BTreeMap<(Reverse<bool>, String), Links>);
+pub(crate) struct NewUpstreams(BTreeMap<(Reverse<bool>, String), Upstreams>);
 
 #[derive(Default)]
-struct Links {
+struct Upstreams {
     waiting: BTreeSet<Socket>,
     connecting: BTreeSet<Socket>,
 }
 
-impl NewLinks {
+impl NewUpstreams {
     pub(crate) fn add(&mut self, socket: Socket, address: String, is_urgent: bool) {
         self.0.entry((Reverse(is_urgent), address)).or_default().waiting.insert(socket);
     }
 
     /// Returns the oldest upstream connection that may connect now. Urgent ones come first.
     pub(crate) fn take_next(&mut self) -> Option<(Socket, String)> {
-        for ((_, address), links) in &mut self.0 {
-            if links.connecting.len() < CONNECTING_MAX
-                && let Some(socket) = links.waiting.pop_first()
+        for ((_, address), upstreams) in &mut self.0 {
+            if upstreams.connecting.len() < CONNECTING_MAX
+                && let Some(socket) = upstreams.waiting.pop_first()
             {
-                links.connecting.insert(socket);
+                upstreams.connecting.insert(socket);
                 return Some((socket, address.clone()));
             }
         }
@@ -41,7 +41,7 @@ impl NewLinks {
 
     /// Call this when a socket receives input or is closed.
     pub(crate) fn forget(&mut self, socket: Socket) {
-        self.0.retain(|_, Links { waiting, connecting }| {
+        self.0.retain(|_, Upstreams { waiting, connecting }| {
             waiting.remove(&socket);
             connecting.remove(&socket);
             !waiting.is_empty() || !connecting.is_empty()
@@ -55,18 +55,18 @@ mod tests {
 
     #[test]
     fn connection_attempts_are_limited_per_node() {
-        let mut links = NewLinks::default();
+        let mut upstreams = NewUpstreams::default();
         for number in 0..200 {
-            links.add(Socket(number), "frozen".to_owned(), false);
+            upstreams.add(Socket(number), "frozen".to_owned(), false);
         }
-        assert_eq!(std::iter::from_fn(|| links.take_next()).count(), 128);
-        links.add(Socket(200), "other".to_owned(), false);
-        assert_eq!(links.take_next(), Some((Socket(200), "other".to_owned())));
-        links.add(Socket(201), "frozen".to_owned(), true);
-        assert_eq!(links.take_next(), Some((Socket(201), "frozen".to_owned())));
-        links.forget(Socket(128));
-        assert_eq!(links.take_next(), None);
-        links.forget(Socket(5));
-        assert_eq!(links.take_next(), Some((Socket(129), "frozen".to_owned())));
+        assert_eq!(std::iter::from_fn(|| upstreams.take_next()).count(), 128);
+        upstreams.add(Socket(200), "other".to_owned(), false);
+        assert_eq!(upstreams.take_next(), Some((Socket(200), "other".to_owned())));
+        upstreams.add(Socket(201), "frozen".to_owned(), true);
+        assert_eq!(upstreams.take_next(), Some((Socket(201), "frozen".to_owned())));
+        upstreams.forget(Socket(128));
+        assert_eq!(upstreams.take_next(), None);
+        upstreams.forget(Socket(5));
+        assert_eq!(upstreams.take_next(), Some((Socket(129), "frozen".to_owned())));
     }
 }
