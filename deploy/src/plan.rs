@@ -410,10 +410,10 @@ impl HostPlan {
     }
 
     /// Returns whether the node's addresses in the log must change before it restarts.
-    pub(crate) fn moves_now(&self) -> bool {
-        let moves =
+    pub(crate) fn changes_addresses_now(&self) -> bool {
+        let changes_addresses =
             |step: &Step| matches!(step, Step::ChangeAddresses { from, now, .. } if from != now);
-        self.steps.iter().any(moves)
+        self.steps.iter().any(changes_addresses)
     }
 
     /// Returns the node's addresses before and after its restart. They are the same if this plan

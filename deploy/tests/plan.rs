@@ -427,8 +427,8 @@ fn saved_plan_names_the_hosts_that_have_changed() {
     assert!(world.plan().unwrap().changes_since(&saved).is_empty());
     world.of(2).process = None;
     world.inventory.text.push('\n');
-    let moved = world.plan().unwrap().changes_since(&saved);
-    assert_eq!(moved, ["host n2", "inventory"]);
+    let changes = world.plan().unwrap().changes_since(&saved);
+    assert_eq!(changes, ["host n2", "inventory"]);
 }
 
 #[test]

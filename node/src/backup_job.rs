@@ -175,7 +175,7 @@ impl Job<'_> {
     /// Returns a verified snapshot of the current data, and its length in bytes.
     fn snapshot(&self) -> Result<(File, u64)> {
         let goal = self.await_service()?.first_unchosen;
-        let (began, mut moved, mut percent) = (Instant::now(), Instant::now(), 0);
+        let (began, mut last_progress, mut percent) = (Instant::now(), Instant::now(), 0);
         loop {
             match self.ask::<Coverage>(&Request::Snapshot { below: goal }) {
                 Ok(Coverage { below, .. }) if below >= goal => {
@@ -187,9 +187,9 @@ impl Job<'_> {
                 }
                 Ok(coverage) if coverage.percent != percent => {
                     percent = coverage.percent;
-                    moved = Instant::now();
+                    last_progress = Instant::now();
                 }
-                response if moved.elapsed() > PROGRESS_WITHIN => {
+                response if last_progress.elapsed() > PROGRESS_WITHIN => {
                     response?;
                     break;
                 }

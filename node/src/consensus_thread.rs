@@ -255,7 +255,7 @@ impl ConsensusThread {
         while let Some(event) = connection_events.try_recv() {
             self.on_connection_event(event);
         }
-        self.setup.mailboxes.to_consensus().move_to(&mut self.from_data);
+        self.setup.mailboxes.to_consensus().merge_into(&mut self.from_data);
         let now = clock::now();
         self.consensus.take_from_data(now, &mut self.from_data);
         // The tick may run earlier than necessary: it is cheap, and lets the event loop sleep
@@ -288,7 +288,7 @@ impl ConsensusThread {
         let previous_service = self.consensus.to_data.consensus_status.service;
         self.consensus.turn(now, effects);
         // Leased reads rely on this order: first the data thread, then the peers (`exchange.rs`).
-        self.consensus.to_data.move_to(&mut self.setup.mailboxes.to_data());
+        self.consensus.to_data.merge_into(&mut self.setup.mailboxes.to_data());
         for envelope in effects.sends.drain(..) {
             self.connections.send(envelope.to, &envelope.message);
         }

@@ -180,7 +180,7 @@ impl DataThread {
     /// Runs one iteration of the event loop. Returns the latest time at which the next one must
     /// run.
     fn iterate(&mut self, mailboxes: &Mailboxes) -> u64 {
-        mailboxes.to_data().move_to(&mut self.news);
+        mailboxes.to_data().merge_into(&mut self.news);
         let now = clock::now();
         self.keep_within_budget(now);
         let has_scripts = self.data.has_scripts_on_copies();
@@ -205,7 +205,7 @@ impl DataThread {
             memory::take_back_freed();
         }
         let is_urgent = self.data.to_consensus.is_urgent();
-        self.data.to_consensus.move_to(&mut mailboxes.to_consensus());
+        self.data.to_consensus.merge_into(&mut mailboxes.to_consensus());
         if is_urgent {
             mailboxes.wake_consensus.notify_one();
         }

@@ -240,7 +240,7 @@ impl Service {
 
 impl ToData {
     /// Appends the events to `other` and overwrites its other fields with the newer values.
-    pub fn move_to(&mut self, other: &mut ToData) {
+    pub fn merge_into(&mut self, other: &mut ToData) {
         other.events.append(&mut self.events);
         other.consensus_status.clone_from(&self.consensus_status);
         (other.lease, other.spare_bytes) = (self.lease, self.spare_bytes);
@@ -249,7 +249,7 @@ impl ToData {
 
 impl ToConsensus {
     /// Appends the requests to `other` and overwrites its report.
-    pub fn move_to(&mut self, other: &mut ToConsensus) {
+    pub fn merge_into(&mut self, other: &mut ToConsensus) {
         other.batches.append(&mut self.batches);
         other.round = self.round.take().or(other.round);
         other.wants_mark |= std::mem::take(&mut self.wants_mark);

@@ -89,7 +89,7 @@ rules::names! {
     RejectionWaitsForCurrentUsers,
     UpstreamNamesItsCluster,
     UpstreamClosesInsteadOfRejecting,
-    DismissedClientDoesNotMove,
+    DismissedClientIsNotRerouted,
     DivergedNodeStops,
     DividedNodesStop,
     HashesOfPreviousProcessAreDiscarded,

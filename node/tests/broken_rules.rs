@@ -13,9 +13,9 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(debug_assertions)]
 use crate::exactly_once::{
-    self, blocks, chunks, delivery, dry_runs, forwarding, full, held, long_requests, moves,
-    neighbours, order, pace, resuming, sessions, settings, shared_blocks, sick_paths, time,
-    tracking, upstreams, users, waiting,
+    self, blocks, chunks, delivery, dry_runs, forwarding, full, held, long_requests, neighbours,
+    order, pace, reroutes, resuming, sessions, settings, shared_blocks, sick_paths, time, tracking,
+    upstreams, users, waiting,
 };
 #[cfg(debug_assertions)]
 use crate::{
@@ -88,7 +88,8 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         neighbours::neighbour_of_a_postponed_write_is_executed_once_and_settles_nothing,
     CachedRepliesBelongToOneNumber:
         chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
-    CachedRepliesUseFreeDataMemory: moves::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
+    CachedRepliesUseFreeDataMemory:
+        reroutes::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
     UpstreamWithoutMemoryIsSettled:
         chunks::upstream_without_memory_for_popped_jobs_is_closed_so_they_can_be_settled,
     LoneScriptIsPostponable: dry_runs::each_limit_rejects_a_postponed_write_without_a_log_entry,
@@ -134,13 +135,14 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         delivery::subscriber_of_a_paused_node_is_closed_when_its_lease_has_ended,
     NoMessageAfterEndedLease: delivery::subscriber_of_a_paused_node_gets_no_message_after_a_gap,
     RemovedLoginIsClosed: users::removed_user_can_do_nothing_at_a_lagging_node,
-    ForbiddenSettingClosesUpstream: settings::loss_of_a_right_has_the_same_result_with_a_move,
+    ForbiddenSettingClosesUpstream:
+        settings::losing_a_permission_has_the_same_result_after_a_reroute,
     SnapshotReplacesUsers: users::removed_user_can_do_nothing_at_a_node_that_installs_a_snapshot,
     RejectionWaitsForCurrentUsers: users::new_user_and_wider_rules_work_at_once_at_a_lagging_node,
     UpstreamNamesItsCluster: upstreams::upstream_for_another_cluster_or_version_is_rejected,
     UpstreamClosesInsteadOfRejecting:
         upstreams::isolated_node_closes_its_upstreams_without_an_error,
-    DismissedClientDoesNotMove: upstreams::client_that_is_closed_on_purpose_is_told_not_to_move,
+    DismissedClientIsNotRerouted: upstreams::deliberately_closed_client_is_not_rerouted,
     DivergedNodeStops: exactly_once::diverged_node_detects_its_divergence,
     DividedNodesStop: exactly_once::two_nodes_with_different_states_stop_without_a_majority,
     HashesOfPreviousProcessAreDiscarded: replay::hashes_from_before_a_peer_restart_are_ignored,
@@ -223,37 +225,42 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     LoginGetsItsShareOfSessions:
         sessions::user_with_all_sessions_is_rejected_and_others_still_write,
     LimitAbortsEntireRequest: exactly_once::read_beyond_a_limit_stops_its_transaction_at_all_nodes,
-    LoginNeedsRightsToSettings: settings::login_without_a_right_has_the_same_result_with_a_move,
+    LoginNeedsRightsToSettings:
+        settings::auth_without_a_permission_has_the_same_result_after_a_reroute,
     RightsAreCheckedAtExecution: users::removed_user_can_do_nothing_at_a_lagging_node,
     RightsAreCheckedAtExecution: users::narrower_rules_hold_at_once_at_a_lagging_node,
 });
 
 #[cfg(debug_assertions)]
 const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
-    ChunkIsSettledBeforeItIsRepeated: moves::write_whose_reply_is_lost_is_executed_once,
-    ChunkIsSettledBeforeItIsRepeated: moves::late_copy_of_a_moved_write_is_not_executed,
-    ChunkWaitsForEarlierReplies: moves::repeated_read_does_not_see_the_write_behind_it,
-    SettledRepliesArePassedOnOnce: moves::pipeline_interrupted_between_replies_gets_each_reply_once,
-    UnknownOutcomeClosesClient: moves::client_is_closed_if_no_node_has_the_reply_to_its_write,
-    MoveBreaksWatch: moves::transaction_aborts_if_its_watched_key_has_changed_before_a_move,
-    MoveRepeatsQueuedCommands: moves::open_transaction_moves_with_its_commands,
-    MoveInvalidatesCache: moves::cache_keeps_no_old_value_if_its_invalidation_is_lost,
+    ChunkIsSettledBeforeItIsRepeated: reroutes::write_whose_reply_is_lost_is_executed_once,
+    ChunkIsSettledBeforeItIsRepeated: reroutes::late_copy_of_a_rerouted_write_is_not_executed,
+    ChunkWaitsForEarlierReplies: reroutes::repeated_read_does_not_see_the_write_behind_it,
+    SettledRepliesArePassedOnOnce:
+        reroutes::pipeline_interrupted_between_replies_gets_each_reply_once,
+    UnknownOutcomeClosesClient: reroutes::client_is_closed_if_no_node_has_the_reply_to_its_write,
+    RerouteBreaksWatch: reroutes::transaction_aborts_if_its_watched_key_changed_before_a_reroute,
+    RerouteReplaysQueuedCommands: reroutes::open_transaction_is_rerouted_with_its_commands,
+    RerouteInvalidatesCache: reroutes::cache_keeps_no_old_value_if_its_invalidation_is_lost,
     TrackingClientUsesItsOwnUpstream: settings::read_before_hello_3_is_tracked_beside_a_neighbour,
-    InvalidationWaitsForResp3: settings::move_before_hello_3_invalidates_all_keys_behind_it,
-    DefaultSettingIsNotRepeated: settings::loss_of_a_right_has_the_same_result_with_a_move,
-    LibraryIsNamedBeforeLogin: settings::loss_of_a_right_has_the_same_result_with_a_move,
+    InvalidationWaitsForResp3:
+        settings::reroute_before_hello_3_invalidates_all_keys_after_the_hello,
+    DefaultSettingIsNotRepeated: settings::losing_a_permission_has_the_same_result_after_a_reroute,
+    LibraryIsNamedBeforeLogin: settings::losing_a_permission_has_the_same_result_after_a_reroute,
     FailedUpstreamPausesOnlyItsKey: settings::failed_shared_upstream_does_not_pause_other_databases,
-    BlockedCommandKeepsItsIds: moves::reader_gets_the_entry_that_was_added_during_its_move,
-    ResumptionSkipsSeenFrames: moves::moved_subscriber_gets_each_message_once,
-    VoidTransactionIsQueuedAgain: moves::transaction_is_executed_although_its_session_was_removed,
+    BlockedCommandKeepsItsIds: reroutes::reader_gets_the_entry_that_was_added_during_its_reroute,
+    ResumptionSkipsSeenFrames: reroutes::rerouted_subscriber_gets_each_message_once,
+    VoidTransactionIsQueuedAgain:
+        reroutes::transaction_is_executed_although_its_session_was_removed,
     SilentNodeGetsNoWrite:
-        moves::write_is_not_executed_if_its_client_gives_up_while_all_stores_are_busy,
-    OnlyPlainClientShares: moves::read_of_a_client_with_a_cache_is_tracked_beside_a_neighbour,
-    SharedUpstreamMatchesClientMode: moves::clients_of_different_databases_do_not_share_an_upstream,
+        reroutes::write_is_not_executed_if_its_client_gives_up_while_all_stores_are_busy,
+    OnlyPlainClientShares: reroutes::read_of_a_client_with_a_cache_is_tracked_beside_a_neighbour,
+    SharedUpstreamMatchesClientMode:
+        reroutes::clients_of_different_databases_do_not_share_an_upstream,
     ClosedSharedUpstreamIsSettled:
-        moves::shared_writes_are_executed_once_wherever_their_upstream_breaks,
+        reroutes::shared_writes_are_executed_once_wherever_their_upstream_breaks,
     SettleSkipsRepliesOfOthers:
-        moves::shared_writes_are_executed_once_wherever_their_upstream_breaks,
+        reroutes::shared_writes_are_executed_once_wherever_their_upstream_breaks,
     ClientSettlesOnlyItsCommand: neighbours::reply_that_no_node_keeps_costs_its_neighbour_nothing,
     ChunkIsKeptUntilAllRepliesArrive:
         shared_blocks::shared_pipelines_are_executed_once_wherever_their_upstream_breaks,
@@ -263,11 +270,11 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
         sick_paths::write_is_in_doubt_if_its_client_has_closed_while_the_gateway_stalled,
     LossyPathIsLeft: sick_paths::all_kinds_of_clients_leave_a_lossy_path_to_the_leader,
     WaitingClientLeavesLossyPath: sick_paths::all_kinds_of_clients_leave_a_lossy_path_to_the_leader,
-    LossOnAllPathsMovesNobody: sick_paths::client_stays_at_the_leader_if_all_paths_lose_packets,
+    LossOnAllPathsCausesNoReroute: sick_paths::client_stays_at_the_leader_if_all_paths_lose_packets,
     LateInputHidesNoHangUp: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     PostponedClientIsRead: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     SettledSessionIsNotUsedAgain:
-        moves::client_that_moves_alone_still_learns_the_outcome_of_its_shared_write,
+        reroutes::client_rerouted_alone_still_gets_the_outcome_of_its_shared_write,
 });
 
 #[cfg(debug_assertions)]

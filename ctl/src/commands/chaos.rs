@@ -276,7 +276,7 @@ impl Run<'_> {
         let hit = Hit::new(step.fault, &self.ids_with_leader_first(leader, step.first_follower));
 
         let counts_before = self.stats.total();
-        let (from_ns, moves_before) = (self.stats.now_ns(), self.gateway.move_count());
+        let (from_ns, reroutes_before) = (self.stats.now_ns(), self.gateway.reroute_count());
         self.stats.reset_gap();
         let from_s = self.stats.elapsed().as_secs_f64();
         self.say(&format!("{from_s:6.1} s  "), &hit.doing);
@@ -313,9 +313,9 @@ impl Run<'_> {
         if failed_count > 0 {
             noticed += &format!(", {} failed", counted(failed_count, "direct request"));
         }
-        let moves = self.gateway.move_count() - moves_before;
-        if moves > 0 {
-            noticed += &format!("; the gateway rerouted {}", counted(moves, "connection"));
+        let reroutes = self.gateway.reroute_count() - reroutes_before;
+        if reroutes > 0 {
+            noticed += &format!("; the gateway rerouted {}", counted(reroutes, "connection"));
         }
         if leader_now != leader {
             noticed += &format!("; n{leader_now} is now the leader");
@@ -328,7 +328,7 @@ impl Run<'_> {
             "from_ms": (from_s * 1e3) as u64,
             "to_ms": (to_s * 1e3) as u64,
             "longest_pause_ms": pause.as_millis() as u64,
-            "gateway_moves": moves,
+            "gateway_moves": reroutes,
             "leader": format!("n{leader_now}"),
         });
         self.context.print_json(json);

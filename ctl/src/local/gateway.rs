@@ -34,7 +34,7 @@ impl LocalGateway {
     }
 
     /// Returns the number of reroutes, that is, how often a client lost its upstream connection.
-    pub fn move_count(&self) -> usize {
+    pub fn reroute_count(&self) -> usize {
         self.count("paxos_gateway_moves_total")
     }
 

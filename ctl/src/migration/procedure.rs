@@ -26,7 +26,7 @@ const BLOCKING_SETTING: &str = "min-replicas-to-write";
 const LAG_SETTING: &str = "min-replicas-max-lag";
 const BLOCKING_VALUE: &str = "99";
 
-struct Move<'a> {
+struct Migration<'a> {
     plan: &'a Plan,
     operator: &'a dyn Operator,
     copier: Copier<'a>,
@@ -47,7 +47,7 @@ pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
     let conditions = Conditions::note(plan, copier.sides()).await?;
     conditions.check(copier.sides()).await?;
     let has_other_databases = !omissions::other_databases(plan, &mut copier).await?.is_empty();
-    let mut it = Move {
+    let mut it = Migration {
         plan,
         operator,
         conditions,
@@ -74,7 +74,7 @@ pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
     Ok(Summary { libraries: it.functions.copied_count(), ..it.summary })
 }
 
-impl Move<'_> {
+impl Migration<'_> {
     async fn follow_and_switch(&mut self) -> Result<()> {
         let source = &mut self.copier.sides().source;
         self.feed = Some(Feed::open(source).await?);

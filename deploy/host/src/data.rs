@@ -213,7 +213,7 @@ pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
     let data = &site.data;
     let aside_dir =
         format!("{SET_ASIDE_PREFIX}{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
-    let move_away = |name: &str| {
+    let move_aside = |name: &str| {
         fs::rename(data.join(name), data.join(&aside_dir).join(name))
             .cannot(data.doing("move", name))
     };
@@ -230,12 +230,12 @@ pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
             if layout::is_of_restore(name) || [RECOVERY, "admin.sock"].contains(&name.as_str()) {
                 data.remove(name)?;
             } else if layout::is_data(name) || name.starts_with(layout::BACKUP_PREFIX) {
-                move_away(name)?;
+                move_aside(name)?;
             }
         }
         // Move the identity last, so that an interrupted run can be resumed.
         if data.has(IDENTITY) {
-            move_away(IDENTITY)?;
+            move_aside(IDENTITY)?;
         }
         data.sync(&aside_dir)?;
         data.sync("")

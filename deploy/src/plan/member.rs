@@ -20,8 +20,8 @@ use hosts::Host;
 use serde::Serialize;
 
 use super::preconditions::{
-    OTHER_DIR_HINT, TRY_LATER, free_id, move_data_away, repair_of_empty_disk, separate_machines,
-    unknown_files, usable_dirs,
+    OTHER_DIR_HINT, TRY_LATER, free_id, move_data_away_hint, repair_of_empty_disk,
+    separate_machines, unknown_files, usable_dirs,
 };
 use super::up::{Cluster, host_plan, needs_inventory_copy};
 use super::{
@@ -397,7 +397,7 @@ impl<'a> MembershipPlanner<'a> {
                         previous.name
                     ),
                     None if is_ours && self.live.removed.contains(&identity.id) => {
-                        move_data_away(host)
+                        move_data_away_hint(host)
                     }
                     None => OTHER_DIR_HINT.to_owned(),
                 };
@@ -412,7 +412,7 @@ impl<'a> MembershipPlanner<'a> {
                 OTHER_DIR_HINT.to_owned(),
             ),
             (Data::Blank | Data::Identity(_), _) => return Ok(()),
-            (Data::Unread { files }, _) => (unknown_files(*files, host), move_data_away(host)),
+            (Data::Unread { files }, _) => (unknown_files(*files, host), move_data_away_hint(host)),
             (Data::NotNow { why }, _) => (why.clone(), TRY_LATER.to_owned()),
             (Data::Broken { output }, _) => (output.clone(), OTHER_DIR_HINT.to_owned()),
         };

@@ -138,7 +138,9 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
                      run this command again later"
                 ),
             ),
-            Some(Data::Unread { files }) => (unknown_files(*files, host), move_data_away(host)),
+            Some(Data::Unread { files }) => {
+                (unknown_files(*files, host), move_data_away_hint(host))
+            }
             Some(Data::Broken { output }) => (
                 output.clone(),
                 format!(
@@ -173,7 +175,7 @@ pub(super) const OTHER_DIR_HINT: &str =
     "choose a different data_dir for this node in the inventory";
 
 /// The hint for files that no node needs. Never use it for a member's data.
-pub(super) fn move_data_away(host: &Host) -> String {
+pub(super) fn move_data_away_hint(host: &Host) -> String {
     format!(
         "if this data is not needed, move it away with {}, then run the command again",
         set_aside_command(host)

@@ -8,7 +8,7 @@ use api::start_error::Reason;
 use hosts::{Host, Inventory};
 
 use super::installed::check_installed;
-use super::preconditions::{is_prepared, move_data_away, unknown_files};
+use super::preconditions::{is_prepared, move_data_away_hint, unknown_files};
 use super::replaced_data::{self, Source};
 use super::up::{Cluster, host_plan, up};
 use super::{Activation, DesiredState, Plan, Quorum, Step, lost_cluster, stop};
@@ -230,7 +230,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
         let (unreadable, remedy) = match &found.data {
             Data::Blank if found.start_error_reason() == Some(Reason::Corrupt) => (
                 "the data directory has a journal, but no identity file".to_owned(),
-                move_data_away(host),
+                move_data_away_hint(host),
             ),
             Data::Blank => continue,
             Data::Identity(identity) => {
@@ -259,7 +259,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
                 holders.push(host);
                 continue;
             }
-            Data::Unread { files } => (unknown_files(*files, host), move_data_away(host)),
+            Data::Unread { files } => (unknown_files(*files, host), move_data_away_hint(host)),
             Data::NotNow { why } => (why.clone(), IF_LOST.to_owned()),
             Data::Broken { output } => (output.clone(), IF_LOST.to_owned()),
         };

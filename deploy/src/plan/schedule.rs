@@ -80,7 +80,7 @@ impl Plan {
     fn awaits_health(&self) -> bool {
         let needs_wait = |host: &HostPlan| {
             host.steps.iter().any(|step| matches!(step, Step::Start | Step::Confirm))
-                || host.moves_now()
+                || host.changes_addresses_now()
         };
         self.change.is_none() && self.goal != Goal::Launched && self.hosts.iter().any(needs_wait)
     }

@@ -149,14 +149,14 @@ impl Plan {
             return format!("Plan: {} to reboot.{quorum}", count("host", &HostPlan::reboots));
         }
         let has_sign = |sign| move |host: &HostPlan| !host.steps.is_empty() && host.sign() == sign;
-        let moves_leader =
+        let transfers_leadership =
             |host: &HostPlan| host.is_leader && host.restarts() && self.hosts.len() > 1;
         format!(
             "Plan: {} to update, {} to add, {} to restart, {}.{quorum}",
             count("host", &has_sign(Sign::Update)),
             count("host", &has_sign(Sign::Add)),
             count("node", &HostPlan::restarts),
-            count("leadership transfer", &moves_leader),
+            count("leadership transfer", &transfers_leadership),
         )
     }
 }

@@ -35,7 +35,7 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
     let mut above = path.ancestors().filter_map(Path::to_str);
     let safe_place = above.find(|above| *above == place).unwrap_or("FOLDER");
     let as_root = |command: String| message!("run `{command}` as root on the host");
-    let or_move = ", or choose another directory in the inventory";
+    let or_relocate = ", or choose another directory in the inventory";
     let (cause, remedy) = match problem.cause {
         Cause::Unmounted => (
             format!(
@@ -58,14 +58,14 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
             ),
             as_root(format!("mount -o remount,exec {safe_place}"))
                 .and(" and remove `noexec` from /etc/fstab")
-                .and(or_move),
+                .and(or_relocate),
         ),
         Cause::Open => (
             format!(
                 "accounts other than root can write to {place}, so they could replace the files in \
                  {directory}"
             ),
-            as_root(format!("chmod go-w {safe_place}")).and(or_move),
+            as_root(format!("chmod go-w {safe_place}")).and(or_relocate),
         ),
         Cause::Foreign => (
             format!(
@@ -75,7 +75,7 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
             message!(
                 "check its files, then ",
                 as_root(format!("chown -h root: {safe_place}")),
-                or_move
+                or_relocate
             ),
         ),
         Cause::Closed => (
@@ -83,7 +83,7 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
                 "the account {NODE_ACCOUNT} has no permission to enter {place}, so it cannot use \
                  {directory}"
             ),
-            as_root(format!("chmod o+x {safe_place}")).and(or_move),
+            as_root(format!("chmod o+x {safe_place}")).and(or_relocate),
         ),
         Cause::DataOfOtherAccount => (
             format!("{directory} is in use, but is not owned by the account {NODE_ACCOUNT}"),
@@ -96,7 +96,8 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
         Cause::NotOfLogin => (
             format!("{directory} is not owned by the ssh user, and that user is not using sudo"),
             message!(
-                "log in as its owner or as root, or enable `ssh.sudo` in the inventory{or_move}"
+                "log in as its owner or as root, or enable `ssh.sudo` in the \
+                 inventory{or_relocate}"
             ),
         ),
         Cause::Unwritable => (
@@ -104,7 +105,7 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
             message!("fix its permissions, or prepare the host with ", Verb::Bootstrap.on(name)),
         ),
         Cause::NotADirectory => {
-            (format!("{place} is a file or a broken symlink"), message!("remove it{or_move}"))
+            (format!("{place} is a file or a broken symlink"), message!("remove it{or_relocate}"))
         }
         Cause::NoSpace => (
             format!("cannot write to {place} (No space left on device)"),

@@ -102,12 +102,12 @@ pub(crate) fn write_inventory(lab: &Lab) -> Result<(), LabError> {
 fn in_network(text: &str, index: u8) -> String {
     const LABS: &str = "\"10.231.";
     let mut parts = text.split(LABS);
-    let mut moved = parts.next().unwrap_or_default().to_owned();
+    let mut updated = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let rest = part.trim_start_matches(|digit: char| digit.is_ascii_digit());
-        let _ = write!(moved, "{LABS}{index}{rest}");
+        let _ = write!(updated, "{LABS}{index}{rest}");
     }
-    moved
+    updated
 }
 
 fn head_of_inventory(lab: &Lab) -> String {

@@ -6,7 +6,7 @@ table! {
     SERVING_NODES = gauge("paxos_gateway_serving_nodes",
         "Number of node addresses that respond to the gateway and can serve requests.");
     CLIENTS = gauge("paxos_gateway_clients", "Connected clients.");
-    MOVING_CLIENTS = gauge("paxos_gateway_moving_clients", "Clients waiting to be rerouted to another node.");
+    REROUTING_CLIENTS = gauge("paxos_gateway_moving_clients", "Clients waiting to be rerouted to another node.");
     MEMORY = gauge("paxos_gateway_memory_bytes", "Memory used for client commands and replies.");
     MEMORY_LIMIT = gauge("paxos_gateway_memory_limit_bytes", "The value of the --memory option.");
     COMMANDS = counter("paxos_gateway_commands_total", "Commands that received a reply.");
@@ -15,7 +15,7 @@ table! {
     SHARED_UPSTREAMS = gauge("paxos_gateway_shared_links", "Upstream connections that are shared between clients.");
     LEFT_IN_DOUBT = counter("paxos_gateway_left_in_doubt_total",
         "Clients that stopped waiting for a write that was, or may have been, executed.");
-    MOVES = counter("paxos_gateway_moves_total", "Number of times a client lost its upstream connection to a node.");
+    REROUTES = counter("paxos_gateway_moves_total", "Number of times a client lost its upstream connection to a node.");
     SETTLED = counter("paxos_gateway_settled_total",
         "Chunks whose upstream connection broke, by outcome: executed or void.").by(&["outcome"]);
     CLOSED_CLIENTS = counter("paxos_gateway_closed_clients_total",

@@ -61,7 +61,7 @@ impl Metrics {
         for (metric, value) in [
             (table::SERVING_NODES, nodes.len()),
             (table::CLIENTS, stats.client_count),
-            (table::MOVING_CLIENTS, stats.moving_count),
+            (table::REROUTING_CLIENTS, stats.rerouting_count),
             (table::SHARED_UPSTREAMS, stats.shared_upstream_count),
             (table::MEMORY, stats.memory_bytes),
         ] {
@@ -83,8 +83,8 @@ impl Metrics {
         *self.latest.lock().expect("no holder of this lock panics") = health;
     }
 
-    pub(crate) fn count_move(&self) {
-        self.exposition.counter(&table::MOVES).inc();
+    pub(crate) fn count_reroute(&self) {
+        self.exposition.counter(&table::REROUTES).inc();
     }
 
     pub(crate) fn count_left_in_doubt(&self) {

@@ -54,7 +54,7 @@ struct Node {
 #[derive(Default)]
 struct Summary {
     age_ticks: u64,
-    move_count: u64,
+    reroute_count: u64,
     settled_count: u64,
     doubt_count: u64,
     last_upstream_error: Option<String>,
@@ -128,8 +128,8 @@ impl Report {
                 );
             }
             Event::UpstreamLost => {
-                self.metrics.count_move();
-                self.summary.get_or_insert_default().move_count += 1;
+                self.metrics.count_reroute();
+                self.summary.get_or_insert_default().reroute_count += 1;
             }
             Event::Settled { was_executed } => {
                 self.metrics.count_settled(was_executed);
@@ -248,9 +248,9 @@ impl Report {
 
     fn log_summary(&mut self) {
         let Some(summary) = self.summary.take() else { return };
-        if summary.move_count > 0 {
+        if summary.reroute_count > 0 {
             info!(
-                moves = summary.move_count,
+                moves = summary.reroute_count,
                 settled_writes = summary.settled_count,
                 last_error = summary.last_upstream_error,
                 "clients lost their upstream connections; rerouting them to a serving node"

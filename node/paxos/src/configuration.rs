@@ -197,7 +197,7 @@ pub enum ChangeRejection {
     #[error("these settings are already in effect")]
     NothingToChange,
     #[error("{0} already has these addresses")]
-    NothingToMove(NodeId),
+    AddressesUnchanged(NodeId),
     #[error(
         "store version {in_effect} is in effect and cannot be lowered to {asked}: the older \
          version could not apply the newer log entries"
@@ -338,7 +338,7 @@ impl Configuration {
             ..member.clone()
         };
         if moved == *member {
-            return Err(ChangeRejection::NothingToMove(node));
+            return Err(ChangeRejection::AddressesUnchanged(node));
         }
         self.check_untaken(node, &moved, None)?;
         self.members.insert(node, moved);
@@ -419,7 +419,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_moves_and_stays_what_it_is() {
+    fn changing_addresses_preserves_member_identity_and_role() {
         let addresses = |host: &str| Addresses {
             peer: format!("{host}:7380"),
             client: format!("{host}:7379"),
@@ -440,7 +440,10 @@ mod tests {
         assert_eq!((&*moved.name, moved.incarnation, moved.role), ("n1", 7, Role::Voter));
         assert_eq!(next.members[&NodeId(2)], known.members[&NodeId(2)]);
 
-        assert_eq!(next.changed(&moves(1, "a")), Err(ChangeRejection::NothingToMove(NodeId(1))));
+        assert_eq!(
+            next.changed(&moves(1, "a")),
+            Err(ChangeRejection::AddressesUnchanged(NodeId(1)))
+        );
         assert_eq!(next.changed(&moves(3, "b")), Err(ChangeRejection::NotAMember(NodeId(3))));
         let taken = next.changed(&moves(2, "a")).expect_err("the address of n1");
         assert!(taken.to_string().starts_with("n2 and n1 would both have the peer address a:7380"));

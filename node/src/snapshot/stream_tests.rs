@@ -295,7 +295,7 @@ fn a_stream_goes_on_where_it_was() {
 /// The sender fails halfway through the file. Another peer has an identical file, and must send
 /// only the second half.
 #[test]
-fn a_stream_moves_to_a_peer_with_the_same_file() {
+fn transfer_switches_to_a_peer_with_the_same_file() {
     let mut world = World::new(100_000, 4_000_000);
     let name = "snapshot-00000000000000000050";
     let copy = world.machines[&A].disk.contents(name);

@@ -5,7 +5,7 @@ use store::resp::gateway::{Frame, Request, UpstreamKind};
 use super::chunks::linked;
 use super::chunks::upstream::{SESSION, chunk, settle};
 use super::cluster::{Cluster, as_text};
-use super::moves::rig::{Rig, Way};
+use super::reroutes::rig::{Rig, Way};
 use super::upstreams::{Upstream, parse};
 use super::users::{ALL, with_user};
 use super::waiting::{blocked, tell};

@@ -7,7 +7,7 @@ use node::data::{Data, Hold, Job};
 
 use super::chunks::upstream::settle;
 use super::cluster::Cluster;
-use super::moves::rig::Rig;
+use super::reroutes::rig::Rig;
 use super::upstreams::Upstream;
 use super::waiting::tell;
 

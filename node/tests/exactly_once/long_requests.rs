@@ -4,7 +4,7 @@
 use config::Behaviour;
 
 use super::cluster::Cluster;
-use super::moves::rig::{Rig, Way};
+use super::reroutes::rig::{Rig, Way};
 use super::waiting::tell;
 
 /// A script that counts its calls and then loops for the number of iterations in its argument.

@@ -4,7 +4,7 @@
 use config::Behaviour;
 use store::commands::shareable_names;
 
-use super::moves::rig::{Rig, Way};
+use super::reroutes::rig::{Rig, Way};
 
 /// A script that needs more steps than it gets on its first attempt in the log.
 pub(super) const LONG: &str = "EVAL for\ti=1,1e6\tdo\tend\treturn(redis.call('INCR','n')) 0";

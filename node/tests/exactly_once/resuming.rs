@@ -123,10 +123,10 @@ pub(crate) fn upstream_may_break_after_any_frame_of_a_message() {
     let names = ["news", "ne* *s n*", ""];
     for count in 1..=8 {
         let mut staying = Subscriber::new(&mut cluster, 0, names);
-        let mut moving = Subscriber::new(&mut cluster, 0, names);
+        let mut rerouted = Subscriber::new(&mut cluster, 0, names);
         tell(&mut cluster, leader, "MULTI; PUBLISH news 1; PUBLISH x 2; PUBLISH news 3; EXEC");
-        let before = moving.read_at_most(&mut cluster, count);
-        let after = moving.resume(&mut cluster, 1);
+        let before = rerouted.read_at_most(&mut cluster, count);
+        let after = rerouted.resume(&mut cluster, 1);
         assert_eq!(format!("{before} {after}"), staying.read(&mut cluster) + " End");
     }
 }

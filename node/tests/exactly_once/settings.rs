@@ -3,7 +3,7 @@
 
 use store::UserChange;
 
-use super::moves::rig::{ADDRESS, Rig, Way};
+use super::reroutes::rig::{ADDRESS, Rig, Way};
 use super::users::{ALL, addition, change, password, with_user};
 
 /// Each case has commands, the `CLIENT INFO` field they produce, and whether restoring it on a new
@@ -36,7 +36,7 @@ fn rig_with_user(rules: &str) -> Rig {
 }
 
 #[track_caller]
-fn assert_shown_before_and_after_a_move(rig: &mut Rig, field: &str) {
+fn assert_shown_before_and_after_a_reroute(rig: &mut Rig, field: &str) {
     let before = rig.ask("CLIENT INFO");
     rig.break_after(Way::ToNode, 0);
     for info in [before, rig.ask("CLIENT INFO")] {
@@ -46,7 +46,7 @@ fn assert_shown_before_and_after_a_move(rig: &mut Rig, field: &str) {
 
 #[test]
 #[ignore = "slow"]
-pub(crate) fn loss_of_a_right_has_the_same_result_with_a_move() {
+pub(crate) fn losing_a_permission_has_the_same_result_after_a_reroute() {
     for (commands, field, needs_right) in SETTINGS {
         let mut rig = rig_with_user(ALL);
         assert_eq!(rig.ask(&login()), "+OK");
@@ -55,20 +55,20 @@ pub(crate) fn loss_of_a_right_has_the_same_result_with_a_move() {
         rig.replies();
         assert_eq!(rig.is_closed, needs_right, "{commands}");
         if !needs_right {
-            assert_shown_before_and_after_a_move(&mut rig, field);
+            assert_shown_before_and_after_a_reroute(&mut rig, field);
         }
     }
 }
 
 #[test]
 #[ignore = "slow"]
-pub(crate) fn login_without_a_right_has_the_same_result_with_a_move() {
+pub(crate) fn auth_without_a_permission_has_the_same_result_after_a_reroute() {
     for (commands, field, needs_right) in SETTINGS {
         let mut rig = rig_with_user(ONLY_INFO);
         rig.ask(commands);
         let reply = rig.ask(&login());
         assert!(reply.starts_with(if needs_right { "-NOPERM" } else { "+OK" }), "{commands}");
-        assert_shown_before_and_after_a_move(&mut rig, field);
+        assert_shown_before_and_after_a_reroute(&mut rig, field);
     }
 }
 
@@ -77,7 +77,7 @@ fn client_keeps_its_database_if_it_loses_only_other_rights() {
     let mut rig = rig_with_user(ALL);
     rig.ask(&format!("{}; SELECT 1", login()));
     change(&mut rig.cluster, rig.leader, UserChange::SetRules(format!("{ONLY_INFO} +select")));
-    assert_shown_before_and_after_a_move(&mut rig, " db=1 ");
+    assert_shown_before_and_after_a_reroute(&mut rig, " db=1 ");
 }
 
 #[test]
@@ -112,7 +112,7 @@ pub(crate) fn read_before_hello_3_is_tracked_beside_a_neighbour() {
 }
 
 #[test]
-pub(crate) fn move_before_hello_3_invalidates_all_keys_behind_it() {
+pub(crate) fn reroute_before_hello_3_invalidates_all_keys_after_the_hello() {
     for (commands, is_invalidated) in [
         ("HELLO 3", true),
         ("CLIENT TRACKING OFF; CLIENT TRACKING ON; HELLO 3", false),
@@ -152,7 +152,7 @@ fn operator_finds_a_client_by_its_address() {
     assert!(rig.tell("CLIENT LIST").contains(&field));
     // The rig only counts the killed clients.
     assert_eq!(rig.tell(&format!("CLIENT KILL ADDR {ADDRESS}")), ":1");
-    assert_shown_before_and_after_a_move(&mut rig, &field);
+    assert_shown_before_and_after_a_reroute(&mut rig, &field);
 }
 
 #[test]

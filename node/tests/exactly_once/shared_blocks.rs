@@ -4,8 +4,8 @@
 use config::Behaviour;
 
 use super::cluster::as_text;
-use super::moves::rig::{Rig, Way};
 use super::neighbours::{LONG, few_steps, sharing};
+use super::reroutes::rig::{Rig, Way};
 use super::users::{ALL, addition, change, password};
 
 const POP: &str = "BLPOP q 0";

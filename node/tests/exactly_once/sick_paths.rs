@@ -1,7 +1,7 @@
 //! Tests in which the network path from a gateway to a node drops packets, or the gateway itself
 //! stalls.
 
-use super::moves::rig::Rig;
+use super::reroutes::rig::Rig;
 
 /// Makes the paths to the given nodes lose one heartbeat per second.
 fn lose_heartbeats(rig: &mut Rig, places: &[usize], seconds: usize) {

@@ -214,7 +214,7 @@ pub(crate) fn isolated_node_closes_its_upstreams_without_an_error() {
 }
 
 #[test]
-pub(crate) fn client_that_is_closed_on_purpose_is_told_not_to_move() {
+pub(crate) fn deliberately_closed_client_is_not_rerouted() {
     let (mut cluster, leader, follower) = with_user(ALL);
     let upstream = Upstream::log_in(&mut cluster, follower);
     cluster.send(follower, upstream.id, "GET k");

@@ -55,7 +55,7 @@ fn waiting_costs_no_log_entry_and_a_push_wakes_only_the_oldest_client() {
 }
 
 #[test]
-fn read_behind_a_move_that_another_node_has_caused_follows_the_pop_of_the_moved_element() {
+fn read_after_a_remotely_triggered_blmove_sees_the_moved_element_popped() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let mover = blocked(&mut cluster, leader, "BLMOVE from to LEFT LEFT 0");
     blocked(&mut cluster, leader, "BLPOP to 0");

@@ -180,7 +180,7 @@ impl Simulation {
         self.gateways.hosts.iter().all(|Host { gateway, .. }| {
             let serving = gateway.conditions().filter(|(_, condition)| condition.serves());
             serving.count() == self.checker.configuration().members.len()
-                && gateway.stats().moving_count == 0
+                && gateway.stats().rerouting_count == 0
         })
     }
 

@@ -309,12 +309,12 @@ fn mutants_of_waiters_and_subscribers_are_detected() {
 #[cfg(debug_assertions)]
 #[test]
 #[ignore = "slow"]
-fn every_mutant_of_moves_is_detected() {
+fn every_mutant_of_rerouting_is_detected() {
     use gateway_core::Rule::*;
     for (rule, harm) in [
         (ChunkIsSettledBeforeItIsRepeated, "doubled"),
-        (MoveBreaksWatch, "not linearizable"),
-        (MoveInvalidatesCache, "a feed client did not catch up"),
+        (RerouteBreaksWatch, "not linearizable"),
+        (RerouteInvalidatesCache, "a feed client did not catch up"),
         (BlockedCommandKeepsItsIds, "a reader did not get the next entry"),
         (ResumptionSkipsSeenFrames, "a gap or a duplicate"),
     ] {

@@ -54,7 +54,7 @@ impl Simulation {
 
     pub(super) fn ask_leader(&mut self, key: &Bytes, action: Action) {
         if let Some((leader, _)) = self.leaders().first().copied() {
-            self.move_to(0, Server::Node(leader));
+            self.set_server(0, Server::Node(leader));
         }
         let bytes = self.clients.ask_for(0, self.time_us, key, action);
         self.send(0, bytes);
@@ -226,7 +226,7 @@ impl Simulation {
             && self.chance.one_in(3)
         {
             let server = self.draw_server();
-            self.move_to(client, server);
+            self.set_server(client, server);
         }
         let delay_us = self.chance.between(1, 2 * self.plan.think_us);
         self.after(delay_us, Event::Act { client });
@@ -236,14 +236,14 @@ impl Simulation {
     /// delay, the client sends its next requests there.
     fn turn_to(&mut self, client: usize, node: Option<NodeId>) {
         let server = node.map_or_else(|| self.draw_server(), Server::Node);
-        self.move_to(client, server);
+        self.set_server(client, server);
         // Back off briefly. Otherwise the client would retry in a tight loop while there is no
         // leader.
         let delay_us = self.chance.between(MS, 20 * MS);
         self.after(delay_us, Event::Act { client });
     }
 
-    fn move_to(&mut self, client: usize, server: Server) {
+    fn set_server(&mut self, client: usize, server: Server) {
         if self.clients.all[client].server != server {
             self.client_hangs_up(client);
             self.clients.forget_connection(client);

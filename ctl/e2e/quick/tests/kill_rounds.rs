@@ -159,7 +159,7 @@ async fn without_a_quorum_nothing_is_acknowledged() {
 
 /// Status fields that change even in an idle cluster, or that only the HTTP endpoint fills in. They
 /// are ignored when comparing statuses.
-const MOVES: [&str; 14] = [
+const VOLATILE_FIELDS: [&str; 14] = [
     "age_ms",
     "disk_free_bytes",
     "events",
@@ -183,8 +183,12 @@ async fn all_doors_say_the_same(cluster: &TestCluster) {
         let ask = |args: [&str; 2]| ask_node(node, args).unwrap();
         let status = |args| {
             let mut status: Map<String, Value> = serde_json::from_str(&ask(args)).unwrap();
-            let moving = MOVES.map(|word| status.remove(word).is_some());
-            assert_eq!(moving, [true; MOVES.len()], "{args:?} is missing some of {MOVES:?}");
+            let removed = VOLATILE_FIELDS.map(|word| status.remove(word).is_some());
+            assert_eq!(
+                removed,
+                [true; VOLATILE_FIELDS.len()],
+                "{args:?} is missing some of {VOLATILE_FIELDS:?}"
+            );
             status
         };
         // HTTP responses may be up to 100 ms old, so retry until both statuses match.

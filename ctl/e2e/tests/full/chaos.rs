@@ -53,11 +53,11 @@ async fn leader_with_a_slow_disk_is_replaced_for_good_pitfall_44() {
     let began = Instant::now();
     slow_down(&mut cluster, slow).await;
     cluster.wait_for_leader(SOON, |id| id != slow).await.unwrap();
-    let moved = began.elapsed();
+    let replaced_after = began.elapsed();
     wait_for_writes(&load, 100).await;
     let gap = load.stats().longest_gap();
     show(&format!(
-        "fsyncs of {SLOWER_MS} ms: leader replaced within {moved:?}, no write for {gap:?}"
+        "fsyncs of {SLOWER_MS} ms: leader replaced within {replaced_after:?}, no write for {gap:?}"
     ));
 
     let reigns_of_slow = reigns(&mut cluster, slow);

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::lab_site::{Site, TABLE};
 use crate::make_target::free_base_port;
-use crate::moving::servers::{INSTALLED, Redis};
+use crate::migration::servers::{INSTALLED, Redis};
 use e2e::binaries::{host_binary, node_binary, paxosctl_binary};
 use test_support::wait::blocking::eventually;
 use tmux::Tmux;

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn list_stays_with_its_cluster_after_a_restore_or_a_move() {
+    fn target_list_is_recognized_after_a_restore_or_an_address_change() {
         let (directory, first) = (tempfile::tempdir().unwrap(), owner(Some("aa"), "a:1"));
         let files = [monitor::targets_file("demo", &first.hosts), first.uuid_file().unwrap()];
         monitor::write(directory.path(), &files).unwrap();

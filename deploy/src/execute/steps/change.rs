@@ -103,11 +103,11 @@ pub(crate) async fn change_addresses(
     plan: &HostPlan,
     now: &Addresses,
 ) -> Result<()> {
-    if !plan.moves_now() {
+    if !plan.changes_addresses_now() {
         return Ok(());
     }
     let mut new_peer_addresses = BTreeMap::new();
-    for host in run.plan.hosts.iter().filter(|host| host.moves_now()) {
+    for host in run.plan.hosts.iter().filter(|host| host.changes_addresses_now()) {
         if let Some((until_restart, _)) = host.new_addresses() {
             new_peer_addresses.insert(host.id, until_restart.peer.clone());
         }
@@ -177,7 +177,9 @@ async fn transfer_leadership_from(run: &Run<'_>, id: u32, name: &str) -> Result<
         return Ok(());
     }
     match admin::transfer_leadership(run.fleet, None, Some(id)).await {
-        Ok(moved) => run.progress.step(name, format!("transferred leadership to {}", moved.to)),
+        Ok(transfer) => {
+            run.progress.step(name, format!("transferred leadership to {}", transfer.to))
+        }
         Err(error) if error.kind == Kind::Guard => {
             run.progress.step(name, format!("remains the leader until it is removed: {error}"));
         }

@@ -63,9 +63,12 @@ fn is_lost(status: &NodeStatus, newest: u32) -> bool {
     (status.leader.is_none() || status.alone.is_some()) && status.configuration.number < newest
 }
 
-/// Sends each running node the new peer addresses of the others, until a leader is elected. `moved`
-/// maps node ids to those addresses.
-pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, String>) -> Result<()> {
+/// Sends each running node the new peer addresses of the others, until a leader is elected.
+/// `new_addresses` maps node ids to those addresses.
+pub(super) async fn announce_addresses(
+    run: &Run<'_>,
+    new_addresses: &BTreeMap<u32, String>,
+) -> Result<()> {
     let poll = cluster_state::poll(run.healthy_within);
     let mut told_ids = BTreeSet::new();
     loop {
@@ -80,7 +83,7 @@ pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, Stri
                 continue;
             }
             let its_members = admin::members(member).await?.members;
-            for (id, address) in moved.iter().filter(|(id, _)| **id != own_id) {
+            for (id, address) in new_addresses.iter().filter(|(id, _)| **id != own_id) {
                 let Some(peer) = its_members.iter().find(|peer| peer.id == *id) else { continue };
                 let text = match introduce(member, peer, address).await? {
                     Ok(()) => format!("now knows the new address of {}: {address}", peer.name),

@@ -154,8 +154,8 @@ fn without_memory(plan: &HostPlan, status: &NodeStatus) -> Error {
 /// Restores a node's previous addresses in the log after a failed deployment.
 async fn restore_addresses(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     let Some((previous, _)) = plan.new_addresses() else { return Ok(()) };
-    let moved = BTreeMap::from([(plan.id, previous.peer.clone())]);
-    connect_members::announce_addresses(run, &moved).await?;
+    let addresses = BTreeMap::from([(plan.id, previous.peer.clone())]);
+    connect_members::announce_addresses(run, &addresses).await?;
     change::set_addresses(run, plan, previous).await
 }
 

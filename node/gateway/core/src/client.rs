@@ -153,7 +153,7 @@ impl Client {
     }
 
     pub(crate) fn leave_lost_node(&mut self, shared: &mut Shared) {
-        let is_urgent = self.is_urgent() && self.state.can_move();
+        let is_urgent = self.is_urgent() && self.state.can_reroute();
         let Some(upstream) = &self.upstream else { return };
         // Keep a connection that is still delivering a chunk's replies, even if its node is
         // shutting down. The replies may be too large for the other nodes to cache.
@@ -220,7 +220,9 @@ impl Client {
                 && !self.is_searching()
                 && self.chunk.is_none()
                 && !self.is_sharing();
-            if !(upstream.has_better_node(&shared.nodes) && is_at_rest && self.state.moves_freely())
+            if !(upstream.has_better_node(&shared.nodes)
+                && is_at_rest
+                && self.state.reroutes_transparently())
             {
                 return;
             }
@@ -399,8 +401,8 @@ impl Client {
         self.search.note_broken_upstream(node, &shared.nodes);
         self.chunk = rule!(ChunkIsSettledBeforeItIsRepeated, self.chunk.take());
         shared.sockets.send(self.socket, self.state.invalidate_cache());
-        if !self.state.can_move() && self.phase < Phase::Leaving {
-            shared.sockets.report(Event::ClientClosed(Reason::CannotMove));
+        if !self.state.can_reroute() && self.phase < Phase::Leaving {
+            shared.sockets.report(Event::ClientClosed(Reason::CannotReroute));
             self.leave(shared);
         }
     }
@@ -487,7 +489,7 @@ impl Client {
         // other nodes to cache.
         rule!(WaitingClientLeavesLossyPath, upstream.has_become_lossy(nodes))
             && (self.chunk.is_none() || self.delay() == Some(Delay::Blocked))
-            && self.state.can_move()
+            && self.state.can_reroute()
     }
 
     pub(crate) fn memory_bytes(&self, sockets: &Sockets) -> usize {

@@ -52,7 +52,7 @@ pub enum Reason {
     UnknownOutcome,
     MissedMessages,
     NoService,
-    CannotMove,
+    CannotReroute,
     Rejected,
     Memory,
     ClusterReplaced,
@@ -88,7 +88,7 @@ impl Reason {
         Reason::UnknownOutcome,
         Reason::MissedMessages,
         Reason::NoService,
-        Reason::CannotMove,
+        Reason::CannotReroute,
         Reason::Rejected,
         Reason::Memory,
         Reason::ClusterReplaced,
@@ -99,7 +99,7 @@ impl Reason {
             Reason::UnknownOutcome => "unknown_outcome",
             Reason::MissedMessages => "missed_messages",
             Reason::NoService => "no_service",
-            Reason::CannotMove => "cannot_move",
+            Reason::CannotReroute => "cannot_move",
             Reason::Rejected => "refused",
             Reason::Memory => "memory",
             Reason::ClusterReplaced => "cluster_replaced",
@@ -113,7 +113,7 @@ impl fmt::Display for Reason {
             Reason::UnknownOutcome => "no node could determine the outcome of its write",
             Reason::MissedMessages => "no node still has the Pub/Sub messages that it missed",
             Reason::NoService => "no node served it in time",
-            Reason::CannotMove => {
+            Reason::CannotReroute => {
                 "connections that use MONITOR, CLIENT REPLY or REDIRECT cannot be rerouted"
             }
             Reason::Rejected => "a node rejected its connection, credentials or settings",

@@ -35,7 +35,7 @@ pub struct Settings {
 pub struct Stats {
     pub client_count: usize,
     /// Number of clients that are waiting to be rerouted.
-    pub moving_count: usize,
+    pub rerouting_count: usize,
     pub memory_bytes: usize,
     /// Number of commands that received a reply since startup.
     pub reply_count: u64,
@@ -296,7 +296,7 @@ impl Gateway {
     pub fn stats(&self) -> Stats {
         Stats {
             client_count: self.clients.iter().len(),
-            moving_count: self.clients.iter().filter(|client| client.is_searching()).count(),
+            rerouting_count: self.clients.iter().filter(|client| client.is_searching()).count(),
             memory_bytes: self.memory_bytes(),
             shared_count: self.shared.shared_count,
             shared_upstream_count: self.shared_upstreams.count(),

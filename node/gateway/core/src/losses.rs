@@ -45,7 +45,7 @@ impl Losses {
     /// Reevaluates whether the path is lossy, and returns true if that changed. `best_count` is the
     /// lowest [`Losses::count`] of all paths.
     pub(crate) fn judge(&mut self, best_count: usize, tick: u64) -> bool {
-        let best_count = rule!(LossOnAllPathsMovesNobody, best_count);
+        let best_count = rule!(LossOnAllPathsCausesNoReroute, best_count);
         let was_lossy = self.is_lossy;
         self.is_lossy = if was_lossy {
             self.count() > 2 * best_count

@@ -341,7 +341,7 @@ impl State {
     pub(crate) fn invalidate_cache(&mut self) -> &'static [u8] {
         let is_needed =
             rule!(InvalidationWaitsForResp3, self.is_tracking(), instead_of = self.has_cache());
-        self.owes_invalidation = rule!(MoveInvalidatesCache, is_needed);
+        self.owes_invalidation = rule!(RerouteInvalidatesCache, is_needed);
         self.take_invalidation().unwrap_or_default()
     }
 
@@ -366,18 +366,18 @@ impl State {
         self.has_redirect || self.names[0].contains(INVALIDATIONS)
     }
 
-    pub(crate) fn can_move(&self) -> bool {
+    pub(crate) fn can_reroute(&self) -> bool {
         let has_no_position = self.is_subscriber() && self.position.is_none();
         let is_unknown = self.is_muted || self.is_uncertain || has_no_position;
         !(self.is_monitor || self.takes_part_in_redirect() || is_unknown)
     }
 
     /// Whether the client can be rerouted without noticing anything but a new `CLIENT ID`.
-    pub(crate) fn moves_freely(&self) -> bool {
+    pub(crate) fn reroutes_transparently(&self) -> bool {
         // The node tracks reads in RESP2 too, because `HELLO 3` may follow.
         let has_keys =
             rule!(TrackingClientUsesItsOwnUpstream, self.is_tracking()) || self.is_watching;
-        self.can_move() && !self.listens() && !has_keys && !self.is_in_transaction()
+        self.can_reroute() && !self.listens() && !has_keys && !self.is_in_transaction()
     }
 
     pub(crate) fn login(&self) -> Option<Command<'_>> {
@@ -399,7 +399,7 @@ impl State {
     /// originally failed. If the new node produces a different outcome, the connection is not used.
     pub(crate) fn repeated(&self) -> impl Iterator<Item = (Command<'_>, bool)> {
         let settings = self.settings.range(Setting::Name..).map(|(_, it)| (it.as_command(), false));
-        let queued_count = rule!(MoveRepeatsQueuedCommands, usize::MAX, instead_of = 1);
+        let queued_count = rule!(RerouteReplaysQueuedCommands, usize::MAX, instead_of = 1);
         let queued = self.transaction.list.iter().take(queued_count);
         let others = self.tracking.list.iter().chain(&self.caching).chain(queued);
         settings.chain(others.map(|it| (it.command.as_command(), it.has_failed)))

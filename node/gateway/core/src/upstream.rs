@@ -86,7 +86,7 @@ impl Upstream {
     /// Sends the commands that restore the client's state on this new connection.
     pub(crate) fn restore(&mut self, state: &State, sockets: &mut Sockets) {
         self.has_state = true;
-        if rule!(MoveBreaksWatch, state.is_watching()) {
+        if rule!(RerouteBreaksWatch, state.is_watching()) {
             self.ask(&Request::BreakWatch, None, sockets);
         }
         for (command, has_failed) in state.repeated() {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use monitoring::metrics::Kind;
-use monitoring::metrics::gateway::{CLIENTS, MOVING_CLIENTS, TABLE};
+use monitoring::metrics::gateway::{CLIENTS, REROUTING_CLIENTS, TABLE};
 
 /// The siblings' contribution to each series.
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl Totals {
     /// Sums the client gauges from the `/metrics` outputs of all siblings.
     pub(super) fn set_gauges<'a>(&mut self, pages: impl Iterator<Item = &'a str>) {
         let samples = Vec::from_iter(pages.flat_map(str::lines).filter_map(sample));
-        for name in [CLIENTS.name, MOVING_CLIENTS.name] {
+        for name in [CLIENTS.name, REROUTING_CLIENTS.name] {
             let matching = samples.iter().filter(|(series, _)| *series == name);
             self.0.insert(name.to_owned(), matching.map(|(_, value)| value).sum());
         }

@@ -27,7 +27,7 @@ impl Client {
     pub(super) fn dismiss_now(&mut self) {
         let rest_bytes = self.replies.frame_rest_bytes;
         let takes_frame = !self.drops_replies && rest_bytes <= DISMISSED_BYTES_MAX;
-        if rule!(DismissedClientDoesNotMove, self.connection.is_upstream()) && takes_frame {
+        if rule!(DismissedClientIsNotRerouted, self.connection.is_upstream()) && takes_frame {
             if self.unread_bytes() > DISMISSED_BYTES_MAX {
                 self.replies.ready.truncate(rest_bytes);
             }

@@ -52,9 +52,9 @@ fn kill_and_quit_close_the_client_but_shutdown_only_closes_the_upstream() {
             .expect("the connection is open");
         assert_eq!(rest(killed).await, "C\0\0\0\0");
         assert_eq!(rest(quitting).await, "R\x04\0\0\0:1\r\nR\x05\0\0\0+OK\r\nC\0\0\0\0");
-        let moving = upstream(alone).await;
+        let rerouted = upstream(alone).await;
         alone.stop();
-        assert_eq!(rest(moving).await, "");
+        assert_eq!(rest(rerouted).await, "");
     });
 }
 

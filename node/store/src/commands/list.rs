@@ -20,18 +20,18 @@ const MOVE: &[Keys] = &[key(1, "RW access delete"), key(2, "RW insert")];
 const POP_ANY: &[Keys] = &[Keys::new(Begin::At(1), Find::Counted, "RW access delete")];
 
 const WAITS: &str = "write blocking @list";
-const WAITS_TO_MOVE: &str = "write denyoom blocking @list";
+const BLOCKING_MOVE: &str = "write denyoom blocking @list";
 const POP_FIRST: &[Keys] = &[keys(1, -2, 1, "RW access delete")];
 const TIMEOUT_LAST: Blocks = Blocks::TimeoutLast(Kind::List);
 
 pub(super) const COMMANDS: &[Spec] = &[
-    write("blmove", 6, WAITS_TO_MOVE, lmove).keys_at(MOVE).blocking(TIMEOUT_LAST),
+    write("blmove", 6, BLOCKING_MOVE, lmove).keys_at(MOVE).blocking(TIMEOUT_LAST),
     write("blmpop", -5, "write blocking movablekeys @list", blmpop)
         .keys_at(&[Keys::new(Begin::At(2), Find::Counted, "RW access delete")])
         .blocking(Blocks::TimeoutFirst(Kind::List)),
     write("blpop", -3, WAITS, blpop).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
     write("brpop", -3, WAITS, brpop).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
-    write("brpoplpush", 4, WAITS_TO_MOVE, rpoplpush).keys_at(MOVE).blocking(TIMEOUT_LAST),
+    write("brpoplpush", 4, BLOCKING_MOVE, rpoplpush).keys_at(MOVE).blocking(TIMEOUT_LAST),
     read("lindex", 3, "readonly @list", lindex).keys_at(READ),
     write("linsert", 5, GROWS, linsert).keys_at(INSERT),
     read("llen", 2, "readonly fast @list", llen).keys_at(&[key(1, "RO")]),

@@ -124,7 +124,7 @@ fn check_both_payloads(pair: &mut Pair, key: &str) {
 
 #[test]
 #[ignore = "needs Redis"]
-fn values_of_all_types_move_in_both_directions() {
+fn values_of_all_types_transfer_in_both_directions() {
     let Some(real) = Real::start() else { return };
     let mut pair = strict_pair(&real);
     for (count, longest) in [(4, 30), (20, 60), (8, 20_000), (2_500, 200)] {
@@ -141,7 +141,7 @@ fn values_of_all_types_move_in_both_directions() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn values_move_between_the_store_and_later_releases() {
+fn values_transfer_between_the_store_and_later_releases() {
     for name in ["redis-8.8", "valkey-9"] {
         let Some(real) = Real::start_named(name) else { continue };
         let mut pair = strict_pair(&real);
@@ -156,7 +156,7 @@ fn values_move_between_the_store_and_later_releases() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn deadlines_of_fields_move_in_both_directions() {
+fn field_deadlines_transfer_in_both_directions() {
     for name in ["redis-8.0", "valkey-9"] {
         let (Some(source), Some(real)) = (Real::start_named(name), Real::start()) else { return };
         let (mut source, mut pair) = (Pair::new(&source, Protocol::Resp2), strict_pair(&real));

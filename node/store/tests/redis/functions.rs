@@ -109,7 +109,7 @@ fn payload(reply: &[u8]) -> Vec<u8> {
 
 #[test]
 #[ignore = "needs Redis"]
-fn payloads_move_between_the_store_and_redis() {
+fn payloads_transfer_between_the_store_and_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
     // Redis compresses the longer library source.
@@ -147,7 +147,7 @@ fn payloads_move_between_the_store_and_redis() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn payloads_move_between_the_store_and_later_releases() {
+fn payloads_transfer_between_the_store_and_later_releases() {
     for name in ["redis-8.8", "valkey-9"] {
         let Some(real) = Real::start_named(name) else { continue };
         let mut pair = Pair::new(&real, Protocol::Resp2);

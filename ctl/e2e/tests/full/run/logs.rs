@@ -5,7 +5,7 @@ use std::process::Command;
 use test_support::wait::blocking::eventually;
 
 use crate::clients::has_redis_cli;
-use crate::moving::servers::Cluster;
+use crate::migration::servers::Cluster;
 
 /// Waits until the log lines that contain `text` account for `count` writes, and returns them.
 fn lines_about(cluster: &Cluster, text: &str, count: u32) -> Vec<String> {

@@ -179,7 +179,7 @@ fn torment(
         }
         let has_recovered = first.is_some() || replicated(fleet).is_some();
         let before = clients.shared.writes_ok();
-        let moves_before = gateway.move_count();
+        let reroutes_before = gateway.reroute_count();
         let (from_ns, previous) = (clients.shared.now_ns(), fleet.leader());
         let (faults, evidence) = match first {
             Some(fault) => (vec![fault], behind_gateway::strike(fleet, fault, gateway, routes)),
@@ -202,7 +202,7 @@ fn torment(
             from_ns as f64 / 1e9,
             seen.join("; "),
             healed.elapsed(),
-            gateway.move_count() - moves_before,
+            gateway.reroute_count() - reroutes_before,
             if is_single { "" } else { ", which clients may notice" }
         ));
         assert!(

@@ -48,7 +48,7 @@ fn cluster_works_on_unusual_hosts() {
     on("n2", "mount -o remount,bind,noexec /opt");
     on("n3", "mkdir -p /var/lib/paxos; mount -t tmpfs -o size=512m,mode=755 disk /var/lib/paxos");
     on("n3", "mkdir -m 700 /var/lib/paxos/lost+found; mount -o remount,ro /var/lib/paxos");
-    on("n2", &format!("ip address add {}/24 dev eth0", moved(&site, "n2", 31)));
+    on("n2", &format!("ip address add {}/24 dev eth0", offset_address(&site, "n2", 31)));
     let twice = renamed(&site, "twice.toml", &[("n1", "n2", 31)]);
     let output = site.ctl(&twice, &["check"]).expect(4);
     let output =
@@ -82,14 +82,18 @@ fn cluster_works_on_unusual_hosts() {
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     let new = [("n1", "n1", 41), ("n2", "n2", 41), ("n3", "n3", 41)];
     for (host, _, offset) in new {
-        let address = moved(&site, host, offset);
+        let address = offset_address(&site, host, offset);
         on(host, &format!("ip address flush dev eth0; ip address add {address}/24 dev eth0"));
     }
     let moved_inventory = renamed(&site, "moved.toml", &new);
     let closed = fs::read_to_string(&moved_inventory).unwrap().replace("\"open\"", "\"auth\"");
     fs::write(&moved_inventory, closed).unwrap();
     let output = site.ctl(&moved_inventory, &["up", "--dry-run"]).expect(0);
-    output.says(&format!("{}:7380 -> {}:7380", site.address("n1"), moved(&site, "n1", 41)));
+    output.says(&format!(
+        "{}:7380 -> {}:7380",
+        site.address("n1"),
+        offset_address(&site, "n1", 41)
+    ));
     site.ctl(&moved_inventory, &["up", "--allow=lockout"]).expect(0);
     site.ctl(&moved_inventory, &["up"]).expect(0).says("No changes");
     let status = site.ctl(&moved_inventory, &HEALTHY).expect(0);
@@ -149,19 +153,19 @@ fn hosts_move_to_ipv6(site: &Site, inventory: &Path, password: &str) {
 }
 
 /// Returns an unused address in the network of the lab: the address of `host` plus `offset`.
-fn moved(site: &Site, host: &str, offset: u8) -> String {
+fn offset_address(site: &Site, host: &str, offset: u8) -> String {
     let [a, b, c, d] = site.lab.address_of(host).unwrap().octets();
     format!("{a}.{b}.{c}.{}", d + offset)
 }
 
 /// Writes a copy of the inventory in which some hosts have new addresses. The change (`host`,
-/// `target`, `offset`) gives `host` an unused address next to `target`: the result of [`moved`]. At
-/// this address, ssh then expects the host key of `target`.
+/// `target`, `offset`) gives `host` an unused address next to `target`: the result of
+/// [`offset_address`]. At this address, ssh then expects the host key of `target`.
 fn renamed(site: &Site, name: &str, changes: &[(&str, &str, u8)]) -> PathBuf {
     let mut text = fs::read_to_string(site.open_inventory()).unwrap();
     let known_hosts = site.lab.known_hosts();
     for (host, target, offset) in changes {
-        let new = moved(site, target, *offset);
+        let new = offset_address(site, target, *offset);
         let known = fs::read_to_string(&known_hosts).unwrap();
         let old = format!("{} ", site.address(target));
         let key = known.lines().find_map(|line| line.strip_prefix(&old)).unwrap();

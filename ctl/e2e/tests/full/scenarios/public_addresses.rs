@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::ssh_logins::with_home;
 use crate::lab_site::{CommandOutput, HEALTHY, Site};
 use crate::make_target::free_base_port;
-use crate::moving::servers::{INSTALLED, Redis};
+use crate::migration::servers::{INSTALLED, Redis};
 use crate::skipped;
 use test_support::wait::blocking::eventually;
 

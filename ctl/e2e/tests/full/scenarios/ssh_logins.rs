@@ -32,13 +32,13 @@ fn with_ssh_config(config: &Path, inventory: &Path, args: &[&str]) -> CommandOut
 pub(crate) fn with_home(home: &Path, command: &Command) -> CommandOutput {
     let accounts = home.with_extension("passwd");
     fs::write(&accounts, format!("root:x:0:0::{}:/bin/sh\n", home.display())).unwrap();
-    let mut moved = Command::new("unshare");
-    moved
+    let mut unshare = Command::new("unshare");
+    unshare
         .args(["--mount", "sh", "-c", r#"mount --bind "$0" /etc/passwd && exec "$@""#])
         .arg(accounts);
-    moved.arg(command.get_program()).args(command.get_args()).current_dir(home);
-    moved.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    CommandOutput::of(moved.output().unwrap())
+    unshare.arg(command.get_program()).args(command.get_args()).current_dir(home);
+    unshare.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    CommandOutput::of(unshare.output().unwrap())
 }
 
 /// Every command rejects a host whose key has changed.

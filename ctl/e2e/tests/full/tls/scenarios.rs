@@ -71,7 +71,7 @@ impl Cluster {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
-async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart() {
+async fn running_cluster_enables_tls_and_renews_certificates_without_a_restart() {
     let Some(site) = Site::new("tls", 3) else { return };
     let cluster = Cluster { inventory: site.lab.dir().join("mine.toml"), site };
     cluster.write(2, None);

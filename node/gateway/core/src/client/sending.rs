@@ -74,7 +74,7 @@ impl Client {
                 && upstream.awaited.is_empty()
                 && has_access
                 && !self.is_declined
-                && self.state.moves_freely()
+                && self.state.reroutes_transparently()
                 && shared.nodes.has(upstream.node, Abilities::BLOCKS)
             {
                 let unsent = self.requests.iter().take(self.further_count_max);

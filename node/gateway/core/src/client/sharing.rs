@@ -38,7 +38,7 @@ impl Client {
         // knows about this client.
         if upstream.input_tick.is_none()
             || self.requests.is_empty()
-            || !required!(OnlyPlainClientShares, self.state.moves_freely())
+            || !required!(OnlyPlainClientShares, self.state.reroutes_transparently())
             || !self.has_access(shared)
             || self.phase > Phase::Draining
             || shared.now_us < self.shares_from_us

@@ -76,7 +76,7 @@ fn chunk_stays_below_a_low_limit_for_commands() {
 }
 
 #[test]
-fn client_that_reads_late_survives_two_moves() {
+fn slow_reader_survives_two_reroutes() {
     let mut stage = Stage::new(&["n1"]);
     let client = stage.gateway.accept();
     stage.send(client, "GET large; GET k");

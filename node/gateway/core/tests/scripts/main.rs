@@ -3,7 +3,7 @@
 
 mod limits;
 mod members;
-mod moves;
 mod paths;
+mod reroutes;
 mod sharing;
 mod stage;

@@ -40,7 +40,7 @@ fn client_follows_a_new_leader_only_if_it_loses_nothing() {
 }
 
 #[test]
-fn pause_of_all_nodes_moves_no_client() {
+fn pause_of_all_nodes_causes_no_reroute() {
     let mut stage = Stage::new(&["n1"]);
     reader(&mut stage);
     let (upstream, _) = stage.upstream();
@@ -77,14 +77,14 @@ fn outage_does_not_lead_to_another_cluster() {
 }
 
 #[test]
-fn command_that_silences_each_node_for_a_second_moves_only_once() {
+fn command_that_stalls_each_node_for_a_second_is_rerouted_only_once() {
     let mut stage = Stage::new(&["n1"]);
     reader(&mut stage);
-    for must_move in [true, false] {
+    for must_reroute in [true, false] {
         let (upstream, address) = stage.upstream();
         stage.nodes.remove(&address);
         stage.pass(10);
-        assert_eq!(stage.is_closed(upstream), must_move);
+        assert_eq!(stage.is_closed(upstream), must_reroute);
     }
 }
 

@@ -72,7 +72,7 @@ fn each_lost_element_needs_its_own_lost_connection() {
 }
 
 #[test]
-fn moved_element_is_not_lost_with_the_connection_of_its_move() {
+fn element_is_not_lost_when_blmove_loses_its_connection() {
     let (pushed, unknown) = ([(Source, Done(()))], [pop(&[Source], Unknown)]);
     assert_eq!(of_round(&pushed, &unknown, &[(First, 0)]), "ok");
     assert_eq!(of_round(&pushed, &[took(&[Source], 0), took(&[First], 0)], &[]), "ok");

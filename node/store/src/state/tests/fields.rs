@@ -125,7 +125,7 @@ fn check_reads(store: &Store, model: &Model, name: &str) {
 /// Sets log time directly, so expired fields stay in memory, as they do when there is a backlog of
 /// expired keys.
 #[test]
-fn hash_follows_a_model_while_both_clocks_move() {
+fn hash_matches_a_model_while_both_clocks_change() {
     let mut hidden_count = 0;
     for seed in 0..6 {
         let random = &mut SmallRng::seed_from_u64(seed);

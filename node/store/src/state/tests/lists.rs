@@ -95,7 +95,7 @@ fn transaction_with_many_removals_needs_little_free_memory() {
 }
 
 #[test]
-fn many_insertions_at_one_place_move_few_chunks() {
+fn many_insertions_at_one_position_move_few_chunks() {
     const COUNT: usize = 1_500;
     for side in ["BEFORE", "AFTER"] {
         let mut items = Vec::from_iter((0..3).map(job));

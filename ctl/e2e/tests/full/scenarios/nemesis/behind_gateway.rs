@@ -51,11 +51,12 @@ pub(crate) fn strike(
     };
     // These requests route the clients to the current leader.
     assert!(replies_arrive(), "the gateway is not serving before {fault:?}");
-    let before = gateway.move_count();
+    let before = gateway.reroute_count();
     fleet.strike_alone(fault, || {
-        let has_moved = within(SOON, || (gateway.move_count() > before).then_some(())).is_some();
+        let has_rerouted =
+            within(SOON, || (gateway.reroute_count() > before).then_some(())).is_some();
         let what = "the gateway rerouted its clients and is serving them".to_owned();
-        Evidence::of(has_moved && replies_arrive(), what)
+        Evidence::of(has_rerouted && replies_arrive(), what)
     })
 }
 
@@ -68,8 +69,8 @@ pub(crate) fn show_counts(gateway: &LocalGateway, routes: &Routes) {
         row(problem.title(), direct.count(problem), behind.count(problem));
     }
     row("failures in severe faults", direct.excused_count, behind.excused_count);
-    let ([executed, void], moves) = (gateway.settled_counts(), gateway.move_count());
-    show(&format!("{moves} reroutes; settled writes: {executed} executed, {void} void"));
+    let ([executed, void], reroutes) = (gateway.settled_counts(), gateway.reroute_count());
+    show(&format!("{reroutes} reroutes; settled writes: {executed} executed, {void} void"));
     show(&format!("{} commands on shared upstream connections", gateway.shared_count()));
     show(&format!("behind the gateway: {}", routes.verdict()));
 }

@@ -20,12 +20,12 @@ impl Fleet {
     /// Delays every fsync on the leader by a second. Another node must take over.
     pub(crate) fn slow_leader(&self, node: u32) -> Vec<Evidence> {
         let slow = self.slow_down(node);
-        let moved = within(SOON, || self.leader().filter(|leader| leader.id != node));
-        let moved = match moved {
+        let new_leader = within(SOON, || self.leader().filter(|leader| leader.id != node));
+        let new_leader = match new_leader {
             Some(leader) => Evidence::of(true, format!("n{} is now the leader", leader.id)),
             None => Evidence::of(false, "no other node became the leader".to_owned()),
         };
-        vec![slow, moved]
+        vec![slow, new_leader]
     }
 
     pub(crate) fn slow_follower(&self, node: u32) -> Vec<Evidence> {

@@ -316,12 +316,12 @@ impl Fleet {
     /// it waits a minute before trying again.
     fn lead_leaves(&self, full: u32) -> Evidence {
         let mut client = Client::new(self.target(), 0);
-        let moved = within(2 * SOON, || {
+        let new_leader = within(2 * SOON, || {
             let leader = self.leader().filter(|leader| leader.id != full)?.id;
             let set = client.call(&[b"SET", b"grows", b"x"]);
             matches!(self.runtime.block_on(set), CommandResult::Done(_)).then_some(leader)
         });
-        let what = match moved {
+        let what = match new_leader {
             Some(leader) => format!("n{leader} is now the leader, and accepts a SET"),
             None => {
                 format!(
@@ -330,7 +330,7 @@ impl Fleet {
                 )
             }
         };
-        Evidence::of(moved.is_some(), what)
+        Evidence::of(new_leader.is_some(), what)
     }
 
     fn connects(&self, node: u32) -> bool {

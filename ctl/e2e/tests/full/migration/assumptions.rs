@@ -55,7 +55,7 @@ async fn replica_is_a_valid_source_only_while_connected_and_without_a_cutover() 
 }
 
 #[tokio::test]
-async fn slot_that_moves_to_a_new_master_ends_the_move() {
+async fn hash_slot_moving_to_a_new_master_aborts_the_migration() {
     let start = || Redis::start(INSTALLED, "--cluster-enabled yes");
     let (Some(pair), Some(old), Some(new)) = (Pair::start(), start(), start()) else { return };
     let mut pair = Pair { source: old, ..pair };
@@ -85,7 +85,7 @@ async fn slot_that_moves_to_a_new_master_ends_the_move() {
 }
 
 #[tokio::test]
-async fn events_that_are_turned_off_end_the_move_and_a_gap_in_them_is_mended() {
+async fn disabled_events_abort_the_migration_and_a_gap_in_them_is_repaired() {
     let Some(pair) = Pair::start() else { return };
     let off = "CONFIG SET notify-keyspace-events Ex\nSET a unreported";
     for step in ["stop", "check"] {
@@ -102,7 +102,7 @@ async fn events_that_are_turned_off_end_the_move_and_a_gap_in_them_is_mended() {
 }
 
 #[tokio::test]
-async fn job_that_is_taken_at_the_target_ends_the_move_with_the_name_of_its_key() {
+async fn job_taken_on_the_target_aborts_the_migration_and_names_the_key() {
     let Some(pair) = Pair::start() else { return };
     let without_reports = "CONFIG SET notify-keyspace-events ''";
     for (setup, step, at_target, at_source, key) in [
@@ -153,7 +153,7 @@ async fn worker_that_waits_at_the_target_is_noticed_although_the_source_changes_
 }
 
 #[tokio::test]
-async fn all_that_stays_behind_is_named_even_if_it_appears_during_the_move() {
+async fn everything_not_copied_is_listed_even_if_it_appears_during_the_migration() {
     let Some(mut pair) = Pair::start() else { return };
     pair.fill();
     pair.source.call("MSET paxosctl:move unfinished paxosctl:moved 1\nSCRIPT LOAD return");

@@ -198,7 +198,7 @@ impl Rig {
     /// `STEPS_MAX` steps.
     pub(crate) fn await_bytes(&mut self, count: usize) {
         for _ in 0..STEPS_MAX {
-            let is_busy = self.step() || self.gateway.stats().moving_count > 0;
+            let is_busy = self.step() || self.gateway.stats().rerouting_count > 0;
             if !is_busy && self.received.len() >= count {
                 return;
             }

@@ -202,7 +202,7 @@ async fn application_that_is_still_running_is_detected_and_its_write_is_copied()
 }
 
 #[tokio::test]
-async fn closed_idle_connections_do_no_harm_but_eviction_ends_the_move() {
+async fn closed_idle_connections_are_tolerated_but_eviction_aborts_the_migration() {
     let Some(mut pair) = Pair::start() else { return };
     pair.fill();
     pair.plan.source.database = Some(0);
@@ -218,7 +218,7 @@ async fn closed_idle_connections_do_no_harm_but_eviction_ends_the_move() {
 }
 
 #[tokio::test]
-async fn keys_outside_the_move_stay_as_they_are() {
+async fn keys_outside_the_migration_are_untouched() {
     let Some(mut pair) = Pair::start() else { return };
     pair.plan.existing = Existing::Replace;
     pair.plan.pattern = Some("app:*".to_owned());

@@ -149,7 +149,7 @@ pub(crate) fn write_whose_reply_is_lost_is_executed_once() {
 }
 
 #[test]
-pub(crate) fn late_copy_of_a_moved_write_is_not_executed() {
+pub(crate) fn late_copy_of_a_rerouted_write_is_not_executed() {
     let mut rig = Rig::new();
     rig.stalled = Some(rig.leader);
     assert_eq!(rig.ask("INCR n"), ":1");
@@ -195,7 +195,7 @@ fn subscriber_is_closed_if_no_node_has_its_missed_message() {
 }
 
 #[test]
-pub(crate) fn transaction_aborts_if_its_watched_key_has_changed_before_a_move() {
+pub(crate) fn transaction_aborts_if_its_watched_key_changed_before_a_reroute() {
     let mut rig = Rig::new();
     rig.ask("WATCH n");
     rig.tell("INCR n");
@@ -204,7 +204,7 @@ pub(crate) fn transaction_aborts_if_its_watched_key_has_changed_before_a_move() 
 }
 
 #[test]
-pub(crate) fn open_transaction_moves_with_its_commands() {
+pub(crate) fn open_transaction_is_rerouted_with_its_commands() {
     let mut rig = Rig::new();
     rig.ask("MULTI; INCR n");
     rig.break_after(Way::ToNode, 0);
@@ -224,7 +224,7 @@ pub(crate) fn cache_keeps_no_old_value_if_its_invalidation_is_lost() {
 }
 
 #[test]
-pub(crate) fn reader_gets_the_entry_that_was_added_during_its_move() {
+pub(crate) fn reader_gets_the_entry_that_was_added_during_its_reroute() {
     let mut rig = Rig::new();
     rig.ask("XREAD BLOCK 0 STREAMS s $");
     rig.stalled = Some(rig.leader);
@@ -233,7 +233,7 @@ pub(crate) fn reader_gets_the_entry_that_was_added_during_its_move() {
 }
 
 #[test]
-fn moved_reader_of_the_last_entry_gets_only_the_last_one() {
+fn rerouted_reader_of_the_last_entry_gets_only_the_last_one() {
     let mut rig = Rig::new();
     assert_eq!(rig.ask("XREAD BLOCK 0 STREAMS s +"), "");
     rig.stalled = Some(rig.leader);
@@ -242,7 +242,7 @@ fn moved_reader_of_the_last_entry_gets_only_the_last_one() {
 }
 
 #[test]
-fn moved_consumer_claims_an_entry_once_when_it_is_idle() {
+fn rerouted_consumer_claims_an_idle_entry_once() {
     let mut rig = Rig::new();
     rig.tell("XADD s 1 f v; XGROUP CREATE s g 0; XREADGROUP GROUP g dead STREAMS s >");
     assert_eq!(rig.ask("XREADGROUP GROUP g c BLOCK 0 CLAIM 2500 STREAMS s >"), "");
@@ -253,7 +253,7 @@ fn moved_consumer_claims_an_entry_once_when_it_is_idle() {
 }
 
 #[test]
-pub(crate) fn moved_subscriber_gets_each_message_once() {
+pub(crate) fn rerouted_subscriber_gets_each_message_once() {
     let mut rig = Rig::new();
     rig.ask("SUBSCRIBE a");
     rig.tell("PUBLISH a 1");
@@ -276,7 +276,7 @@ fn unreachable_node_pops_no_job_for_a_worker_that_has_left() {
 }
 
 #[test]
-fn move_does_not_prolong_the_timeout_of_a_pop() {
+fn reroute_does_not_extend_the_timeout_of_a_pop() {
     let mut rig = Rig::new();
     assert_eq!(rig.ask("BLPOP jobs 2.5"), "");
     rig.stalled = Some(rig.leader);
@@ -308,7 +308,7 @@ pub(crate) fn shared_writes_are_executed_once_wherever_their_upstream_breaks() {
 }
 
 #[test]
-pub(crate) fn client_that_moves_alone_still_learns_the_outcome_of_its_shared_write() {
+pub(crate) fn client_rerouted_alone_still_gets_the_outcome_of_its_shared_write() {
     let mut rig = sharing();
     assert_eq!(rig.ask_both_and_break_own_upstream("INCR n", "INCR n"), [":1 :3", ":2"]);
 }

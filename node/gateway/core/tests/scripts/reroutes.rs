@@ -92,7 +92,7 @@ fn new_upstream_gets_no_touch_and_the_library_name_from_before_a_reset() {
 }
 
 #[test]
-fn client_is_closed_at_a_move_if_a_command_without_reply_may_have_changed_its_state() {
+fn reroute_closes_the_client_if_a_suppressed_reply_may_hide_a_state_change() {
     for (muted, is_closed) in
         [("SELECT 1", true), ("AUTH maybe", true), ("RESET x", true), ("GET k", false)]
     {
@@ -240,7 +240,7 @@ fn new_leader_closes_both_connections_of_a_redirect() {
 }
 
 #[test]
-fn stopping_gateway_finishes_a_move() {
+fn stopping_gateway_completes_a_reroute() {
     let (mut stage, _) = writing("INCR n");
     stage.set_members(&[2, 3]);
     stage.pass(20);

@@ -57,7 +57,7 @@ EVAL "return {unpack(redis.call('XINFO', 'STREAM', 'trimmed'), 7, 12)}" 0
 FCALL answer 0"##;
 
 #[test]
-fn all_types_move_in_and_out_without_a_difference() {
+fn all_types_survive_an_import_and_an_export() {
     let cluster = Cluster::start(1);
     for name in [INSTALLED, "redis-8.8", "valkey-9"] {
         let (Some(old), Some(new)) = (Redis::start(name, ""), Redis::start(name, "")) else {
@@ -132,7 +132,7 @@ fn all_masters_of_a_redis_cluster_are_read_and_written() {
 }
 
 #[test]
-fn lines_of_the_guide_move_in_and_out_through_kills_of_the_tool_and_the_leader() {
+fn guide_commands_import_and_export_despite_killing_paxosctl_and_the_leader() {
     let (Some(redis), cluster) = (Redis::start(INSTALLED, ""), Cluster::start(3)) else { return };
     let line = |text: &'static str| {
         assert!(guides::commands().contains(text), "no guide shows `{text}`");
