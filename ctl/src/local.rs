@@ -246,7 +246,7 @@ impl LocalCluster {
 
     /// Raises the store version to the newest one, as `up --finish` does, and waits until all nodes
     /// have persisted it. Returns that version, or `None` if there was nothing to do.
-    pub async fn finish_update(&mut self, within: Duration) -> Result<Option<u32>> {
+    pub async fn finish_upgrade(&mut self, within: Duration) -> Result<Option<u32>> {
         let is_finished = |it: &NodeStatus| it.store_version_on_disk >= it.store_version_newest;
         let unfinished = self.statuses().await.into_iter().flatten().find(|it| !is_finished(it));
         let Some(version) = unfinished.map(|it| it.store_version_newest) else { return Ok(None) };

@@ -55,7 +55,7 @@ fn going_back(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn rollback_restarts_only_updated_nodes() {
+fn rollback_restarts_only_upgraded_nodes() {
     assert_eq!(going_back(&changed(["ba", "ba", "ba"])), ["n1", "n2", "n3"]);
     // Only n1 has the new release b, from `up -n n1` or from an interrupted `up`. The other nodes
     // still run release a, so they must not change.

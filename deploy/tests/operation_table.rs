@@ -359,7 +359,7 @@ fn running_gateway_keeps_its_agent_and_the_plan_converges() {
 
 /// `keeps`: no connection is closed. `ASKS`: the plan has the disconnect risk.
 #[test]
-fn update_of_a_gateway_keeps_its_clients_or_asks() {
+fn gateway_upgrade_keeps_its_clients_or_asks_for_confirmation() {
     let row = |name: &str, edit: fn(&mut Case)| {
         let mut case = busy_gateway();
         use_release(&mut case.world, "b");

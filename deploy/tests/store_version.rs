@@ -88,7 +88,7 @@ fn release_must_apply_each_version_that_a_node_needs() {
 }
 
 #[test]
-fn stopped_node_with_old_snapshots_cannot_be_updated_but_replaced() {
+fn stopped_node_with_old_snapshots_can_be_replaced_but_not_upgraded() {
     let mut world = cluster(3);
     offer(&mut world, 4);
     assert_eq!(up(&world).unwrap().unfinished_store_version, Some(4));

@@ -130,7 +130,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     LostMessagesAreGap: resuming::subscriber_cannot_resume_before_lost_events,
     ResumeNeedsRights: resuming::resuming_needs_a_login_and_the_current_rights,
     SnapshotClosesSubscribers: waiting::waiter_survives_a_snapshot_but_a_subscriber_is_closed,
-    LostUpdateClosesSubscribers: delivery::numbers_of_subscribers_are_true_after_a_lost_update,
+    LostUpdateClosesSubscribers: delivery::subscriber_counts_are_correct_after_a_lost_update,
     EndedLeaseClosesSubscribers:
         delivery::subscriber_of_a_paused_node_is_closed_when_its_lease_has_ended,
     NoMessageAfterEndedLease: delivery::subscriber_of_a_paused_node_gets_no_message_after_a_gap,

@@ -142,7 +142,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     }
     cluster.wait_for_leader(ELECTION_WITHIN + loads_within, |_| true).await?;
     if args.keep
-        && let Some(version) = cluster.finish_update(ELECTION_WITHIN).await?
+        && let Some(version) = cluster.finish_upgrade(ELECTION_WITHIN).await?
     {
         context.ui.say(format!("upgraded the data of the previous run to store version {version}"));
     }

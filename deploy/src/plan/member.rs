@@ -309,7 +309,7 @@ impl<'a> MembershipPlanner<'a> {
             plan.steps.retain(|step| *step == Step::CopyInventory || is_first_backup_setup(step));
         } else {
             super::store_version::ensure_compatible_release(&plan, self.facts)?;
-            operators::record_update(&mut plan, self.facts);
+            operators::record_change(&mut plan, self.facts);
             if !is_member && !plan.steps.contains(&Step::WriteCurrentMembers) {
                 plan.steps.push(Step::WriteCurrentMembers);
             }

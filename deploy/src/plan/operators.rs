@@ -46,14 +46,14 @@ impl Transition {
 
 /// Adds the step that records the change in the host's history, for a plan that installs the
 /// inventory's `node.toml` and release.
-pub(super) fn record_update(plan: &mut HostPlan, facts: &AllFacts) {
+pub(super) fn record_change(plan: &mut HostPlan, facts: &AllFacts) {
     let found = &facts[&plan.id];
     let release = plan.release.as_ref().map(|release| release.name()).or(found.runs());
     let wanted = Values::parse(&plan.node_toml).with_release(release);
     record(plan, found.values.clone().with_release(found.runs()), wanted, facts);
 }
 
-/// Like [`record_update`], for a plan that rolls back to the previous release and settings.
+/// Like [`record_change`], for a plan that rolls back to the previous release and settings.
 pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) {
     let found = &facts[&plan.id];
     let Some(previous) = found.previous.as_ref().filter(|_| plan.goes_back()) else { return };

@@ -31,7 +31,7 @@ impl Plan {
             host.node_toml = found.settings.clone() + new_access;
             host.release = None;
             host.deployment = None;
-            operators::record_update(host, facts);
+            operators::record_change(host, facts);
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
             host_plan = draining::plan_up(&request.desired, host, facts)?;
             host_plan.steps.extend((!is_claimed).then_some(Step::Claim));
             host_plan.steps.extend(secrets_step(inventory, host, facts)?);
-            operators::record_update(&mut host_plan, all);
+            operators::record_change(&mut host_plan, all);
             Goal::Inventory
         }
         Operation::Reload | Operation::Member(_) => {
@@ -80,8 +80,8 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
     let mut notes = Vec::from_iter(problem.filter(|_| host_plan.steps.is_empty()).map(note));
     // `restart` never drains: it is how an operator closes all connections and stops all draining
     // processes.
-    let is_update = host_plan.restarts() && !matches!(request.operation, Operation::Restart);
-    if is_update
+    let is_deployment = host_plan.restarts() && !matches!(request.operation, Operation::Restart);
+    if is_deployment
         && host.role() == Role::Gateway
         && let Err(why) = draining::keep_clients(&mut host_plan, facts)
     {
@@ -116,7 +116,7 @@ fn send_access(
         own.steps.push(Step::WriteAccess { reloads: facts.service_status.is_some() });
     }
     own.node_toml = facts.settings.clone() + access;
-    operators::record_update(own, all);
+    operators::record_change(own, all);
     Ok(())
 }
 
@@ -268,7 +268,7 @@ impl Plan {
                 let release = host.release.take();
                 host.node_toml =
                     all[&host.id].settings.clone() + config::split_node_toml(&host.node_toml).1;
-                operators::record_update(host, all);
+                operators::record_change(host, all);
                 host.release = release;
             }
         }

@@ -63,7 +63,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
             );
             plan.notes.push(note.about(name));
         }
-        operators::record_update(&mut host_plan, facts);
+        operators::record_change(&mut host_plan, facts);
         backups::add_test(&mut host_plan);
         let restarts = host_plan.restarts();
         if restarts {

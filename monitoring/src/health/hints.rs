@@ -68,7 +68,7 @@ impl View<'_> {
         hints.extend(advice.iter().map(Finding::hint));
         hints.extend(self.version_hint(rows));
         hints.extend(self.store_version_hints());
-        hints.extend(self.unfinished_update_hint());
+        hints.extend(self.unfinished_upgrade_hint());
         hints.extend(self.membership_hints(rows).into_iter().map(Hint::from));
         hints.extend(self.two_leaders_hint().map(Hint::from));
         if rows.iter().any(Row::is_marked) {
@@ -282,7 +282,7 @@ impl View<'_> {
 
     /// Recommends `up --finish` if all members support a newer store version than the active one,
     /// or if a member still has snapshots of an older version.
-    fn unfinished_update_hint(&self) -> Option<Hint> {
+    fn unfinished_upgrade_hint(&self) -> Option<Hint> {
         let members = || self.statuses.iter().filter(|status| self.is_member(status.id));
         let in_effect = self.configuration.store_version;
         let supported = members().map(|status| status.store_version_newest).min()?;

@@ -190,7 +190,7 @@ fn every_mutant_is_caught() {
     let missed: Vec<&Catch> = catches.iter().filter(is_missed).collect();
     assert!(missed.is_empty(), "the models of these rules found no violation: {missed:?}");
     assert_eq!(catches.len(), mutants.len());
-    if updates_proofs() && only.is_empty() {
+    if updates_known_catches() && only.is_empty() {
         let proofs: String = catches.iter().filter_map(Catch::proof).collect();
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mutants.txt");
         std::fs::write(path, proofs).expect("write mutants.txt");
@@ -282,7 +282,7 @@ fn wants_all_proofs() -> bool {
     std::env::var_os("ALL_PROOFS").is_some()
 }
 
-fn updates_proofs() -> bool {
+fn updates_known_catches() -> bool {
     std::env::var_os("UPDATE_PROOFS").is_some()
 }
 
@@ -310,7 +310,7 @@ fn hunt_broken(broken: Broken) -> Catch {
     };
     let wants_all = wants_all_proofs();
     let mut catch = Catch { name, scripts: Scripts::default(), seed: None, model: None };
-    if !wants_all && !updates_proofs() {
+    if !wants_all && !updates_known_catches() {
         let known =
             PROOFS.lines().find_map(|line| line.strip_prefix(&*catch.name)?.strip_prefix(' '));
         match known.map(|proof| proof.split_once(' ').unwrap_or((proof, ""))) {

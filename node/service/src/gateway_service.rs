@@ -230,7 +230,7 @@ impl Service for GatewayService {
         })
     }
 
-    fn update_pages(
+    fn update_endpoints(
         &self,
         pages: &mut Option<Pages>,
         _: SocketAddr,

@@ -29,7 +29,7 @@ pub(crate) trait Service {
     // Only a gateway can have several processes, so only it overrides the following methods.
 
     /// Starts or stops the HTTP server in `pages` as this process gains or loses the port.
-    fn update_pages(
+    fn update_endpoints(
         &self,
         pages: &mut Option<Pages>,
         address: SocketAddr,
@@ -79,7 +79,7 @@ pub(crate) async fn run<S: Service>(
     };
     let serve = |port| Pages::serve(port, page.clone());
     let mut pages = None;
-    service.update_pages(&mut pages, settings.http, serve)?;
+    service.update_endpoints(&mut pages, settings.http, serve)?;
     let limiter = LogLimiter::default();
     while let Some(status) = service.look(&access).await {
         let status = Status {
@@ -92,7 +92,7 @@ pub(crate) async fn run<S: Service>(
         };
         publish.send_replace(Some(serde_json::to_string(&status)?));
         service.publish(status);
-        service.update_pages(&mut pages, settings.http, serve)?;
+        service.update_endpoints(&mut pages, settings.http, serve)?;
         tokio::select! {
             _ = terminate.recv() => break,
             _ = drain.recv() => service.drain(),

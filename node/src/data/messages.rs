@@ -317,7 +317,7 @@ impl Messages {
     }
 
     /// Call this for an update that will not be applied on this node.
-    pub(super) fn give_up_update(&mut self, clients: &mut ClientTable, update: &Update) {
+    pub(super) fn abandon_update(&mut self, clients: &mut ClientTable, update: &Update) {
         if rule!(LostUpdateClosesSubscribers, update.epoch == self.epoch) {
             self.close_subscribers(clients, "this node could not reach a leader");
         }

@@ -94,7 +94,7 @@ pub(crate) fn subscription_is_confirmed_when_publish_counts_it() {
 }
 
 #[test]
-pub(crate) fn numbers_of_subscribers_are_true_after_a_lost_update() {
+pub(crate) fn subscriber_counts_are_correct_after_a_lost_update() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     subscribed(&mut cluster, follower, "SUBSCRIBE sport");
     let leaving = subscribed(&mut cluster, follower, "SUBSCRIBE news");

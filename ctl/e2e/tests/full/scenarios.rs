@@ -36,7 +36,7 @@ mod slow_link;
 mod ssh_logins;
 mod status;
 mod two_clusters;
-mod update;
+mod upgrade;
 mod users;
 mod verbs;
 mod volume_snapshots;

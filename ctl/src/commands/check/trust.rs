@@ -137,7 +137,7 @@ impl NodeKey {
 
     /// Returns the new content of a known_hosts file. ssh allows arbitrary bytes in it, such as a
     /// Latin-1 comment, so all other lines are preserved byte for byte.
-    fn updated(&self, file: &Path, old: &[u8]) -> Vec<u8> {
+    fn updated_content(&self, file: &Path, old: &[u8]) -> Vec<u8> {
         // Remove all of the host's previous keys, or ssh would still accept them. Keep lines with a
         // marker: they revoke keys, or trust a certificate authority for many hosts.
         let is_previous = |line: &str| {
@@ -208,7 +208,7 @@ fn save(key: &NodeKey) -> Result<()> {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
             read => read.map_err(file_error("read", path))?,
         };
-        let new = key.updated(path, &old);
+        let new = key.updated_content(path, &old);
         if new != old {
             files::write_atomically(path, &new)?;
         }
@@ -254,10 +254,16 @@ mod tests {
         let key = host_key("10.0.0.1 ssh-rsa CCCC", &recorded);
         let old = format!("other ssh-rsa BBBB\n{}\n", recorded.join("\n"));
         let new = format!("other ssh-rsa BBBB\n{revoked}\n10.0.0.1 ssh-rsa CCCC\n");
-        assert_eq!(key.updated(Path::new(FILE), old.as_bytes()), new.as_bytes());
-        assert_eq!(key.updated(Path::new(FILE), new.as_bytes()), new.as_bytes(), "saved twice");
-        assert_eq!(key.updated(Path::new("other"), old.as_bytes()), old.as_bytes());
+        assert_eq!(key.updated_content(Path::new(FILE), old.as_bytes()), new.as_bytes());
+        assert_eq!(
+            key.updated_content(Path::new(FILE), new.as_bytes()),
+            new.as_bytes(),
+            "saved twice"
+        );
+        assert_eq!(key.updated_content(Path::new("other"), old.as_bytes()), old.as_bytes());
         let other_port = host_key("[10.0.0.1]:2222 ssh-rsa CCCC", &recorded);
-        assert!(other_port.updated(Path::new(FILE), old.as_bytes()).starts_with(old.as_bytes()));
+        assert!(
+            other_port.updated_content(Path::new(FILE), old.as_bytes()).starts_with(old.as_bytes())
+        );
     }
 }

@@ -33,7 +33,7 @@ fn confirmed_deployment_survives_a_crash_and_a_reboot() {
 fn crash_before_confirmation_rolls_back_and_keeps_the_previous_deployment() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    let second = host.update(&mut serve, "second");
+    let second = host.upgrade(&mut serve, "second");
     let unconfirmed = host.deploy_unconfirmed(&mut serve, "crashes");
     host.await_node(&mut serve, &second);
     let failed = serve.ask(Confirm(unconfirmed.clone())).unwrap();
@@ -121,7 +121,7 @@ fn second_unconfirmed_deployment_rolls_back_to_the_confirmed_one() {
     assert_eq!(serve.ask(Confirm(second)).unwrap().returned_to, first);
     assert_eq!(serve.ask(Undo(third)).unwrap().returned_to, first);
     host.deploy_unconfirmed(&mut serve, "second");
-    host.update(&mut serve, "third");
+    host.upgrade(&mut serve, "third");
     assert_eq!(previous(serve.ask(SURVEY)), Some(first));
 }
 
@@ -129,7 +129,7 @@ fn second_unconfirmed_deployment_rolls_back_to_the_confirmed_one() {
 fn rollback_is_possible_again_after_the_host_has_undone_it_but_only_once() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    let second = host.update(&mut serve, "second");
+    let second = host.upgrade(&mut serve, "second");
     let rollback = UnconfirmedDeployment { deployment: first.clone(), is_rollback: true };
     kill(serve.ask(start_unconfirmed(&rollback, 600)).pid);
     host.await_node(&mut serve, &second);
@@ -144,7 +144,7 @@ fn rollback_is_possible_again_after_the_host_has_undone_it_but_only_once() {
 fn rollback_of_an_unconfirmed_deployment_never_undoes_two_changes() {
     let host = Host::plain();
     let (mut serve, _) = host.up();
-    let second = host.update(&mut serve, "second");
+    let second = host.upgrade(&mut serve, "second");
     let third = host.deploy_unconfirmed(&mut serve, "third");
     let rollback = UnconfirmedDeployment {
         deployment: previous(serve.ask(SURVEY)).unwrap(),
@@ -162,7 +162,7 @@ fn deployment_to_a_stopped_node_skips_the_old_release_and_can_be_rolled_back() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     serve.ask(Stop);
-    let second = host.update(&mut serve, "second");
+    let second = host.upgrade(&mut serve, "second");
     host.await_node(&mut serve, &second);
     assert_eq!(host.read("disk/data/starts").lines().count(), 2);
     let survey = serve.ask(SURVEY);

@@ -13,7 +13,7 @@ const GATEWAY: &str = "\n[companion.gateway]";
 
 fn gateway(host: &Host) -> (Serve, Process) {
     let (mut serve, _) = host.up();
-    let deployment = host.update(&mut serve, GATEWAY);
+    let deployment = host.upgrade(&mut serve, GATEWAY);
     let process = host.await_node(&mut serve, &deployment);
     (serve, process)
 }
@@ -25,7 +25,7 @@ fn try_beside(host: &Host, serve: &mut Serve, word: &str, seconds: u64) -> Uncon
     unconfirmed
 }
 
-fn update(host: &Host, serve: &mut Serve, word: &str) -> Process {
+fn upgrade(host: &Host, serve: &mut Serve, word: &str) -> Process {
     let unconfirmed = try_beside(host, serve, word, 600);
     let process = host.await_node(serve, &unconfirmed.deployment);
     assert_eq!(serve.ask(Confirm(unconfirmed)), None);
@@ -46,7 +46,7 @@ fn draining_process_keeps_its_release_and_outlives_its_successors() {
     let host = Host::plain();
     let (mut serve, old) = gateway(&host);
     for word in ["a", "b", "c", "d"] {
-        let new = update(&host, &mut serve, word);
+        let new = upgrade(&host, &mut serve, word);
         kill(new.pid);
         host.await_node(&mut serve, &new.deployment);
     }
@@ -77,12 +77,12 @@ fn failed_deployments_leave_the_confirmed_process_alone() {
 fn restart_and_stop_end_all_processes() {
     let host = Host::plain();
     let (mut serve, first) = gateway(&host);
-    let second = update(&host, &mut serve, "second");
+    let second = upgrade(&host, &mut serve, "second");
     serve.ask(RESTART);
     assert!(!runs(&first) && !runs(&second));
 
     let draining = host.await_node(&mut serve, &second.deployment);
-    let confirmed = update(&host, &mut serve, "third");
+    let confirmed = upgrade(&host, &mut serve, "third");
     let unconfirmed = try_beside(&host, &mut serve, "fourth", 600);
     let all = [draining, confirmed, host.await_node(&mut serve, &unconfirmed.deployment)];
     assert!(all.iter().all(runs));

@@ -57,7 +57,7 @@ fn write_does_not_follow_symlinks_and_removes_partial_files() {
 fn old_releases_and_settings_are_removed_unless_they_are_in_use() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    let second = host.update(&mut serve, "second");
+    let second = host.upgrade(&mut serve, "second");
     let unconfirmed = host.deploy_unconfirmed(&mut serve, "third").deployment;
     let mut unused = Vec::new();
     for day in 1..=5 {

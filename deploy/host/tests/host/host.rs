@@ -195,7 +195,7 @@ impl Host {
         unconfirmed
     }
 
-    pub(crate) fn update(&self, serve: &mut Serve, word: &str) -> Deployment {
+    pub(crate) fn upgrade(&self, serve: &mut Serve, word: &str) -> Deployment {
         let unconfirmed = self.deploy_unconfirmed(serve, word);
         assert_eq!(serve.ask(Confirm(unconfirmed.clone())), None);
         unconfirmed.deployment

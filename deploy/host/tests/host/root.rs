@@ -72,7 +72,7 @@ fn node_owns_only_its_data_and_inherits_nothing_from_root() {
     login.args([&host.deploy, &host.data]).current_dir(host.path(""));
     let mut serve = Serve::start(login.env("SECRET", "1").env("PATH", host.path("bin")));
     serve.lock("ann").unwrap();
-    let second = host.update(&mut serve, "second");
+    let second = host.upgrade(&mut serve, "second");
     for pid in [host.await_node(&mut serve, &second).pid, host.agents()[0]] {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
         for ids in ["Uid", "Gid"] {
@@ -156,7 +156,7 @@ fn forged_agent_report_cannot_name_other_files() {
 fn deployment_requested_by_the_node_is_never_confirmed() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, first) = host.up();
-    let second = host.update(&mut serve, "second");
+    let second = host.upgrade(&mut serve, "second");
     let unconfirmed = UnconfirmedDeployment { deployment: first.clone(), is_rollback: false };
     let order =
         json!({ "Start": { "restarts": true, "trial": { "trial": unconfirmed, "seconds": 600 } } });

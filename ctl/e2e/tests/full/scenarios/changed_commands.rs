@@ -54,7 +54,7 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn update_fails(&self, args: &[&str]) {
+    fn upgrade_fails(&self, args: &[&str]) {
         let output = self.ctl(&[&["up", "--yes"], args].concat());
         let output = output.says(REASON).says(&format!("rolled back to release {}", self.good));
         assert_ne!(output.code, 0);
@@ -77,7 +77,7 @@ fn stopped_cluster_rejects_the_release_and_runs_the_previous_one() {
         let Some(cluster) = Cluster::new("changed-all", count) else { return };
         cluster.add_100();
         cluster.ctl(&["stop", "--all", "--yes"]).expect(0);
-        cluster.update_fails(&[]);
+        cluster.upgrade_fails(&[]);
         cluster.good_release_serves(100);
     }
 }
@@ -88,7 +88,7 @@ fn upgraded_node_that_fails_replay_or_diverges_is_rolled_back() {
     let Some(cluster) = Cluster::new("changed-one", 3) else { return };
     let site = &cluster.releases.site;
     cluster.add_100();
-    cluster.update_fails(&["-n", "n3"]);
+    cluster.upgrade_fails(&["-n", "n3"]);
     cluster.good_release_serves(100);
 
     // A snapshot covers the script, so it is not replayed, and the deployment is confirmed.

@@ -143,7 +143,7 @@ fn interrupted_rolling_restart_changes_nothing_else() {
 /// an interrupted run left another release unconfirmed.
 #[test]
 #[ignore = "needs root"]
-fn failed_update_returns_to_the_release_that_ran() {
+fn failed_upgrade_rolls_back_to_the_last_confirmed_release() {
     let Some(release) = Releases::new("back") else { return };
     let Releases { site, inventory, .. } = &release;
     site.ctl(inventory, &["up"]).expect(0);

@@ -168,7 +168,7 @@ fn shipped_crate_without_a_notice_is_an_error() {
 /// With `cargo xtask test-dist`, the host that joins has the other architecture.
 #[test]
 #[ignore = "needs root"]
-fn release_has_one_name_on_all_hosts_through_join_update_and_rollback() {
+fn release_has_one_name_on_all_hosts_through_join_upgrade_and_rollback() {
     let Some(site) = Site::new("packed", 3) else { return };
     let at = site.directory.path().display();
     let other = copy_binaries(site.directory.path());

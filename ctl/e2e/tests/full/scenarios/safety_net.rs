@@ -28,7 +28,7 @@ const CHANGING: [&str; 8] =
 #[test]
 #[ignore = "needs root"]
 fn pitfall_90_interrupted_run_is_finished_by_the_next() {
-    install_update_and_restart(&MIXES[0], EVERY_OTHER_STEP);
+    install_upgrade_and_restart(&MIXES[0], EVERY_OTHER_STEP);
 }
 
 #[test]
@@ -48,10 +48,10 @@ mod long_runs {
 
     #[test]
     #[ignore = "long run"]
-    fn installation_update_and_restart_are_finished() {
-        install_update_and_restart(&MIXES[0], KILL_FIRST);
-        install_update_and_restart(&MIXES[1], CUT_FIRST);
-        install_update_and_restart(&MIXES[2], KILL_FIRST);
+    fn interrupted_install_upgrade_and_restart_are_finished() {
+        install_upgrade_and_restart(&MIXES[0], KILL_FIRST);
+        install_upgrade_and_restart(&MIXES[1], CUT_FIRST);
+        install_upgrade_and_restart(&MIXES[2], KILL_FIRST);
     }
 
     #[test]
@@ -71,7 +71,7 @@ mod long_runs {
     }
 }
 
-fn install_update_and_restart(kinds: &[HostKind], breaks: Breaks) {
+fn install_upgrade_and_restart(kinds: &[HostKind], breaks: Breaks) {
     let Some(net) = Net::new("broken", &kinds[..3], breaks) else { return };
     net.first_up();
     net.hosts.check_kinds();

@@ -5,7 +5,7 @@ mod alerts;
 pub(super) mod inbox;
 mod long_runs;
 pub(super) mod system;
-mod updates;
+mod upgrades;
 
 use std::fs;
 use std::net::TcpStream;

@@ -20,7 +20,7 @@ struct Cluster {
 
 #[test]
 #[ignore = "needs root"]
-fn nodes_are_started_restarted_updated_and_rolled_back() {
+fn nodes_are_started_restarted_upgraded_and_rolled_back() {
     let Some(cluster) = Cluster::new() else { return };
     cluster.ctl(&["up"]).expect(0).says("undo: ").says(" stop --all\n");
     let password = cluster.ctl(&["user", "add", "app"]).expect(0).stdout.trim().to_owned();

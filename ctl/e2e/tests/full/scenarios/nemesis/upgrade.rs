@@ -59,18 +59,18 @@ mod long_runs {
 
     #[test]
     #[ignore = "long run"]
-    fn update_under_load_loses_nothing_and_no_client_gets_an_error() {
-        update_under_load("upgrade", [Release::Newer, Release::Older]);
+    fn upgrade_under_load_loses_nothing_and_no_client_gets_an_error() {
+        upgrade_under_load("upgrade", [Release::Newer, Release::Older]);
     }
 
     #[test]
     #[ignore = "long run"]
-    fn pipelines_and_waiters_at_the_newer_gateway_notice_no_update() {
-        update_under_load("upnewer", [Release::Older, Release::Newer]);
+    fn pipelines_and_waiters_at_the_newer_gateway_do_not_notice_an_upgrade() {
+        upgrade_under_load("upnewer", [Release::Older, Release::Newer]);
     }
 
     /// `releases` holds the gateway's release for each of [`Route::ALL`].
-    fn update_under_load(site_name: &str, releases: [Release; 2]) {
+    fn upgrade_under_load(site_name: &str, releases: [Release; 2]) {
         let Some(site) = Site::new(site_name, NODES.len()) else { return };
         let cluster = Cluster::of_older_release(site);
         let _guardian = Guardian::of(&cluster.site);
@@ -87,9 +87,9 @@ mod long_runs {
         let actors = Actors::start(cluster.runtime.handle(), &actor_routes, seed);
 
         let load = Arc::clone(&clients.shared);
-        let mut update =
-            Update { cluster: &cluster, routes: &routes, load, leader_changes_ns: Vec::new() };
-        let backup_ns = update.run();
+        let mut upgrade =
+            Upgrade { cluster: &cluster, routes: &routes, load, leader_changes_ns: Vec::new() };
+        let backup_ns = upgrade.run();
 
         let missing = clients.shared.missing();
         let (shared, mut history) = cluster.runtime.block_on(clients.stop());
@@ -112,19 +112,19 @@ mod long_runs {
         assert_eq!(shared.strange(), Vec::<String>::new(), "impossible replies");
         assert_eq!((verdict, delivery), (Verdict::Holds, Verdict::Holds));
         clients_had_an_effect(&shared, &history, &missing);
-        actors_had_an_effect(&record, &update.leader_changes_ns);
+        actors_had_an_effect(&record, &upgrade.leader_changes_ns);
         cluster.restore(&backed_up);
     }
 }
 
-struct Update<'a> {
+struct Upgrade<'a> {
     cluster: &'a Cluster,
     routes: &'a Routes,
     load: Arc<Shared>,
     leader_changes_ns: Vec<Range<u64>>,
 }
 
-impl Update<'_> {
+impl Upgrade<'_> {
     /// Runs all steps of the upgrade. Returns the time at which the older release's backup started.
     fn run(&mut self) -> u64 {
         let cluster = self.cluster;
@@ -180,9 +180,9 @@ impl Update<'_> {
         self.leader_changes_ns.push(change_ns);
     }
 
-    /// Checks that only the nodes in `updated` run the newer release, and that all nodes have the
+    /// Checks that only the nodes in `upgraded` run the newer release, and that all nodes have the
     /// same state after more requests through both gateways.
-    fn check(&self, what: &str, updated: &[&str]) {
+    fn check(&self, what: &str, upgraded: &[&str]) {
         let cluster = self.cluster;
         let enough = self.load.writes_ok() + WRITES_MIN;
         for route in Route::ALL {
@@ -203,7 +203,7 @@ impl Update<'_> {
             let status = cluster.status(node);
             assert_eq!(
                 status.build != cluster.old_build,
-                updated.contains(&node),
+                upgraded.contains(&node),
                 "{what}: {node}"
             );
             assert!(status.restarts_ago_ms.is_empty(), "{what}: {node} crashed");

@@ -93,7 +93,7 @@ impl Deployments {
     }
 
     #[track_caller]
-    fn update_fails(&self, host: &str, settle: &str) -> CommandOutput {
+    fn upgrade_fails(&self, host: &str, settle: &str) -> CommandOutput {
         let output = self.hosts().ctl(&["up", "--yes", "-n", host, "--settle", settle]);
         assert!([4, 9].contains(&output.code), "{output:?}");
         output.says(&format!("rolled back to release {}", self.good))
@@ -114,30 +114,30 @@ impl Deployments {
 
     fn release_crashes_at_once(&self, host: &str) {
         self.build("CRASH_AT_ONCE");
-        self.update_fails(host, "10m").says("I will not run");
+        self.upgrade_fails(host, "10m").says("I will not run");
     }
 
     fn release_crashes_after_a_second(&self, host: &str) {
         self.build("CRASH_AFTER_A_SECOND");
-        self.update_fails(host, "10m");
+        self.upgrade_fails(host, "10m");
     }
 
     fn release_hangs(&self, host: &str) {
         self.build("HANG");
-        self.update_fails(host, "2s");
+        self.upgrade_fails(host, "2s");
     }
 
     fn release_never_becomes_healthy(&self, host: &str) {
         self.hosts().releases.build("a release that reaches no other node");
         self.hosts().reject_new_peers(host);
-        self.update_fails(host, "2s");
+        self.upgrade_fails(host, "2s");
         self.hosts().accept_new_peers(host);
     }
 
     fn stopped_node_gets_a_bad_release(&self, host: &str) {
         self.hosts().ctl(&["stop", "-n", host, "--yes"]).expect(0);
         self.build("CRASH_AT_ONCE");
-        self.update_fails(host, "10m").says("I will not run");
+        self.upgrade_fails(host, "10m").says("I will not run");
     }
 
     fn nobody_confirms(&self, host: &str) {

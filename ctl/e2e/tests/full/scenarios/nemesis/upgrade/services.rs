@@ -23,7 +23,7 @@ mod long_runs {
 
     #[test]
     #[ignore = "long run"]
-    fn installed_gateways_and_monitor_work_through_update_and_rollback() {
+    fn installed_gateways_and_monitor_work_through_upgrade_and_rollback() {
         if !has_alertmanager() {
             return;
         }

@@ -13,7 +13,7 @@ const UNFINISHED: &str = "the upgrade is not finished";
 
 #[test]
 #[ignore = "needs root"]
-fn update_can_be_rolled_back_until_it_is_finished() {
+fn upgrade_can_be_rolled_back_until_it_is_finished() {
     let Some(site) = Site::new("update", 3) else { return };
     let Releases { site, inventory, binary } = Releases::of(site);
     let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
@@ -79,7 +79,7 @@ fn update_can_be_rolled_back_until_it_is_finished() {
 
 #[test]
 #[ignore = "needs root"]
-fn restore_does_not_finish_an_update() {
+fn restore_does_not_finish_an_upgrade() {
     let Some(site) = Site::new("unfinished", 2) else { return };
     let Releases { site, inventory, binary } = Releases::of(site);
     let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));

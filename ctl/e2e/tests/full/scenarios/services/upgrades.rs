@@ -19,17 +19,17 @@ const HOST: &str = "n2";
 #[ignore = "needs root"]
 fn clients_do_not_notice_a_gateway_upgrade_with_systemd() {
     let Some(site) = Site::with_systemd("gwupsys", 2) else { return };
-    update_and_end(&System::of(site), "stop -n gw --yes");
+    upgrade_and_stop(&System::of(site), "stop -n gw --yes");
 }
 
 #[test]
 #[ignore = "needs root"]
 fn clients_do_not_notice_a_gateway_upgrade_with_cron() {
     let Some(site) = Site::new("gwupcron", 2) else { return };
-    update_and_end(&System::of(site), "destroy -n gw --yes");
+    upgrade_and_stop(&System::of(site), "destroy -n gw --yes");
 }
 
-fn update_and_end(system: &System, last_command: &str) {
+fn upgrade_and_stop(system: &System, last_command: &str) {
     let processes = || system.site().lab.processes(HOST, "paxos-node").unwrap();
     system.write_inventory(&[1], &(system.gateway("gw", HOST) + "socket = true\n"));
     system.ctl("up --yes").expect(0).says("redis.sock");
