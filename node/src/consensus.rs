@@ -264,9 +264,13 @@ impl Consensus {
         self.replica.ask(peer, &mut self.output);
     }
 
-    /// Starts a leadership transfer. See `Replica::hand_over`.
-    pub fn hand_over(&mut self, now: Now, to: Option<NodeId>) -> Result<NodeId, TransferRejection> {
-        self.replica.hand_over(now, to, &mut self.output)
+    /// Starts a leadership transfer. See `Replica::transfer_leadership`.
+    pub fn transfer_leadership(
+        &mut self,
+        now: Now,
+        to: Option<NodeId>,
+    ) -> Result<NodeId, TransferRejection> {
+        self.replica.transfer_leadership(now, to, &mut self.output)
     }
 
     /// Runs everything that is driven by time, such as heartbeats and timeouts. Call this at the

@@ -199,7 +199,7 @@ pub(crate) fn watched_key_changed_in_a_snapshot_aborts_the_transaction() {
     cluster.cut_off(old);
     let (new, other) = cluster.client_of_leader();
     assert_eq!(cluster.ask(new, other, "SET k theirs"), "+OK");
-    cluster.hand_snapshot(new, old);
+    cluster.transfer_snapshot(new, old);
     assert_eq!(cluster.nodes[old].first_unapplied(), cluster.nodes[new].first_unapplied());
     cluster.heal();
     cluster.make_lead(old);

@@ -152,7 +152,9 @@ fn new_leader_serves_waiting_reads_after_its_first_slot_is_chosen() {
     cluster.ask(leader, at_leader, "SET k v");
     let id = cluster.nodes[next].replica.id();
     let now = cluster.now(leader);
-    cluster.nodes[leader].hand_over(now, Some(id)).expect("the follower is eligible to lead");
+    cluster.nodes[leader]
+        .transfer_leadership(now, Some(id))
+        .expect("the follower is eligible to lead");
     let mut asked = 0;
     cluster.one_by_one(|cluster, envelope| {
         if envelope.to == id && matches!(envelope.message, Message::Promise { .. }) {

@@ -259,7 +259,7 @@ fn measures(keys: u32, rounds: u32) -> Result<()> {
         "measures::",
         "failover::",
         "failover_dropped::",
-        "handover::",
+        "leadership_transfer::",
         "no_doubt::",
     ]))
 }

@@ -44,8 +44,8 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
     };
     let known_problems = diagnosis::find_problems(site);
     for (directory, syncs) in [(Directory::Deploy, 0), (Directory::Data, *syncs)] {
-        if storage::is_mounted_by_hand(site.path_of(directory)) {
-            probe.mounted_by_hand.push(directory);
+        if storage::is_manually_mounted(site.path_of(directory)) {
+            probe.manually_mounted.push(directory);
         }
         if known_problems.iter().any(|problem| problem.directory == directory) {
             continue;

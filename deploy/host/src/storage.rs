@@ -79,7 +79,7 @@ pub(crate) fn is_copy_on_write(directory: &Path) -> bool {
 
 /// Returns whether `directory` is on a disk that is listed neither in `/etc/fstab` nor in a mount
 /// unit.
-pub(crate) fn is_mounted_by_hand(directory: &Path) -> bool {
+pub(crate) fn is_manually_mounted(directory: &Path) -> bool {
     let files = fs::read_dir("/etc/systemd/system").into_iter().flatten().flatten();
     let units = files.map(|file| file.path()).filter(|it| it.extension() == Some("mount".as_ref()));
     let units = String::from_iter(units.map(|unit| system_text(unit) + "\n"));

@@ -113,7 +113,7 @@ pub enum Note {
     /// is `own_us`, compared with `successor_us` for `to`.
     Slow { to: NodeId, own_us: u64, successor_us: u64 },
     /// The leadership transfer to `to` timed out.
-    HandoverGivenUp { to: NodeId },
+    TransferTimedOut { to: NodeId },
     /// Configuration `number`, chosen in `slot`, is now in effect on this node.
     ConfigurationKnown { number: u32, slot: Slot },
     /// This new leader found a configuration among the entries reported in phase 1. It re-proposes

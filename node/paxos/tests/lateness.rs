@@ -51,7 +51,7 @@ const ENTRIES: [Entry; 15] = [
         let _ = replica.change(now, &Change::Remove(NodeId(9)), output);
     }),
     ("transfer_leadership", |replica, now, output| {
-        let _ = replica.hand_over(now, None, output);
+        let _ = replica.transfer_leadership(now, None, output);
     }),
     ("read_at_follower", |replica, now, output| {
         let _ = replica.read_at_follower(now, ReadId(1), output);

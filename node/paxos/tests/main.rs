@@ -2,9 +2,9 @@
 //! to compile than the tests themselves.
 
 mod deposed;
-mod handover;
 mod harness;
 mod lateness;
+mod leadership_transfer;
 mod liveness;
 mod model;
 mod models;

@@ -30,7 +30,7 @@ pub(super) fn log(note: &Note) {
         Note::BetterConnected { to } => {
             tracing::warn!(%to, "another node can reach more members and should be the leader; check the network");
         }
-        Note::HandoverGivenUp { to } => {
+        Note::TransferTimedOut { to } => {
             tracing::warn!(%to, "the new leader was not elected in time; this node may become leader again");
         }
         Note::ConfigurationKnown { number, slot } => {

@@ -23,8 +23,10 @@ impl ConsensusThread {
         if self.requested_transfer.is_some() {
             return Err(try_again("another leadership transfer is in progress: try again later"));
         }
-        let to =
-            self.consensus.hand_over(now, wish).map_err(|rejection| self.rejection(rejection))?;
+        let to = self
+            .consensus
+            .transfer_leadership(now, wish)
+            .map_err(|rejection| self.rejection(rejection))?;
         tracing::info!(%to, "transferring leadership");
         let (begun_us, reply) = (now.mono_us, reply.clone());
         self.requested_transfer = Some(RequestedTransfer { begun_us, reply });
@@ -102,7 +104,7 @@ impl ConsensusThread {
                     json!({ "leader": id, "name": name, "took_us": took_us }),
                 ));
             }
-            Note::HandoverGivenUp { to } => {
+            Note::TransferTimedOut { to } => {
                 let (name, took_ms) = (self.name_of(to), took_us / 1_000);
                 self.reply_to_transfer(Err(try_again(format!(
                     "{name} did not take over within {took_ms} ms: this node is still the leader"

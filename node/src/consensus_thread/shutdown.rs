@@ -75,7 +75,7 @@ impl NodeShutdown {
         if self.by_us.is_none() || !self.awaits_leader || !leads {
             return None;
         }
-        match consensus.hand_over(now, None) {
+        match consensus.transfer_leadership(now, None) {
             // Keep retrying while the other voters form a quorum: one of them may soon be able to
             // take over.
             Err(rejection)
@@ -96,7 +96,7 @@ impl NodeShutdown {
         match note {
             Note::Elected { .. } => self.awaits_leader = true,
             Note::Removed { number } => self.removed_by = Some(*number),
-            Note::HandoverGivenUp { .. } => self.awaits_leader = others_are_enough(consensus, now),
+            Note::TransferTimedOut { .. } => self.awaits_leader = others_are_enough(consensus, now),
             _ => {}
         }
     }

@@ -152,7 +152,7 @@ impl SyncState {
     }
 
     /// Adds newly submitted records to the count of unsynced bytes.
-    pub fn hand_over(&self, bytes: u64, now_us: u64) {
+    pub fn add_unsynced(&self, bytes: u64, now_us: u64) {
         self.unsynced_bytes.fetch_add(bytes, Relaxed);
         self.taken_bytes.store(0, Relaxed);
         self.begin(now_us);
@@ -264,7 +264,7 @@ impl LogWriter {
     /// Submits the records of one iteration. They are durable once [`SyncState::synced`] reaches
     /// their position.
     pub fn append(&self, append: Append) {
-        self.state.hand_over(append.len_bytes(), clock::mono_us());
+        self.state.add_unsynced(append.len_bytes(), clock::mono_us());
         if let Some(appends) = &self.appends {
             // Sending fails only if the sync thread has exited. In that case it stored the reason
             // in `state`, and the event loop stops the node.

@@ -210,7 +210,7 @@ impl World {
         self.until(10, "another leader", |world| world.leader().is_some());
         while self.leader() != Some(id) {
             let (now, leader) = (self.now(), self.leader().expect("there is a leader"));
-            let _ = self.at(leader).engine.hand_over(now, Some(id));
+            let _ = self.at(leader).engine.transfer_leadership(now, Some(id));
             self.pass(1);
         }
     }

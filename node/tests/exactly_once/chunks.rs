@@ -83,7 +83,7 @@ pub(crate) fn node_with_a_snapshot_knows_the_session_but_not_its_replies() {
     cluster.wait(500);
     cluster.cut_off(behind);
     upstream.ask_chunk(&mut cluster, 2, "INCR n");
-    cluster.hand_snapshot(leader, behind);
+    cluster.transfer_snapshot(leader, behind);
     cluster.heal();
     assert_eq!(settle(&mut cluster, behind, 2), "unknown");
     assert_eq!(settle(&mut cluster, leader, 2), "[:2] end");

@@ -277,7 +277,7 @@ impl Cluster {
 
     /// Transfers one node's state to another as a snapshot. A real node needs a snapshot once its
     /// peers have trimmed the log entries that it is missing.
-    pub(crate) fn hand_snapshot(&mut self, from: usize, to: usize) {
+    pub(crate) fn transfer_snapshot(&mut self, from: usize, to: usize) {
         let loaded = self.snapshot(from);
         self.make_room(to, &loaded);
         let now = self.now(to);
@@ -434,7 +434,7 @@ impl Cluster {
                 return;
             }
             let now = self.now(leader);
-            let _ = self.nodes[leader].hand_over(now, Some(id_of(place)));
+            let _ = self.nodes[leader].transfer_leadership(now, Some(id_of(place)));
             self.wait(300);
         }
         panic!("node {} did not become leader", place + 1);

@@ -156,7 +156,7 @@ fn postponed_write_in_parts_survives_a_new_leader_and_a_snapshot() {
     let Scene { cluster, leader, place, .. } = &mut scene;
     cluster.cut_off(*place);
     tell(cluster, *leader, "INCR n");
-    cluster.hand_snapshot(*leader, *place);
+    cluster.transfer_snapshot(*leader, *place);
     cluster.heal();
     cluster.make_lead((*place + 1) % 3);
     cluster.wait(6_000);

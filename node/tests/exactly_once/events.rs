@@ -46,7 +46,7 @@ fn flags_survive_a_restart_and_a_snapshot() {
     let behind = (restarted + 1) % 3;
     cluster.cut_off(behind);
     tell(&mut cluster, leader, "CONFIG SET notify-keyspace-events K$");
-    cluster.hand_snapshot(leader, behind);
+    cluster.transfer_snapshot(leader, behind);
     cluster.heal();
     cluster.restart(restarted);
     cluster.wait(1_000);

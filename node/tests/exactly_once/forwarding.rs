@@ -193,7 +193,7 @@ fn snapshot_closes_only_the_connections_of_the_batches_that_it_covers() {
     cluster.send(follower, covered, "APPEND k b");
     cluster.send(follower, other, "APPEND k c");
     cluster.step();
-    cluster.hand_snapshot(leader, follower);
+    cluster.transfer_snapshot(leader, follower);
     assert!(cluster.is_closing(follower, covered) && !cluster.is_closing(follower, other));
     cluster.lose(|_| false);
     assert_eq!(cluster.ask(follower, other, "GET k"), ":3 $abc");

@@ -98,7 +98,7 @@ fn snapshot_in_the_middle_of_a_long_write_has_its_parts() {
     cluster.cut_off(2);
     cluster.send(1, writer, &format!("SET k {}", value()));
     choose_only(&mut cluster, 30);
-    cluster.hand_snapshot(0, 2);
+    cluster.transfer_snapshot(0, 2);
     assert!(cluster.nodes[2].data.store.is_empty());
     cluster.heal();
     cluster.assert_equal();

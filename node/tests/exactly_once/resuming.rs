@@ -173,7 +173,7 @@ pub(crate) fn journal_fills_the_ring_but_a_snapshot_does_not() {
     let mut subscriber = Subscriber::of_news(&mut cluster, leader);
     cluster.cut_off(behind);
     tell(&mut cluster, leader, "PUBLISH news 1");
-    cluster.hand_snapshot(leader, behind);
+    cluster.transfer_snapshot(leader, behind);
     cluster.heal();
     cluster.restart(restarted);
     cluster.wait(1_000);

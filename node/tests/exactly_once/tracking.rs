@@ -244,7 +244,7 @@ pub(crate) fn tracker_keeps_no_old_value_if_a_snapshot_covers_the_write() {
     let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON; GET k");
     cluster.cut_off(follower);
     tell(&mut cluster, leader, "SET k new");
-    cluster.hand_snapshot(leader, follower);
+    cluster.transfer_snapshot(leader, follower);
     cluster.heal();
     cluster.wait(500);
     let is_invalidated = cluster.replies(follower, client).contains("invalidate");

@@ -280,7 +280,7 @@ pub(crate) fn waiter_survives_a_snapshot_but_a_subscriber_is_closed() {
     let subscriber = subscribed(&mut cluster, follower, "SUBSCRIBE news");
     cluster.cut_off(follower);
     assert_eq!(tell(&mut cluster, leader, "RPUSH jobs a; PUBLISH news lost"), ":1 :1");
-    cluster.hand_snapshot(leader, follower);
+    cluster.transfer_snapshot(leader, follower);
     cluster.heal();
     cluster.wait(1_000);
     assert_eq!(cluster.replies(follower, worker), "*2 $jobs $a");

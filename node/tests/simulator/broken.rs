@@ -41,7 +41,7 @@ pub enum Broken {
     /// A node reports that it can accept new entries although its disk is full.
     FullDiskTakesPart,
     /// A leader that is told to stop does not transfer its leadership first.
-    StopsWithoutHandover,
+    StopsWithoutTransfer,
     /// A node no longer hears from its leader, but its heartbeats keep naming that leader in
     /// `happy_with`.
     ContentForEver,
@@ -67,7 +67,7 @@ impl Broken {
         (Broken::StaleTakenForNew, 0),
         (Broken::SlowDiskTakesPart, 22),
         (Broken::FullDiskTakesPart, 33),
-        (Broken::StopsWithoutHandover, 48),
+        (Broken::StopsWithoutTransfer, 48),
         (Broken::ContentForEver, 3),
         (Broken::ResendsBlindly, 3),
         (Broken::WatchesNothing, 9),

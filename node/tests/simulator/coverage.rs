@@ -75,7 +75,7 @@ rare! {
     EntryVoid: "an entry from an earlier leader was void",
     ClosedForSnapshot: "a connection was closed because a snapshot covered its write",
     HandedOver: "a leader transferred its leadership",
-    HandoverGivenUp: "a leadership transfer timed out",
+    TransferTimedOut: "a leadership transfer timed out",
     TransferRejected: "a leadership transfer was rejected",
     Leased: "a leader got a lease",
     LeasedRead: "a read was served under a lease",
@@ -200,7 +200,7 @@ impl Coverage {
             Note::TallyVoided { .. } => self.count(Rare::StaleTally),
             Note::UnknownConfiguration { .. } => self.count(Rare::UnknownConfiguration),
             Note::Released { .. } => self.count(Rare::HandedOver),
-            Note::HandoverGivenUp { .. } => self.count(Rare::HandoverGivenUp),
+            Note::TransferTimedOut { .. } => self.count(Rare::TransferTimedOut),
             Note::Leased { .. } => self.count(Rare::Leased),
             Note::Queued { .. } => self.count(Rare::Queued),
             _ => {}

@@ -190,7 +190,9 @@ impl Simulation {
             return;
         }
         let mut rejected = false;
-        self.at(leader, |process, now| rejected = process.node.hand_over(now, to).is_err());
+        self.at(leader, |process, now| {
+            rejected = process.node.transfer_leadership(now, to).is_err()
+        });
         self.coverage.add(Rare::TransferRejected, u64::from(rejected));
     }
 

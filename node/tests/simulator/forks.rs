@@ -198,7 +198,7 @@ fn run_fork(seed: u64, course: Return) -> Option<u64> {
         }
     }
     // The witness must get its snapshot from the third node.
-    simulation.at(STALE, |process, now| _ = process.node.hand_over(now, Some(THIRD)));
+    simulation.at(STALE, |process, now| _ = process.node.transfer_leadership(now, Some(THIRD)));
     simulation.pass(SECOND);
     simulation.bring_up(&[WITNESS]);
     if let Return::SnapshotBeforeHandshake = course {

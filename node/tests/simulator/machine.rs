@@ -109,7 +109,7 @@ pub struct Process {
     pub is_stopping: bool,
     broken: Option<Broken>,
     /// Whether the process stops without a leadership transfer (see
-    /// [`Broken::StopsWithoutHandover`]).
+    /// [`Broken::StopsWithoutTransfer`]).
     stops_at_once: bool,
     /// The last leader that this node's heartbeats named (see [`Broken::ContentForEver`]).
     was_happy_with: Option<NodeId>,

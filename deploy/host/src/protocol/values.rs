@@ -389,7 +389,8 @@ pub struct Probe {
     #[serde(rename = "is_refused_by_cron")]
     pub is_denied_by_cron: bool,
     /// The directories on disks that would not be mounted at the next boot.
-    pub mounted_by_hand: Vec<Directory>,
+    #[serde(rename = "mounted_by_hand")]
+    pub manually_mounted: Vec<Directory>,
     /// True if the data directory's file system needs free space to overwrite a file.
     pub is_data_copy_on_write: bool,
     pub deploy_disk: Option<Disk>,

@@ -189,7 +189,7 @@ fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judge
                 "the system may delete old files in {path}: use it only for tests"
             )));
         }
-        if examined.probe.mounted_by_hand.contains(&directory) {
+        if examined.probe.manually_mounted.contains(&directory) {
             found.push(warn(format!(
                 "the file system of {} is not in /etc/fstab, so the {role} may not start after a \
                  reboot: add an entry for it",
@@ -503,7 +503,10 @@ mod tests {
         check(in_memory, &[("storage", Fail, "data_dir /var/lib/paxos is in memory")]);
         let temporary = Some(Volatile::Temporary);
         check(|it| it.facts.volatile_deploy_dir = temporary, &[("storage", Fail, "/opt/paxos is")]);
-        check(|it| it.probe.mounted_by_hand = vec![Directory::Data], &[("storage", Warn, "fstab")]);
+        check(
+            |it| it.probe.manually_mounted = vec![Directory::Data],
+            &[("storage", Warn, "fstab")],
+        );
         let small = Some(Disk { free_bytes: 1 << 20, free_inodes: 9_999 });
         check(|it| it.probe.deploy_disk = small, &[("disk", Fail, "binaries in /opt/paxos")]);
         for (offered, expect) in [

@@ -74,8 +74,8 @@ pub(super) struct Released {
 impl Replica {
     /// Starts a leadership transfer to `to`, or to the best voter if `to` is `None`, and returns
     /// the successor. The outcome appears in `Output::notes`: either `Released` followed by a new
-    /// leader, or `HandoverGivenUp`.
-    pub fn hand_over(
+    /// leader, or `TransferTimedOut`.
+    pub fn transfer_leadership(
         &mut self,
         now: Now,
         to: Option<NodeId>,
@@ -268,7 +268,7 @@ impl Replica {
                 // ballot.
                 leading.transfer = None;
                 self.election.slowness.resigned_us = None;
-                self.output.notes.push(Note::HandoverGivenUp { to: transfer.to });
+                self.output.notes.push(Note::TransferTimedOut { to: transfer.to });
                 if self.election.should_yield(&self.configuration) {
                     self.end_ballot(Deposed::LostQuorum);
                 }
@@ -311,7 +311,7 @@ impl Replica {
         let Released { ballot, to, sent_us, deadline_us } = released;
         if self.now.mono_us >= deadline_us {
             self.released = None;
-            self.output.notes.extend(to.map(|to| Note::HandoverGivenUp { to }));
+            self.output.notes.extend(to.map(|to| Note::TransferTimedOut { to }));
             let could_lead = self.is_voter() && !self.election.should_yield(&self.configuration);
             if self.proposer.ballot().is_none() && could_lead {
                 self.begin_candidacy(None);

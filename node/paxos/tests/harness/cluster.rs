@@ -435,8 +435,12 @@ impl Cluster {
     }
 
     /// Asks the leader `id` to transfer its leadership.
-    pub fn hand_over(&mut self, id: NodeId, to: Option<NodeId>) -> Option<TransferResult> {
-        self.call(id, |replica, now, output| replica.hand_over(now, to, output))
+    pub fn transfer_leadership(
+        &mut self,
+        id: NodeId,
+        to: Option<NodeId>,
+    ) -> Option<TransferResult> {
+        self.call(id, |replica, now, output| replica.transfer_leadership(now, to, output))
     }
 
     /// Asks the leader `id` for a configuration change, as an operator does.

@@ -156,7 +156,7 @@ pub fn note(note: &Note) -> String {
         Note::Released { ballot, to } => format!("lets go of {ballot}, {to} is to lead"),
         Note::Slow { to, .. } => format!("is much slower than {to}"),
         Note::BetterConnected { to } => format!("reaches fewer members than {to}"),
-        Note::HandoverGivenUp { to } => format!("waits no longer for {to}"),
+        Note::TransferTimedOut { to } => format!("waits no longer for {to}"),
         Note::ConfigurationKnown { number, slot } => {
             format!("knows configuration {number}, in effect above {slot}")
         }

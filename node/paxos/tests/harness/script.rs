@@ -357,7 +357,7 @@ impl Stage {
             },
             "transfer" => {
                 let to = words.get(2).map(|_| node(2));
-                match self.cluster().hand_over(node(1), to) {
+                match self.cluster().transfer_leadership(node(1), to) {
                     Some(Ok(to)) => self.say(format!("{} hands over to {to}", node(1))),
                     Some(Err(rejection)) => {
                         self.say(format!("{} does not hand over: {rejection:?}", node(1)));

@@ -279,9 +279,9 @@ pub const LEASES: &[Model] = &[
     Model { bounds: LEASE, states_max: 0 },
     Model { bounds: LEASE_TWO_STEPS, states_max: 0 },
     Model { bounds: LEASE_RESTART, states_max: 0 },
-    Model { bounds: LEASE_HANDOVER, states_max: 0 },
-    Model { bounds: LEASE_HANDOVER_LATE, states_max: 10_500_000 },
-    Model { bounds: LEASE_HANDOVER_RESTART, states_max: 30_000_000 },
+    Model { bounds: LEASE_TRANSFER, states_max: 0 },
+    Model { bounds: LEASE_TRANSFER_LATE, states_max: 10_500_000 },
+    Model { bounds: LEASE_TRANSFER_RESTART, states_max: 30_000_000 },
     Model { bounds: LEASE_DRIFT, states_max: 0 },
     Model { bounds: LEASE_DRIFT_TWO_STEPS, states_max: 0 },
     Model { bounds: LEASE_LATE, states_max: 0 },
@@ -295,20 +295,20 @@ pub(super) const LEASE_TWO_STEPS: Bounds =
     Bounds { name: "leases: two steps", leases: Some(Leases { steps: 2, ..NO_DRIFT }), ..NOTHING };
 pub(super) const LEASE_RESTART: Bounds =
     Bounds { name: "leases: a power failure", crashes: 1, leases: Some(NO_DRIFT), ..NOTHING };
-pub(super) const LEASE_HANDOVER: Bounds = Bounds {
+pub(super) const LEASE_TRANSFER: Bounds = Bounds {
     name: "leases: a leadership transfer",
     leases: Some(Leases { releases: 1, ..NO_DRIFT }),
     ..NOTHING
 };
 /// The leader transfers leadership and then becomes leader again while its Release message is still
 /// in flight.
-pub(super) const LEASE_HANDOVER_LATE: Bounds =
-    Bounds { name: "leases: a late Release", order: &[1, 1, 2], ballots: 3, ..LEASE_HANDOVER };
-pub(super) const LEASE_HANDOVER_RESTART: Bounds = Bounds {
+pub(super) const LEASE_TRANSFER_LATE: Bounds =
+    Bounds { name: "leases: a late Release", order: &[1, 1, 2], ballots: 3, ..LEASE_TRANSFER };
+pub(super) const LEASE_TRANSFER_RESTART: Bounds = Bounds {
     name: "leases: a leadership transfer and a power failure",
     order: &[1, 2],
     crashes: 1,
-    ..LEASE_HANDOVER
+    ..LEASE_TRANSFER
 };
 pub(super) const LEASE_DRIFT: Bounds = Bounds {
     name: "leases: drift at the bound",

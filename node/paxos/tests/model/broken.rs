@@ -7,7 +7,7 @@
 use paxos::Rule;
 
 use super::bounds::{
-    Bounds, CRASH, HINTS, LEASE, LEASE_DRIFT, LEASE_HANDOVER, LEASE_LATE, LEASE_RESTART, NOTHING,
+    Bounds, CRASH, HINTS, LEASE, LEASE_DRIFT, LEASE_LATE, LEASE_RESTART, LEASE_TRANSFER, NOTHING,
     READS, SHRINK, SMALL_GROUP,
 };
 use super::world::Action;
@@ -84,8 +84,8 @@ const LEARNER: Bounds =
 const ORDERED: Bounds = Bounds { name: "leases: two ballots", order: &[1, 2], ..LEASE };
 const ORDERED_RESTART: Bounds =
     Bounds { name: "leases: a power failure", order: &[1, 2], ..LEASE_RESTART };
-const ORDERED_HANDOVER: Bounds =
-    Bounds { name: "leases: a leadership transfer", order: &[1, 2], ..LEASE_HANDOVER };
+const ORDERED_TRANSFER: Bounds =
+    Bounds { name: "leases: a leadership transfer", order: &[1, 2], ..LEASE_TRANSFER };
 const ORDERED_DRIFT: Bounds =
     Bounds { name: "leases: drift at the bound", order: &[1, 2], ..LEASE_DRIFT };
 const ORDERED_LATE: Bounds = Bounds { name: "leases: late grants", order: &[1, 2], ..LEASE_LATE };
@@ -128,7 +128,7 @@ pub fn model_for(rule: Rule) -> Option<&'static Bounds> {
         | Rule::LeasedReadWaitsForOwnEntry => &ORDERED,
         Rule::GrantSurvivesRestart => &ORDERED_RESTART,
         Rule::DriftIsSubtracted | Rule::FullDriftIsSubtracted => &ORDERED_DRIFT,
-        Rule::LeaseEndsWithBallot | Rule::ReleaseEndsBallot => &ORDERED_HANDOVER,
+        Rule::LeaseEndsWithBallot | Rule::ReleaseEndsBallot => &ORDERED_TRANSFER,
         Rule::OnlyVotersGrantLeases => &LEARNER,
         Rule::LeaseCountsFromSending | Rule::GrantNamesItsHeartbeat | Rule::SlowestGrantCounts => {
             &ORDERED_LATE

@@ -43,7 +43,7 @@ pub enum Call {
     Beat,
     /// One time step passes.
     Pass,
-    HandOver(u32),
+    TransferLeadership(u32),
     /// No more power failures will happen, so the search ignores the contents of the node's disk.
     ForgetDisk,
     /// Tells the node that no ballot higher than this one will start.
@@ -320,8 +320,8 @@ impl Lab {
                 let rate = rates.get(id.0 as usize - 1).copied().unwrap_or(10);
                 node.now_us += STEP_US * rate / 10;
             }
-            Call::HandOver(to) => {
-                node.replica.hand_over(now, Some(NodeId(to)), &mut output).ok()?;
+            Call::TransferLeadership(to) => {
+                node.replica.transfer_leadership(now, Some(NodeId(to)), &mut output).ok()?;
             }
             Call::ForgetDisk => node.disk = None,
             Call::Last(ballot) => node.last = Some(ballot),

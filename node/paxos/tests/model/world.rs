@@ -30,7 +30,7 @@ pub enum Action {
     Beat(u8),
     /// One time step passes.
     Pass,
-    HandOver(u8, u8),
+    TransferLeadership(u8, u8),
     /// The node reads its store now and checks its lease later.
     Peek(u8),
 }
@@ -158,7 +158,7 @@ impl World {
             }
             if self.releases < leases.releases {
                 let others = self.places(lab).filter(|to| *to != at);
-                actions.extend(others.map(|to| Action::HandOver(place, to as u8)));
+                actions.extend(others.map(|to| Action::TransferLeadership(place, to as u8)));
             }
             let misses = view.reads_under.is_some() && view.first_unchosen <= self.last_declared();
             if leases.torn_reads && self.peeked.is_none() && misses {
@@ -226,9 +226,9 @@ impl World {
                 world.passes += u8::from(is_counted);
                 world.pass(lab)
             }
-            Action::HandOver(at, to) => {
+            Action::TransferLeadership(at, to) => {
                 world.releases += 1;
-                world.call(usize::from(at), Call::HandOver(u32::from(to) + 1), lab)
+                world.call(usize::from(at), Call::TransferLeadership(u32::from(to) + 1), lab)
             }
             Action::Peek(at) => {
                 let ballot = lab.view(self.nodes[usize::from(at)]).reads_under?;
@@ -538,7 +538,7 @@ pub fn describe(action: Action, lab: &Lab) -> String {
         }
         Action::Beat(at) => format!("{} sends heartbeats", name(at)),
         Action::Pass => "time advances by one step".to_owned(),
-        Action::HandOver(at, to) => {
+        Action::TransferLeadership(at, to) => {
             format!("{} transfers leadership to {}", name(at), name(to))
         }
         Action::Peek(at) => format!("{} reads its store", name(at)),

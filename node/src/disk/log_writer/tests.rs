@@ -152,9 +152,9 @@ fn needed_node_with_a_full_disk_accepts_values_in_flight() {
         (5..10).contains(&count),
         "{count} more in one iteration, each of which would fit on its own"
     );
-    state.hand_over(300, 1);
+    state.add_unsynced(300, 1);
     assert_eq!(taken(), [false, true], "deferrable records leave space for urgent ones");
-    state.hand_over(700, 1);
+    state.add_unsynced(700, 1);
     assert_eq!(taken(), [false, false], "pending records use up the space");
 }
 
@@ -191,7 +191,7 @@ fn nothing_piles_up_in_front_of_the_disk() {
         "a node with a full disk may still promise"
     );
     state.settle(&Settled::default(), false, 1);
-    state.hand_over(UNSYNCED_BYTES_MAX, 1);
+    state.add_unsynced(UNSYNCED_BYTES_MAX, 1);
     assert_eq!(taken(&state), [false, false, false, true], "the disk hangs");
     let synced_bytes = UNSYNCED_BYTES_MAX;
     let settled = Settled { synced: Some(Position(7)), synced_bytes, ..Settled::default() };
@@ -203,7 +203,7 @@ fn nothing_piles_up_in_front_of_the_disk() {
 fn disk_with_many_bytes_to_write_gets_more_time() {
     let can_write = |bytes, after_us| {
         let state = SyncState::default();
-        state.hand_over(bytes, 1);
+        state.add_unsynced(bytes, 1);
         state.can_write(1 + after_us)
     };
     assert!(can_write(100, UNSYNCED_US_MAX - 1));
@@ -212,7 +212,7 @@ fn disk_with_many_bytes_to_write_gets_more_time() {
     assert!(!can_write(32 << 20, 3_000_000), "the disk hangs");
     // A leader whose disk hangs must not get more time just because clients keep writing.
     let state = SyncState::default();
-    state.hand_over(100, 1);
-    state.hand_over(32 << 20, 2);
+    state.add_unsynced(100, 1);
+    state.add_unsynced(32 << 20, 2);
     assert!(!state.can_write(UNSYNCED_US_MAX + 10));
 }

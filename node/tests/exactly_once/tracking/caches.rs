@@ -218,11 +218,11 @@ fn work(cluster: &mut Cluster, clients: &mut [CachingClient], random: &mut Small
         match (step, fault, cluster.who_leads()) {
             (20, 0, Some(leader)) => {
                 let now = cluster.now(leader);
-                let _ = cluster.nodes[leader].hand_over(now, Some(id_of(victim)));
+                let _ = cluster.nodes[leader].transfer_leadership(now, Some(id_of(victim)));
             }
             (20, _, _) => cluster.cut_off(victim),
             (120, 2, Some(leader)) if is_far_behind(cluster, victim, leader) => {
-                cluster.hand_snapshot(leader, victim);
+                cluster.transfer_snapshot(leader, victim);
                 cluster.heal();
             }
             (120, _, _) => cluster.heal(),

@@ -156,7 +156,7 @@ impl Process {
     pub fn leave(&mut self, now: Now) {
         self.is_stopping = true;
         match self.broken {
-            Some(Broken::StopsWithoutHandover) => self.stops_at_once = true,
+            Some(Broken::StopsWithoutTransfer) => self.stops_at_once = true,
             _ => self.leaving.begin(&mut self.node, now),
         }
     }
@@ -222,7 +222,7 @@ impl Process {
             false => PeerDisks::default(),
         };
         if let Some(append) = Append::of(&mut effects, &disks) {
-            self.state.hand_over(append.len_bytes(), now.mono_us);
+            self.state.add_unsynced(append.len_bytes(), now.mono_us);
             self.appender.take(append);
             if self.broken == Some(Broken::SpeaksBeforeSync) {
                 self.node.synced(now, effects.position);

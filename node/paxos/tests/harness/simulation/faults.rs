@@ -102,7 +102,7 @@ impl Simulation {
             Fault::Transfer => {
                 let to = self.chance.one_in(2).then_some(victim);
                 if !self.paused_until.contains_key(&leader) {
-                    self.cluster.hand_over(leader, to);
+                    self.cluster.transfer_leadership(leader, to);
                 }
             }
             Fault::SpoilSnapshot => {

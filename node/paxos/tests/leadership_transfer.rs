@@ -143,7 +143,7 @@ impl Desk {
         self.run(300);
         let (first, _) = *self.cluster.leaders().first().expect("a leader has been elected by now");
         if first != FROM {
-            let result = self.cluster.hand_over(first, Some(FROM));
+            let result = self.cluster.transfer_leadership(first, Some(FROM));
             assert_eq!(result, Some(Ok(FROM)));
             self.run(200);
         }
@@ -151,11 +151,11 @@ impl Desk {
     }
 
     /// Starts the transfer while a batch is in flight.
-    fn hand_over(&mut self) {
+    fn start_transfer(&mut self) {
         self.begun = self.cluster.checker.begun_count();
         self.sent = Some(Vec::new());
         self.cluster.propose(FROM, "x");
-        let result = self.cluster.hand_over(FROM, Some(TO));
+        let result = self.cluster.transfer_leadership(FROM, Some(TO));
         assert!(matches!(result, Some(Ok(TO))), "{result:?}");
     }
 
@@ -193,7 +193,7 @@ fn play(plan: Plan, is_told: bool, breaks: impl Fn()) -> (Result<(), String>, Ve
     let mut desk = Desk::new(plan, is_told);
     desk.begin();
     breaks();
-    desk.hand_over();
+    desk.start_transfer();
     desk.run(SETTLED_MS);
     let end = desk.end();
     #[cfg(debug_assertions)]
@@ -206,7 +206,7 @@ fn play(plan: Plan, is_told: bool, breaks: impl Fn()) -> (Result<(), String>, Ve
 fn messages(plan: Plan) -> Vec<Place> {
     let mut desk = Desk::new(plan, false);
     desk.begin();
-    desk.hand_over();
+    desk.start_transfer();
     for _ in 0..SETTLED_MS {
         desk.step();
         let now = desk.cluster.now(TO);
