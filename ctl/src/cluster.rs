@@ -1,10 +1,10 @@
 //! The cluster that a command operates on: finding it, selecting its hosts, and connecting to them.
 
+pub mod auth;
 mod connection;
 pub mod created;
 pub mod discovery;
 mod inventory;
-pub mod login;
 mod selection;
 
 pub use connection::{

@@ -110,12 +110,12 @@ mod tests {
         fs::set_permissions(&file, Permissions::from_mode(0o660)).unwrap();
         // Without root, the file keeps the test's own user and group.
         let _ = chown(&file, Some(4_242), Some(4_243));
-        let rights = || file.metadata().map(|it| (it.uid(), it.gid(), it.mode())).unwrap();
-        let (before, reader) = (rights(), File::open(&file).unwrap());
+        let ownership = || file.metadata().map(|it| (it.uid(), it.gid(), it.mode())).unwrap();
+        let (before, reader) = (ownership(), File::open(&file).unwrap());
         write(&link, b"new").unwrap();
         assert_eq!(fs::read_to_string(&file).unwrap(), "new");
         assert_eq!(io::read_to_string(reader).unwrap(), "old");
-        assert_eq!(rights(), before);
+        assert_eq!(ownership(), before);
     }
 
     #[test]

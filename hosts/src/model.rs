@@ -268,7 +268,7 @@ impl Inventory {
     /// Returns the settings that are less secure than the defaults, for `up` and `status`.
     pub fn insecure(&self) -> Vec<&'static str> {
         let mut exceptions = Vec::new();
-        if !self.needs_login() {
+        if !self.requires_auth() {
             exceptions
                 .push("clients = \"open\": anyone who can reach a client port can read and write");
         }
@@ -294,7 +294,7 @@ impl Inventory {
         exceptions
     }
 
-    pub fn needs_login(&self) -> bool {
+    pub fn requires_auth(&self) -> bool {
         self.security.clients == ClientSecurity::Auth
     }
 }

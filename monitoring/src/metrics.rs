@@ -302,7 +302,7 @@ table! {
          or did not read their replies.");
     CLIENT_REJECTIONS = counter("paxos_client_rejections_total",
         "Client connections that the node rejected because it had too many.");
-    FAILED_LOGINS = counter("paxos_failed_logins_total",
+    AUTH_FAILURES = counter("paxos_failed_logins_total",
         "Authentication attempts with a wrong user name or password. The node's log file has the \
          client addresses.");
     BLOCKED_CLIENTS = gauge("paxos_blocked_clients",

@@ -50,7 +50,7 @@ pub enum Failure {
     /// The ssh login to the host works, but the node is not running.
     Stopped(String),
     /// The host rejects the ssh login, and its HTTP port cannot be read from this machine.
-    NoLogin(String),
+    LoginFailed(String),
     /// The node is starting up and still replaying its journal.
     Loading(String),
     /// ssh shows that the node crashes on the same request every time it starts.
@@ -73,7 +73,7 @@ impl Failure {
             (Failure::Unexpected(_), _) => Failure::Unexpected(text),
             (_, frozen @ Failure::Frozen(_)) => frozen,
             (_, Failure::Unreachable(_)) => Failure::Unreachable(text),
-            (_, Failure::NoLogin(_)) => Failure::NoLogin(text),
+            (_, Failure::LoginFailed(_)) => Failure::LoginFailed(text),
             (_, Failure::Stopped(_)) => Failure::Stopped(text),
             _ => Failure::Silent(text),
         }

@@ -260,13 +260,13 @@ golden! {
             failed(s, id, Failure::Silent);
         }
     };
-    a_login_that_takes_too_long: 3, |s| {
+    ssh_login_times_out: 3, |s| {
         kill(s, 3);
         failed(s, 3, Failure::Silent);
     };
     host_rejects_the_ssh_login: 3, |s| {
         kill(s, 3);
-        failed(s, 3, Failure::NoLogin);
+        failed(s, 3, Failure::LoginFailed);
     };
     /// The host reports that the process has exited. The leader may not have noticed this yet, so
     /// trust the host.

@@ -119,7 +119,7 @@ pub struct Counts {
     /// changes.
     pub held: [u64; Hold::ALL.len()],
     pub held_rejected: u64,
-    pub failed_logins: u64,
+    pub failed_auths: u64,
     /// Unlike `rejected_connections` in `INFO`, this counter is never reset.
     pub clients_rejected: u64,
 }

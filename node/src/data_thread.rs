@@ -259,7 +259,7 @@ impl DataThread {
             );
         }
         raise(&e.counter(&table::MESSAGES_DELIVERED), self.data.message_counts().delivered);
-        raise(&e.counter(&table::FAILED_LOGINS), counts.failed_logins);
+        raise(&e.counter(&table::AUTH_FAILURES), counts.failed_auths);
         raise(&e.counter(&table::CLIENT_REJECTIONS), counts.clients_rejected);
         let closed = |reason| e.counter_with(&table::SUBSCRIBERS_CLOSED, &[reason]);
         raise(&closed("gap"), self.data.message_counts().subscribers_closed);

@@ -22,7 +22,7 @@ use paxos::{NodeId, Slot};
 use crate::log::batch::{Batch, BatchBuilder};
 use crate::log::entry::Head;
 use crate::log::time::LogClock;
-use store::{LoginId, Store, StoreStats, Users, UsersError};
+use store::{Store, StoreStats, UserId, Users, UsersError};
 
 /// A slot, and the node's state hash after applying it.
 pub type State = (Slot, u128);
@@ -184,7 +184,7 @@ pub struct Report {
 pub struct UsersReply(Box<dyn FnOnce(UsersOutcome<'_>) + Send>);
 
 /// The users after the request, and the number of connections to this node per password.
-pub type UsersOutcome<'a> = Result<(&'a Users, BTreeMap<LoginId, u32>), UsersError>;
+pub type UsersOutcome<'a> = Result<(&'a Users, BTreeMap<UserId, u32>), UsersError>;
 
 impl UsersReply {
     pub fn new(receive: impl FnOnce(UsersOutcome<'_>) + Send + 'static) -> UsersReply {

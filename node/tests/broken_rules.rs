@@ -128,13 +128,13 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     OverflowOfRingIsGap: resuming::full_ring_forgets_the_oldest_position,
     SnapshotIsGap: resuming::journal_fills_the_ring_but_a_snapshot_does_not,
     LostMessagesAreGap: resuming::subscriber_cannot_resume_before_lost_events,
-    ResumeNeedsRights: resuming::resuming_needs_a_login_and_the_current_rights,
+    ResumeNeedsPermissions: resuming::resuming_requires_authentication_and_current_permissions,
     SnapshotClosesSubscribers: waiting::waiter_survives_a_snapshot_but_a_subscriber_is_closed,
     LostUpdateClosesSubscribers: delivery::subscriber_counts_are_correct_after_a_lost_update,
     EndedLeaseClosesSubscribers:
         delivery::subscriber_of_a_paused_node_is_closed_when_its_lease_has_ended,
     NoMessageAfterEndedLease: delivery::subscriber_of_a_paused_node_gets_no_message_after_a_gap,
-    RemovedLoginIsClosed: users::removed_user_can_do_nothing_at_a_lagging_node,
+    RemovedUserIsDisconnected: users::removed_user_can_do_nothing_at_a_lagging_node,
     ForbiddenSettingClosesUpstream:
         settings::losing_a_permission_has_the_same_result_after_a_reroute,
     SnapshotReplacesUsers: users::removed_user_can_do_nothing_at_a_node_that_installs_a_snapshot,
@@ -220,15 +220,14 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     TransactionGetsStepsAgain: dry_runs::transaction_of_many_short_scripts_needs_no_dry_run,
     AnyLimitRejectsDryRun: dry_runs::each_limit_rejects_a_postponed_write_without_a_log_entry,
     PostponedChunkKeepsItsNumber: long_requests::postponed_write_is_executed_once_and_in_order,
-    LoginKeepsItsShareOfSessions:
+    UserKeepsItsShareOfSessions:
         sessions::waiting_worker_keeps_its_session_while_another_user_takes_all,
-    LoginGetsItsShareOfSessions:
-        sessions::user_with_all_sessions_is_rejected_and_others_still_write,
+    UserGetsItsShareOfSessions: sessions::user_with_all_sessions_is_rejected_and_others_still_write,
     LimitAbortsEntireRequest: exactly_once::read_beyond_a_limit_stops_its_transaction_at_all_nodes,
-    LoginNeedsRightsToSettings:
+    UserNeedsPermissionForSettings:
         settings::auth_without_a_permission_has_the_same_result_after_a_reroute,
-    RightsAreCheckedAtExecution: users::removed_user_can_do_nothing_at_a_lagging_node,
-    RightsAreCheckedAtExecution: users::narrower_rules_hold_at_once_at_a_lagging_node,
+    PermissionsAreCheckedAtExecution: users::removed_user_can_do_nothing_at_a_lagging_node,
+    PermissionsAreCheckedAtExecution: users::narrower_rules_hold_at_once_at_a_lagging_node,
 });
 
 #[cfg(debug_assertions)]
@@ -246,7 +245,7 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     InvalidationWaitsForResp3:
         settings::reroute_before_hello_3_invalidates_all_keys_after_the_hello,
     DefaultSettingIsNotRepeated: settings::losing_a_permission_has_the_same_result_after_a_reroute,
-    LibraryIsNamedBeforeLogin: settings::losing_a_permission_has_the_same_result_after_a_reroute,
+    LibraryInfoPrecedesAuth: settings::losing_a_permission_has_the_same_result_after_a_reroute,
     FailedUpstreamPausesOnlyItsKey: settings::failed_shared_upstream_does_not_pause_other_databases,
     BlockedCommandKeepsItsIds: reroutes::reader_gets_the_entry_that_was_added_during_its_reroute,
     ResumptionSkipsSeenFrames: reroutes::rerouted_subscriber_gets_each_message_once,

@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_lose_their_login_path_and_query() {
+    fn redaction_strips_credentials_path_and_query() {
         let line = r#"err="Post \"https://ann:pw@a:1/T0/x?y=z\": no" http://b?key=1"#;
         assert_eq!(hide_secrets_of_urls(line), r#"err="Post \"https://a:1\": no" http://b"#);
         assert_eq!(hide_secrets_of_urls("http://a/key: no POST /key"), "http://a no POST /...");

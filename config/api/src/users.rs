@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::format::read_name;
 
 /// The ACL rules that grant all permissions.
-pub const ALL_RIGHTS: &str = "~* &* +@all";
+pub const ALL_PERMISSIONS: &str = "~* &* +@all";
 /// The hint for a cluster that has no users yet.
 pub const NONE_YET: &str = "no client can authenticate, because the cluster has no users: \
                             `paxosctl user add app` adds one and prints its password";

@@ -118,7 +118,7 @@ pub async fn start(servers: u32, change: impl FnOnce(&mut Spec)) -> TestCluster 
 }
 
 pub const PASSWORD: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
-pub const APP: User = User { name: "app", password: PASSWORD, rules: api::users::ALL_RIGHTS };
+pub const APP: User = User { name: "app", password: PASSWORD, rules: api::users::ALL_PERMISSIONS };
 
 pub struct User {
     pub name: &'static str,

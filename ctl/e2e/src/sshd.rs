@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use deploy::reach::fleet::Fleet;
-use deploy::reach::ssh::{Destination, HostKeys, Rights, Ssh};
+use deploy::reach::ssh::{Destination, HostKeys, Privileges, Ssh};
 use test_support::wait::{blocking, until};
 
 /// A private sshd with its own host key and one authorized key.
@@ -95,7 +95,7 @@ impl Sshd {
             deploy_dir: self.directory.path().join("n1"),
             data_dir: self.directory.path().join("n1-data"),
             binary: hosts::Binary::File(crate::binaries::host_binary()),
-            rights: Rights::Owner,
+            privileges: Privileges::Owner,
         }
     }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::call::Cluster;
 use crate::cli::duration;
-use crate::cluster::login::{Login, explain};
+use crate::cluster::auth::{AuthOptions, explain};
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 use crate::ui::Cell;
@@ -26,7 +26,7 @@ use crate::ui::Cell;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    login: Login,
+    login: AuthOptions,
     /// Duration of each workload.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "5s")]
     duration: Duration,

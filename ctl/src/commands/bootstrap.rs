@@ -2,7 +2,7 @@ use std::path::{Path, PathBuf};
 
 use deploy::protocol::Bootstrap;
 use deploy::reach::fleet::Member;
-use deploy::reach::ssh::{Destination, Rights};
+use deploy::reach::ssh::{Destination, Privileges};
 use hosts::Host;
 
 use crate::cluster;
@@ -47,7 +47,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
     let as_administrator = |host: &Host| {
         let mut as_administrator =
-            Destination { rights: Rights::Login, ..Destination::of(&inventory, host) };
+            Destination { privileges: Privileges::Login, ..Destination::of(&inventory, host) };
         as_administrator.ssh.user = Some(args.administrator.clone());
         as_administrator.ssh.sudo = Some(true);
         as_administrator

@@ -9,8 +9,8 @@ use redis_client::{Connection, Lost, REDIRECTS_MAX, Target, find_redirect, is_cu
 
 use crate::cli::Source;
 use crate::cluster;
+use crate::cluster::auth::{AuthOptions, command_rejected, explain};
 use crate::cluster::discovery;
-use crate::cluster::login::{Login, command_rejected, explain};
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 
@@ -25,7 +25,7 @@ use crate::job::Context;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    login: Login,
+    login: AuthOptions,
     /// The command and its arguments, such as `GET key`.
     #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
     command: Vec<String>,
@@ -56,7 +56,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) async fn load(login: &Login, context: &Context) -> Result<Cluster> {
+    pub(super) async fn load(login: &AuthOptions, context: &Context) -> Result<Cluster> {
         let (inventory, _) = discovery::load(context, cluster::load_inventory_quietly)?;
         let target =
             login.target(&inventory, &cluster::select(context, &inventory)?, REPLY_WITHIN).await?;

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use deploy::protocol::{Exec, Output};
 use deploy::reach::fleet::Member;
-use deploy::reach::ssh::{Destination, Rights, quote};
+use deploy::reach::ssh::{Destination, Privileges, quote};
 
 use crate::cli;
 use crate::cluster;
@@ -53,7 +53,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let destination = |host: &hosts::Host| {
         let mut destination = Destination::of(&inventory, host);
         if !args.as_node {
-            destination.rights = Rights::Login;
+            destination.privileges = Privileges::Login;
             destination.ssh.sudo = Some(false);
         }
         destination

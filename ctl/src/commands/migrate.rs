@@ -19,7 +19,7 @@ use self::operator::Terminal;
 use self::url::{TlsOptions, Url};
 use super::call::Cluster;
 use crate::cluster;
-use crate::cluster::login::Login;
+use crate::cluster::auth::AuthOptions;
 use crate::error::internal;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
@@ -60,7 +60,7 @@ pub struct Options {
     #[arg(long)]
     skip_unsupported: bool,
     #[command(flatten)]
-    login: Login,
+    login: AuthOptions,
     #[command(flatten)]
     tls: TlsOptions,
 }
@@ -168,7 +168,7 @@ async fn open_cluster(
         address: gateway.address().to_string(),
         tls: None,
         tls_name: None,
-        login: target
+        auth_args: target
             .credentials
             .map_or(Vec::new(), |(user, password)| vec![user.into(), password.into()]),
         database,

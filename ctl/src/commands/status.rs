@@ -442,7 +442,7 @@ impl StatusReader {
         verdict: Health,
         deadline: Instant,
     ) -> (Vec<Hint>, AllFacts) {
-        use Failure::{NoLogin, Silent, Unreachable};
+        use Failure::{LoginFailed, Silent, Unreachable};
         let mut reads = JoinSet::new();
         for (host, sample) in self.hosts.iter().zip(samples).filter(|_| self.fallback.is_some()) {
             let has_reported_change = match &sample.outcome {
@@ -452,7 +452,7 @@ impl StatusReader {
                     reading.status.has_changed_binary
                 }
                 // These failures mean that ssh has just failed, so do not retry it.
-                Ok(_) | Err(Silent(_) | Unreachable(_) | NoLogin(_)) => continue,
+                Ok(_) | Err(Silent(_) | Unreachable(_) | LoginFailed(_)) => continue,
                 Err(_) => false,
             };
             let (id, logins) = (host.id, self.logins.clone());
@@ -584,7 +584,7 @@ async fn log_in(inventory: &Inventory, host: &Host) -> Result<Member, Failure> {
         .await
         .map_err(|ended| Failure::Silent(ended.to_string()))?
         .map(|session| Member { host: Arc::new(host.clone()), session })
-        .map_err(|error| cluster_state::failed_login(&error))
+        .map_err(|error| cluster_state::classify_login_failure(&error))
 }
 
 impl Logins {

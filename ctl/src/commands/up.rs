@@ -187,8 +187,8 @@ async fn introduce_new_cluster(context: &Context, inventory: &Inventory, nodes: 
     monitor::page::show(context, inventory, nodes).await;
     context.ui.hint("`paxosctl monitor page` shows again how to open the status page");
     // Otherwise, the next step is `user add`, which prints this hint itself.
-    if !inventory.needs_login() {
-        context.ui.hint(cluster::login::gateway_hint(inventory));
+    if !inventory.requires_auth() {
+        context.ui.hint(cluster::auth::gateway_hint(inventory));
     }
 }
 

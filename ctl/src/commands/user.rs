@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::format::harmless_text;
 use api::messages::message;
-use api::users::{ALL_RIGHTS, NONE_YET, User};
+use api::users::{ALL_PERMISSIONS, NONE_YET, User};
 use clap::Subcommand;
 use config::validate::word;
 use deploy::digest;
@@ -20,8 +20,8 @@ use serde_json::json;
 
 use crate::apply::confirm_risks;
 use crate::cluster;
+use crate::cluster::auth;
 use crate::cluster::discovery;
-use crate::cluster::login;
 use crate::error::{self, Error, Kind, Result};
 use crate::job::Context;
 use crate::ui::Cell;
@@ -45,7 +45,7 @@ pub enum Action {
         #[arg(value_parser = word)]
         name: String,
         /// The user's permissions, as Redis ACL rules, such as '~billing:* +@all -@dangerous'.
-        #[arg(long, default_value = ALL_RIGHTS, value_parser = rules, allow_hyphen_values = true)]
+        #[arg(long, default_value = ALL_PERMISSIONS, value_parser = rules, allow_hyphen_values = true)]
         rules: String,
     },
     /// Replace all of a user's ACL rules. The password is not changed.
@@ -132,14 +132,14 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
         context.ui.warn("no host could write this command to its audit log");
     }
     if outcome.is_ok() && matches!(prepared.change.edit, Edit::Add { .. }) && !context.json() {
-        context.ui.hint(login::gateway_hint(&inventory));
+        context.ui.hint(auth::gateway_hint(&inventory));
     }
     outcome
 }
 
 /// Suggests adding a user if no client can use the cluster because it has no users yet.
 pub async fn suggest_first(context: &Context, inventory: &Inventory, fleet: &Fleet) {
-    if inventory.needs_login()
+    if inventory.requires_auth()
         && !context.json()
         && let Some((_, leader)) = cluster_state::read(fleet).await.leader()
         && leader.needs_first_user()

@@ -44,7 +44,7 @@ pub struct Endpoint {
     /// The TLS server name to use for all masters, instead of their host names.
     pub tls_name: Option<String>,
     /// The arguments to `AUTH`. Empty for no authentication.
-    pub login: Vec<Vec<u8>>,
+    pub auth_args: Vec<Vec<u8>>,
     /// If set, the migration uses only this database. It is set on both endpoints or on neither.
     pub database: Option<u32>,
 }

@@ -166,7 +166,7 @@ impl<'a> Server<'a> {
 
     async fn connect(&self, master: usize) -> Result<Connection> {
         let lost = |lost| Error::Lost(self.side, lost);
-        let Endpoint { tls, tls_name, login, .. } = self.endpoint;
+        let Endpoint { tls, tls_name, auth_args, .. } = self.endpoint;
         let address = &self.facts.masters[master];
         // Use a Unix socket only if the operator specified it. A server must not be able to
         // redirect the migration to a local socket.
@@ -180,9 +180,9 @@ impl<'a> Server<'a> {
         let mut connection =
             connection.with_buffer(WINDOW_BYTES).with_replies_up_to(REPLY_BYTES_MAX);
         let rejected = |message| Error::ErrorReply(self.side, message);
-        if !login.is_empty() {
+        if !auth_args.is_empty() {
             let mut words: Vec<&[u8]> = vec![b"AUTH"];
-            words.extend(login.iter().map(Vec::as_slice));
+            words.extend(auth_args.iter().map(Vec::as_slice));
             let reply = connection.call(&words).await.map_err(lost)?;
             // A server without a password replies to `AUTH` with `ERR`. Ignore this error, as
             // redis-cli does.

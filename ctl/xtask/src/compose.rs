@@ -81,7 +81,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         "start the containers with `docker compose --project-directory {out} -f {out}/docker-compose.yml up \
          -d --build`"
     ));
-    context.ui.hint(ctl::cluster::login::gateway_hint(&inventory));
+    context.ui.hint(ctl::cluster::auth::gateway_hint(&inventory));
     Ok(())
 }
 

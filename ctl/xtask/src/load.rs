@@ -8,7 +8,7 @@ use redis_client::Target;
 use serde_json::json;
 
 use ctl::cli::duration;
-use ctl::cluster::login::{Login, command_rejected};
+use ctl::cluster::auth::{AuthOptions, command_rejected};
 use ctl::error::{Error, Kind, Result};
 use ctl::job::Context;
 use ctl::verification::load::{repeat, start};
@@ -20,7 +20,7 @@ pub struct Args {
     #[arg(required = true, value_name = "HOST:PORT", value_parser = endpoint)]
     nodes: Vec<String>,
     #[command(flatten)]
-    login: Login,
+    auth: AuthOptions,
     /// Number of clients. Each client sends one request at a time.
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=10_000))]
@@ -34,7 +34,7 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let credentials = args.login.credentials()?;
+    let credentials = args.auth.credentials()?;
     let redirects = credentials.is_some().then(|| args.nodes.clone());
     let target = Target { credentials, redirects, ..Target::open(args.nodes) };
     let load = start("load", target, usize::from(args.clients));

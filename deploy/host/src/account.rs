@@ -118,7 +118,7 @@ impl Account {
             return work();
         }
         let in_thread = || {
-            self.take_rights(Uid::ROOT)?;
+            self.set_credentials(Uid::ROOT)?;
             work()
         };
         let outcome = std::thread::scope(|scope| scope.spawn(in_thread).join());
@@ -127,12 +127,12 @@ impl Account {
 
     /// Permanently drops root privileges. Call this before the process starts any threads.
     pub(crate) fn switch_to(&self) -> Result<()> {
-        self.take_rights(Uid::from_raw(self.uid))
+        self.set_credentials(Uid::from_raw(self.uid))
     }
 
     /// Switches this thread to the account's user and groups. It can only switch back to the user
     /// `saved`.
-    fn take_rights(&self, saved: Uid) -> Result<()> {
+    fn set_credentials(&self, saved: Uid) -> Result<()> {
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
         // The account must not inherit the login session's keyring or capabilities. If the kernel
         // or container does not support these two calls, there is nothing to inherit.

@@ -27,7 +27,7 @@ use crate::installation::{self, OWN_BINARY, STARTS_WITHIN};
 use crate::node::{self, ABSENT_MAX};
 use crate::poll::Poll;
 use crate::protocol::{FailedDeployment, Failure, UnconfirmedDeployment};
-use crate::site::{Rights, Site};
+use crate::site::{Privileges, Site};
 use crate::state::{Installation, State};
 use crate::{boot, digest, layout, process};
 
@@ -65,8 +65,8 @@ pub(crate) struct Turn<'a> {
 
 /// Runs `paxos-host guard`. Returns once the deployment with this id is confirmed or rolled back.
 pub fn run(deploy_dir: PathBuf, data_dir: PathBuf, id: &str) -> std::result::Result<u8, Failure> {
-    process::leave_login_behind();
-    let mut site = Site::enter(Rights::Owner, deploy_dir, data_dir)?;
+    process::reset_inherited_state();
+    let mut site = Site::enter(Privileges::Owner, deploy_dir, data_dir)?;
     site.pin()?;
     let mut began = None;
     loop {

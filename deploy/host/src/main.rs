@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-use paxos_host::site::Rights;
+use paxos_host::site::Privileges;
 use paxos_host::{agent, guard, node, protocol, serve};
 
 const USAGE: &str = "usage:
@@ -18,8 +18,12 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let outcome = match arguments[..] {
-        ["serve", "owner", deploy, data] => serve::run(Rights::Owner, deploy.into(), data.into()),
-        ["serve", "login", deploy, data] => serve::run(Rights::Login, deploy.into(), data.into()),
+        ["serve", "owner", deploy, data] => {
+            serve::run(Privileges::Owner, deploy.into(), data.into())
+        }
+        ["serve", "login", deploy, data] => {
+            serve::run(Privileges::Login, deploy.into(), data.into())
+        }
         ["watch", deploy] => agent::run(Path::new(deploy), false),
         ["watch", deploy, _deployment_id] => agent::run(Path::new(deploy), true),
         ["guard", deploy, data, deployment_id] => {

@@ -15,7 +15,7 @@ use crate::layout;
 use crate::poll::Poll;
 use crate::process;
 use crate::protocol::{Downloaded, Failure, Output, PIECE_BYTES, Page};
-use crate::site::{Rights, Site};
+use crate::site::{Privileges, Site};
 use crate::state::State;
 
 pub(crate) const ASK_EVERY: Duration = Duration::from_millis(5);
@@ -164,12 +164,12 @@ fn send_file(mut from: impl BufRead, send: SendData<'_>) -> Result<Downloaded> {
 
 /// `paxos-host node …`: runs `paxos-node` for an operator who is logged in to the host.
 pub fn run_for_operator(arguments: &[&str]) -> std::result::Result<u8, Failure> {
-    process::leave_login_behind();
+    process::reset_inherited_state();
     let own_binary = std::env::current_exe().cannot("find the directory of paxos-host")?;
     let deploy_dir = own_binary.parent().unwrap_or(Path::new("/"));
     let installation = State::read(&Dir::at(deploy_dir))?.installation;
     let data_dir = installation.map(|it| it.setup.data_dir).unwrap_or_default();
-    let mut site = Site::enter(Rights::Owner, deploy_dir.to_owned(), data_dir.into())?;
+    let mut site = Site::enter(Privileges::Owner, deploy_dir.to_owned(), data_dir.into())?;
     // The node's account needs no ownership check: it already runs a binary from root's directory.
     if site.is_root() {
         site.pin()?;

@@ -23,7 +23,7 @@ pub(crate) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/
 
 /// Resets the umask and closes the file descriptors inherited from the login shell, so that no
 /// child inherits them. Call this first.
-pub(crate) fn leave_login_behind() {
+pub(crate) fn reset_inherited_state() {
     rustix::process::umask(0o022.into());
     let _ = rustix::thread::set_name(c"paxos-host");
     let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();

@@ -19,7 +19,7 @@ use crate::protocol::{
     AnyRequest, Directory, Exec, Failure, Frame, GREETING, Output, PIECE_BYTES, Place, Put, Reach,
     Request, SILENCE_MAX, VERSION,
 };
-use crate::site::{Rights, Site};
+use crate::site::{Privileges, Site};
 use crate::{bundle, data, diagnosis, install, layout, logs, network, node, probe, process};
 use crate::{reboot, supervisor, survey};
 
@@ -35,12 +35,12 @@ static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 
 /// Handles requests from stdin until the connection closes. Returns the exit code.
 pub fn run(
-    rights: Rights,
+    privileges: Privileges,
     deploy_dir: PathBuf,
     data_dir: PathBuf,
 ) -> std::result::Result<u8, Failure> {
-    process::leave_login_behind();
-    let mut site = Site::enter(rights, deploy_dir, data_dir);
+    process::reset_inherited_state();
+    let mut site = Site::enter(privileges, deploy_dir, data_dir);
     std::thread::spawn(await_end_of_connection);
     write_all(&[format!("\n{GREETING} {VERSION}\n").as_bytes()])?;
     let mut input = BufReader::with_capacity(PIECE_BYTES, io::stdin());

@@ -21,7 +21,7 @@ use crate::protocol::{Cause, Directory, DirectoryProblem, Failure, NODE_ACCOUNT}
 
 /// The privileges with which requests are executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rights {
+pub enum Privileges {
     /// Those of the deploy directory's owner.
     Owner,
     /// Those of the login account. Only requests that access none of the node's files work in this
@@ -47,10 +47,14 @@ impl Site {
     /// another account, this process switches to it.
     ///
     /// Call this before the process starts any threads, and call [`Site::pin`] before each request.
-    pub(crate) fn enter(rights: Rights, deploy_dir: PathBuf, data_dir: PathBuf) -> Result<Site> {
+    pub(crate) fn enter(
+        privileges: Privileges,
+        deploy_dir: PathBuf,
+        data_dir: PathBuf,
+    ) -> Result<Site> {
         let mut owner = Account::own();
         if owner.uid == 0
-            && rights == Rights::Owner
+            && privileges == Privileges::Owner
             && let Some(uid) = non_root_owner(&deploy_dir, &data_dir)
         {
             let Some(account) = Account::find(&uid.to_string()) else {
@@ -79,7 +83,7 @@ impl Site {
         let (deploy, metadata) = Dir::pin(&self.deploy.path)?;
         let path = &deploy.path;
         if metadata.is_some_and(|metadata| metadata.uid() != self.owner.uid) {
-            let cause = if self.is_root() { Cause::Foreign } else { Cause::NotOfLogin };
+            let cause = if self.is_root() { Cause::Foreign } else { Cause::NotOwnedByLogin };
             return Err(problem(Directory::Deploy, path, cause));
         }
         // Even if another account controls a parent, root may still work in its own directory. A

@@ -99,11 +99,11 @@ pub async fn page_through_ssh(member: &Member) -> Result<String, Failure> {
 }
 
 /// Classifies a failed ssh login: the host is down, is slow, or rejected the login.
-pub fn failed_login(error: &Error) -> Failure {
+pub fn classify_login_failure(error: &Error) -> Failure {
     let failure = match error.login {
         Some(LoginFailure::Slow) => Failure::Silent,
         Some(LoginFailure::Unreachable) => Failure::Unreachable,
-        _ => Failure::NoLogin,
+        _ => Failure::LoginFailed,
     };
     failure(reason(error))
 }

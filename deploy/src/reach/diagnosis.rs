@@ -93,7 +93,7 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
                 ". Otherwise, choose another data_dir in the inventory"
             ),
         ),
-        Cause::NotOfLogin => (
+        Cause::NotOwnedByLogin => (
             format!("{directory} is not owned by the ssh user, and that user is not using sudo"),
             message!(
                 "log in as its owner or as root, or enable `ssh.sudo` in the \
@@ -135,13 +135,13 @@ pub(crate) const CHOOSE_A_DISK: &str = "choose a directory on persistent storage
 
 /// Returns the ssh user for a suggested command. The name comes from the inventory, because a host
 /// must not be able to influence a command that root will run.
-pub(crate) fn login_in_hints(host: &Host) -> &str {
+pub(crate) fn ssh_user_for_hints(host: &Host) -> &str {
     host.ssh.user.as_deref().unwrap_or("ACCOUNT")
 }
 
 /// The fix for an ssh user that is not allowed to start systemd services.
 pub(crate) fn allow_services(host: &Host) -> Message {
-    let login = login_in_hints(host);
+    let login = ssh_user_for_hints(host);
     message!(
         "run `loginctl enable-linger {login}` on the host as root, or prepare the host with ",
         Verb::Bootstrap.on(&host.name)

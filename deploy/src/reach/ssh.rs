@@ -25,7 +25,7 @@ mod text;
 pub(crate) use configuration::direct_address;
 pub use destination::Destination;
 pub use hosts::{HostKeys, Ssh};
-pub use paxos_host::site::Rights;
+pub use paxos_host::site::Privileges;
 pub(crate) use session::Absence;
 pub use session::{OnProgress, Session};
 pub(crate) use text::{excerpt, last_lines};

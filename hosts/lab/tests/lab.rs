@@ -397,7 +397,7 @@ fn invalid_lab_is_rejected_before_anything_is_created() {
 
 #[test]
 #[ignore = "needs root"]
-fn logins_have_sudo_without_a_password_with_one_or_not_at_all() {
+fn logins_have_passwordless_sudo_password_sudo_or_no_sudo() {
     if !Path::new("/usr/bin/sudo").exists() {
         return eprintln!("skipped: no sudo (Debian: sudo)");
     }

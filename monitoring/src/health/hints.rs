@@ -387,7 +387,7 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
              ssh login to its host. If the login is slow, `paxosctl status --timeout 60s` waits \
              longer",
         ),
-        (State::Unreadable, Err(Failure::NoLogin(_))) if !is_alive => Hint::from(message!(
+        (State::Unreadable, Err(Failure::LoginFailed(_))) if !is_alive => Hint::from(message!(
             "the host of {name} is reachable, but this machine cannot read the node's status \
              ({reason}): fix the ssh login; ",
             Verb::Check.on(name),

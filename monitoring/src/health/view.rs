@@ -171,7 +171,9 @@ impl<'a> View<'a> {
                     Failure::Unreachable(_) | Failure::Unexpected(_) | Failure::Frozen(_),
                 ))
                 | None => self.statuses.is_empty() || self.connection_to(id).is_some(),
-                Some(Err(Failure::Silent(_) | Failure::NoLogin(_) | Failure::Forbidden(_))) => true,
+                Some(Err(Failure::Silent(_) | Failure::LoginFailed(_) | Failure::Forbidden(_))) => {
+                    true
+                }
             }
         };
         // Take the voters from the configuration, falling back to the inventory and then to all
@@ -244,7 +246,7 @@ impl<'a> View<'a> {
                     Failure::Crashing(_) => State::Crashing,
                     Failure::Stopped(_) => State::Down,
                     Failure::Frozen(_) => State::NoResponse,
-                    Failure::Forbidden(_) | Failure::NoLogin(_) => State::Unreadable,
+                    Failure::Forbidden(_) | Failure::LoginFailed(_) => State::Unreadable,
                     _ if connection.is_some() => State::Unreadable,
                     Failure::Silent(_) => State::NoResponse,
                     Failure::Unreachable(_) => State::Unreachable,

@@ -137,8 +137,8 @@ impl Sender {
 /// Returns the password in a URL. It is redacted separately, because tools often reformat a URL
 /// before printing it.
 fn password_in_url(url: &str) -> Option<&str> {
-    let (login, _) = url.split_once("://")?.1.rsplit_once('@')?;
-    Some(login.split_once(':')?.1)
+    let (credentials, _) = url.split_once("://")?.1.rsplit_once('@')?;
+    Some(credentials.split_once(':')?.1)
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ use paxos::{Now, Slot};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use store::{Digest, LoginId, UserChange, Users, UsersError, UsersRequest, check_rules};
+use store::{Digest, UserChange, UserId, Users, UsersError, UsersRequest, check_rules};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
@@ -319,10 +319,10 @@ fn rules(text: &str) -> Result<String> {
     check_rules(text).map_err(|why| anyhow!(why))
 }
 
-fn users_at_node(users: &Users, counts: &BTreeMap<LoginId, u32>) -> UsersAtNode {
+fn users_at_node(users: &Users, counts: &BTreeMap<UserId, u32>) -> UsersAtNode {
     let mut connections = BTreeMap::new();
-    for (login, digest) in users.iter().flat_map(|user| &user.passwords) {
-        if let Some(count) = counts.get(login) {
+    for (user_id, digest) in users.iter().flat_map(|user| &user.passwords) {
+        if let Some(count) = counts.get(user_id) {
             connections.insert(fingerprint(&hex::encode(digest)), *count);
         }
     }

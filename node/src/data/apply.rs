@@ -11,7 +11,7 @@ use store::apply::{Applied, EntryFacts, LogCommand, Origin, Output, PREFETCHED, 
 use store::commands::{LocalReply, Transaction};
 use store::resp::gateway::{ChunkId, Frame};
 use store::resp::{Command, Reply, ReplyWriter};
-use store::{Applying, Joined, Limit, LoginId, Reading, Settled, TooManySessions};
+use store::{Applying, Joined, Limit, Reading, Settled, TooManySessions, UserId};
 
 use super::Data;
 use super::background::JobKind;
@@ -289,9 +289,9 @@ impl Data {
         if self.clients.statistics.metrics.is_none() {
             return;
         }
-        let user = match origin.sender.login {
-            LoginId::OPEN => "default",
-            login => self.users.name(login),
+        let user = match origin.sender.user_id {
+            UserId::OPEN => "default",
+            user_id => self.users.name(user_id),
         };
         let kind = WriteKind {
             user: user.to_owned(),
@@ -369,7 +369,7 @@ impl Data {
     fn reject_session(&mut self, current: &Current, error: TooManySessions) {
         let id = current.id();
         let Some(client) = self.clients.table.get(id.client_id) else { return };
-        let user = self.users.of(current.origin.sender.login).map_or("", |user| &user.name);
+        let user = self.users.of(current.origin.sender.user_id).map_or("", |user| &user.name);
         self.clients.statistics.note_rejected_session(&client.connection, user);
         self.clients.complete(id, &Reply::error(error.to_string()));
     }

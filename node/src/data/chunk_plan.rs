@@ -97,7 +97,7 @@ impl Data {
     ) -> (Vec<u8>, Load) {
         let reader = BlockReader {
             connection: &client.connection,
-            login: mode.login,
+            user_id: mode.user_id,
             is_watching: client.watches.count() > 0 || client.watches.failed,
             users: &self.users,
             store_version: self.store.version(),

@@ -11,10 +11,10 @@
 //! Pass a function only the smallest component it needs: the [`MemoryLimit`], the [`Statistics`],
 //! the [`ClientTable`] of connections, or all of [`Clients`] if it adds or completes requests.
 
+mod authentication;
 mod call;
 mod chunks;
 mod held;
-mod logins;
 mod memory_limit;
 mod postponement;
 mod queue;
@@ -31,7 +31,7 @@ use std::collections::VecDeque;
 use paxos::Now;
 
 use crate::status::metrics::{Code, Op};
-use store::LoginId;
+use store::UserId;
 use store::activity::CallLog;
 use store::commands::{ConnectionState, Transaction};
 use store::resp::{Command, CommandBuf, Reply, ReplyWriter};
@@ -77,7 +77,7 @@ pub struct Client {
     pub connection: ConnectionState,
     /// Identities that this connection previously authenticated as. Their requests and
     /// subscriptions may outlive an `AUTH`.
-    previous_user_ids: Vec<LoginId>,
+    previous_user_ids: Vec<UserId>,
     /// The command that is waiting for a barrier (`data/users.rs`).
     deferred: Option<CommandBuf>,
     chunk: Option<UpstreamChunk>,

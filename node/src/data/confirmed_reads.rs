@@ -134,7 +134,7 @@ impl Data {
         let command = call.command;
         // The store checks permissions only for the commands that it executes.
         if !call.spec.is_read()
-            && let Err(rejection) = self.clients.check_rights(&self.users, read.id, call)
+            && let Err(rejection) = self.clients.check_permissions(&self.users, read.id, call)
         {
             self.clients.complete(read.id, &rejection);
             return Ok(command.len());

@@ -106,7 +106,7 @@ impl Data {
             return self.clients.complete(id, &Reply::error(error));
         }
         // If this node's ACL rules are stale, the gateway tries another node.
-        if let Err(error) = resume.check_rights(&self.clients, &self.users, id) {
+        if let Err(error) = resume.check_permissions(&self.clients, &self.users, id) {
             return self.clients.complete(id, &error);
         }
         self.clients.await_alone(id);

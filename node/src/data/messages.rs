@@ -241,7 +241,7 @@ impl Messages {
                 let change = change_of(call.spec).expect("only subscriptions have updates");
                 // The ACL rules may have changed since the command arrived, but the log has already
                 // counted it.
-                if clients.check_rights(store.users(), id, call).is_err() {
+                if clients.check_permissions(store.users(), id, call).is_err() {
                     clients.table.dismiss_now(id.client_id);
                 }
                 self.change_subscriptions(clients, id, call, change);

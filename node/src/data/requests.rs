@@ -65,19 +65,19 @@ impl Data {
         connection.last_command = spec.name;
         connection.last_command_ms = now.wall_ms;
         commands::authorize(connection, spec, &self.users)?;
-        let rights = match &connection.identity {
-            Some(user) => commands::check_rights(&self.users, user.login, spec, command),
+        let permissions = match &connection.identity {
+            Some(user) => commands::check_permissions(&self.users, user.user_id, spec, command),
             None => Ok(()),
         };
         if may_defer
-            && (rights.is_err() || commands::has_unknown_password(&self.users, spec, command))
+            && (permissions.is_err() || commands::has_unknown_password(&self.users, spec, command))
         {
             if let Some(barrier) = self.clients.add_barrier(id, command) {
                 self.begin(barrier, ClientRequest::Barrier);
             }
             return Ok(None);
         }
-        rights?;
+        permissions?;
         commands::check_version(spec, self.store.version())?;
         commands::check_size(spec, command)
             .inspect_err(|_| self.clients.statistics.count_rejection(store::Limit::Size))?;

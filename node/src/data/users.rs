@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use rules::rule;
 use store::resp::{CommandBuf, Reply};
-use store::{LoginId, Users, UsersError, UsersRequest, commands};
+use store::{UserId, Users, UsersError, UsersRequest, commands};
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind, own_steps};
@@ -62,16 +62,16 @@ impl Data {
     ) {
         self.adopt_users();
         if let Some(BatchedRequest { kind: RequestKind::Users(responder), .. }) = request {
-            responder.send(outcome.map(|()| (&*self.users, self.connections_by_login())));
+            responder.send(outcome.map(|()| (&*self.users, self.connections_by_user_id())));
         }
     }
 
     /// Returns, for each password, the number of connections that removing it would close.
-    fn connections_by_login(&self) -> BTreeMap<LoginId, u32> {
+    fn connections_by_user_id(&self) -> BTreeMap<UserId, u32> {
         let mut counts = BTreeMap::new();
         for (_, client) in self.clients.table.iter() {
-            for login in client.logins() {
-                *counts.entry(login).or_default() += 1;
+            for user_id in client.user_ids() {
+                *counts.entry(user_id).or_default() += 1;
             }
         }
         counts
@@ -82,11 +82,12 @@ impl Data {
     pub(super) fn adopt_users(&mut self) {
         let previous = std::mem::replace(&mut self.users, Arc::clone(self.store.users()));
         let must_close =
-            |client: &Client, login: LoginId| match (previous.of(login), self.users.of(login)) {
-                (Some(_), None) => rule!(RemovedLoginIsClosed, true),
+            |client: &Client, user_id: UserId| match (previous.of(user_id), self.users.of(user_id))
+            {
+                (Some(_), None) => rule!(RemovedUserIsDisconnected, true),
                 (Some(old), Some(new)) if old.rules != new.rules => {
                     let setting =
-                        commands::forbidden_setting(&self.users, login, &client.connection);
+                        commands::forbidden_setting(&self.users, user_id, &client.connection);
                     client.connection.is_listener()
                         || rule!(ForbiddenSettingClosesUpstream, setting.is_some())
                 }
@@ -96,7 +97,7 @@ impl Data {
             .clients
             .table
             .iter()
-            .filter(|(_, it)| it.logins().any(|login| must_close(it, login)));
+            .filter(|(_, it)| it.user_ids().any(|user_id| must_close(it, user_id)));
         let ids = Vec::from_iter(affected.map(|(id, _)| id));
         if !ids.is_empty() {
             tracing::info!(count = ids.len(), "users changed; closing the affected connections");

@@ -477,10 +477,10 @@ impl DataThread {
         let view = NodeView { thread: self, client_id: id, now };
         let mut context = CommandContext::new(&mut connection, &view, &mut activity);
         let reply: Reply = commands::execute_local(spec, &mut context, command);
-        let CommandContext { killed, unblocked, has_failed_login, .. } = context;
-        if has_failed_login {
-            self.data.counts.failed_logins += 1;
-            self.connections.log_failed_login(id);
+        let CommandContext { killed, unblocked, has_failed_auth, .. } = context;
+        if has_failed_auth {
+            self.data.counts.failed_auths += 1;
+            self.connections.log_failed_auth(id);
         }
         self.data.clients.statistics.activity = activity;
         let mut closes = spec.connection_effect == commands::ConnectionEffect::Closes;

@@ -237,7 +237,7 @@ mod tests {
     /// Unauthenticated clients from many addresses in one network are queued. A client from another
     /// network overtakes them.
     #[tokio::test(start_paused = true)]
-    async fn login_waits_for_at_most_one_unauthenticated_client_of_each_network() {
+    async fn new_client_waits_for_at_most_one_unauthenticated_client_per_network() {
         let test = async {
             let shared = Rc::new((ConnectionScheduler::default(), Rc::default(), Cell::new(0)));
             let pass = shared.0.enter().await;

@@ -67,7 +67,7 @@ pub(super) struct Connections {
     quiet: LogLimiter,
     /// Authentication failures have their own rate limit, so that they cannot suppress other log
     /// lines.
-    quiet_logins: LogLimiter,
+    auth_log_limiter: LogLimiter,
     rejected: Places,
     /// Set to true when the node must stop accepting clients.
     pub(super) stop_accepting: watch::Sender<bool>,
@@ -172,9 +172,9 @@ impl Connections {
 
     /// The log line omits the user name, because a client may have sent its password in that
     /// position.
-    pub(super) fn log_failed_login(&self, id: ClientId) {
+    pub(super) fn log_failed_auth(&self, id: ClientId) {
         let Some(socket) = self.sockets.get(&id) else { return };
-        self.quiet_logins.log(socket.address.to_string(), |more| {
+        self.auth_log_limiter.log(socket.address.to_string(), |more| {
             tracing::warn!(client = %socket.address, "authentication failed: wrong user or password{more}");
         });
     }

@@ -1,6 +1,6 @@
 //! Enables or disables access without authentication.
 
-use store::LoginId;
+use store::UserId;
 
 use super::DataThread;
 
@@ -14,7 +14,7 @@ impl DataThread {
         }
         let clients = self.data.clients.table.iter();
         let open =
-            clients.filter(|(_, client)| client.logins().any(|login| login == LoginId::OPEN));
+            clients.filter(|(_, client)| client.user_ids().any(|user_id| user_id == UserId::OPEN));
         let ids = Vec::from_iter(open.map(|(id, _)| id));
         for id in &ids {
             self.kill(*id);

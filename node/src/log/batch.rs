@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::log::order::BatchName;
 use store::resp::{Command, CommandBuf, Protocol};
-use store::{LoginId, Sender};
+use store::{Sender, UserId};
 
 /// A batch is full at this size.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -26,7 +26,7 @@ const MAY_GROW: u32 = 1 << 31;
 pub struct Mode {
     pub db: u8,
     pub protocol: Protocol,
-    pub login: LoginId,
+    pub user_id: UserId,
 }
 
 impl Mode {
@@ -34,19 +34,19 @@ impl Mode {
     const LEN: usize = 1 + 4;
 
     pub fn sender(self) -> Sender {
-        Sender { login: self.login, db: self.db }
+        Sender { user_id: self.user_id, db: self.db }
     }
 
     fn put(self, bytes: &mut Vec<u8>) {
         bytes.put_u8(self.db | if self.protocol == Protocol::Resp3 { Mode::RESP3 } else { 0 });
-        bytes.put_u32_le(self.login.0);
+        bytes.put_u32_le(self.user_id.0);
     }
 
     fn take(bytes: &mut &[u8]) -> Option<Mode> {
         let byte = bytes.try_get_u8().ok()?;
-        let login = LoginId(bytes.try_get_u32_le().ok()?);
+        let user_id = UserId(bytes.try_get_u32_le().ok()?);
         let protocol = if byte & Mode::RESP3 == 0 { Protocol::Resp2 } else { Protocol::Resp3 };
-        Some(Mode { db: (byte & !Mode::RESP3) % store::DATABASES, protocol, login })
+        Some(Mode { db: (byte & !Mode::RESP3) % store::DATABASES, protocol, user_id })
     }
 }
 

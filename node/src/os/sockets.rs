@@ -371,7 +371,7 @@ mod tests {
     /// The kernel grows the send buffer of a fast connection. An unauthenticated client could then
     /// fill it with replies that it never acknowledges.
     #[tokio::test]
-    async fn send_buffer_grows_only_after_the_login() {
+    async fn send_buffer_grows_only_after_authentication() {
         use tokio::io::AsyncWriteExt;
 
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

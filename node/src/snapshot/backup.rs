@@ -261,7 +261,7 @@ mod tests {
         for key in 0..keys {
             store.apply(applying, &[b"SET", key.to_string().as_bytes(), b"value", b"PX", b"5000"]);
         }
-        store.open_session(CHUNK.session, store::LoginId::OPEN).expect("the first session");
+        store.open_session(CHUNK.session, store::UserId::OPEN).expect("the first session");
         let head = (store.snapshot_head(), Order::default());
         let previous =
             Configuration { number: 7, store_version: store.version(), ..Configuration::default() };
@@ -294,7 +294,7 @@ mod tests {
         let mut loaded = load_newest(&*disk).expect("readable").newest.expect("a snapshot");
         assert_eq!((loaded.below, loaded.store.len() as u64), (Slot(40), facts.keys));
         assert_eq!(loaded.store.settle_chunk(CHUNK), Settled::Unknown);
-        loaded.store.open_session(CHUNK.session, store::LoginId::OPEN).expect("the first session");
+        loaded.store.open_session(CHUNK.session, store::UserId::OPEN).expect("the first session");
         assert_eq!(format!("{:032x}", loaded.store.state_hash()), facts.state_hash);
         assert_eq!(
             (loaded.configuration.number, &loaded.configuration.members),

@@ -245,7 +245,7 @@ impl<'a> Run<'a> {
                 has_effect: store.update_subscribers(applying, node, update),
             },
             LogCommand::OpenSession(session) => {
-                Applied::SessionOpened(store.open_session(session, sender.login))
+                Applied::SessionOpened(store.open_session(session, sender.user_id))
             }
             LogCommand::Chunk(chunk) => self.begin_chunk(store, chunk, output),
             LogCommand::BrokenChunk => Applied::VoidChunk(Command::default()),
@@ -327,7 +327,7 @@ impl<'a> Run<'a> {
                 let Some(applied) = self.execute_block(store, first, &mut rest, output) else {
                     return Applied::DeclinedChunk;
                 };
-                store.note_executed_chunk(head.id, self.origin.sender.login);
+                store.note_executed_chunk(head.id, self.origin.sender.user_id);
                 self.next = Next::Further(rest);
                 return applied;
             }
@@ -337,7 +337,7 @@ impl<'a> Run<'a> {
             }
             ChunkKind::MaySleep => Some(self.write(store, first, &mut output)),
         };
-        let mut use_number = || store.note_executed_chunk(head.id, self.origin.sender.login);
+        let mut use_number = || store.note_executed_chunk(head.id, self.origin.sender.user_id);
         let Some(cost) = cost else {
             rule!(PostponedChunkKeepsItsNumber, (), instead_of = use_number());
             return self.postponed(first);
@@ -414,7 +414,8 @@ impl<'a> Run<'a> {
             && let Some(spec) = spec.filter(|it| it.connection_effect == ConnectionEffect::Selects)
         {
             // The user may have lost this permission since the chunk was built.
-            commands::check_rights(store.users(), self.origin.sender.login, spec, command).ok()?;
+            commands::check_permissions(store.users(), self.origin.sender.user_id, spec, command)
+                .ok()?;
             let previous_db = self.origin.sender.db;
             let db = commands::database(spec.arguments(command).next()?).ok()?;
             self.origin.sender.db = rule!(ChunkFollowsItsSelect, db, instead_of = previous_db);

@@ -54,7 +54,7 @@ mod unsupported;
 use std::sync::LazyLock;
 
 pub use access::{authorize, has_unknown_password};
-pub use acl::{check_rights, check_rules, forbidden_setting};
+pub use acl::{check_permissions, check_rules, forbidden_setting};
 pub use blocking::{Awaited, BlockingCall, Readiness};
 pub use blocks::{Block, BlockReader};
 pub use cluster::{moved, split_address};

@@ -7,7 +7,7 @@
 //! - [`resp`]: requests, the cursor over their arguments, and the reply writer.
 //! - `budget`: meters the work and the memory of one request.
 //! - `keyspace`: the in-memory layout of keys and collections, and the undo log.
-//! - `rights`: a user's ACL rules.
+//! - `permissions`: a user's ACL rules.
 //! - `state`: the [`Store`] with its time, limits and snapshots, and its read and write interfaces
 //!   for commands.
 //! - `spec`: the structure of a command table entry.
@@ -22,7 +22,7 @@ pub mod apply;
 mod budget;
 pub mod commands;
 mod keyspace;
-mod rights;
+mod permissions;
 #[cfg(debug_assertions)]
 mod rule;
 mod spec;
@@ -36,14 +36,14 @@ pub use keyspace::{
     DATABASES, HASH_SLOTS, KeyId, KeyList, Publication, Recording, Topic, hash_slot,
 };
 pub use lua::{Cancel, IMAGES_BYTES_MAX};
+pub use permissions::Categories;
 pub use resp;
-pub use rights::Categories;
 #[cfg(debug_assertions)]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::subscribers::match_channel;
 pub use state::{
     Applying, CHUNK_LIMITS, ChunkLimits, DatabaseStats, Digest, EventFlags, Joined, Limits,
-    LoadError, Loader, LoginId, Part, PastDeadline, Reading, STORE_VERSION_NEWEST,
-    STORE_VERSION_OLDEST, ScriptCounts, Sender, Settled, SnapshotHead, Store, StoreStats,
-    TooManySessions, Unfinished, User, UserChange, Users, UsersError, UsersRequest,
+    LoadError, Loader, Part, PastDeadline, Reading, STORE_VERSION_NEWEST, STORE_VERSION_OLDEST,
+    ScriptCounts, Sender, Settled, SnapshotHead, Store, StoreStats, TooManySessions, Unfinished,
+    User, UserChange, UserId, Users, UsersError, UsersRequest,
 };

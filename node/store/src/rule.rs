@@ -29,9 +29,9 @@ rules::names! {
     TriedWriteHasLimit,
     TransactionGetsStepsAgain,
     AnyLimitRejectsDryRun,
-    LoginKeepsItsShareOfSessions,
-    LoginGetsItsShareOfSessions,
+    UserKeepsItsShareOfSessions,
+    UserGetsItsShareOfSessions,
     LimitAbortsEntireRequest,
-    LoginNeedsRightsToSettings,
-    RightsAreCheckedAtExecution,
+    UserNeedsPermissionForSettings,
+    PermissionsAreCheckedAtExecution,
 }

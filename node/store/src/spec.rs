@@ -18,8 +18,8 @@ pub(crate) use keys::{Begin, Find, Keys, key, keys};
 
 use crate::activity::Label;
 use crate::keyspace::{Kind, Topic};
+use crate::permissions::Categories;
 use crate::resp::{Args, Command, Reply, ReplyWriter};
-use crate::rights::Categories;
 use crate::state::{Consumption, Db, Outcome, View};
 
 /// The argument cursor starts after the command name.
@@ -123,7 +123,7 @@ pub struct Spec {
     /// False if the command has the `noscript` flag.
     pub serves_scripts: bool,
     /// Whether every user may run the command, regardless of their ACL rules.
-    pub needs_no_rights: bool,
+    pub needs_no_permissions: bool,
     /// Set for commands that can authenticate a client.
     pub(crate) credentials: Option<Credentials>,
     /// Whether the arguments can contain a password, and therefore must never be logged.
@@ -299,7 +299,7 @@ impl Spec {
             subcommands: &[],
             serves_unauthenticated: false,
             serves_scripts: !contains(flags, "noscript"),
-            needs_no_rights: contains(flags, "no_auth") || contains(flags, "only_sentinel"),
+            needs_no_permissions: contains(flags, "no_auth") || contains(flags, "only_sentinel"),
             credentials: None,
             has_secrets: false,
             connection_effect: ConnectionEffect::None,

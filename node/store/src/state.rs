@@ -41,7 +41,7 @@ pub use long_writes::{Joined, Part};
 pub(crate) use read::View;
 pub use sessions::{CHUNK_LIMITS, ChunkLimits, Settled, TooManySessions};
 pub use snapshot::{LoadError, Loader, SnapshotHead};
-pub use users::{Digest, LoginId, User, UserChange, Users, UsersError, UsersRequest};
+pub use users::{Digest, User, UserChange, UserId, Users, UsersError, UsersRequest};
 pub(crate) use write::Db;
 
 use std::sync::Arc;
@@ -87,13 +87,13 @@ pub struct Reading {
 /// The user who sent a request, and the selected database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sender {
-    pub login: LoginId,
+    pub user_id: UserId,
     pub db: u8,
 }
 
 impl Sender {
     /// For tests and tools: a client with full permissions, in database 0.
-    pub const OPEN: Sender = Sender { login: LoginId::OPEN, db: 0 };
+    pub const OPEN: Sender = Sender { user_id: UserId::OPEN, db: 0 };
 }
 
 /// A key has expired by the leader's clock, but not yet by log time. The leader must propose a time

@@ -137,7 +137,7 @@ pub(crate) fn watch_aborts_only_the_next_transaction_of_a_pipeline() {
 }
 
 #[test]
-fn chunk_ends_before_a_block_without_rights() {
+fn chunk_ends_before_a_forbidden_block() {
     let transaction = "MULTI; INCR n; EXEC";
     for (name, block) in [
         ("select", "SELECT 1"),

@@ -236,7 +236,7 @@ fn subscriber_of_a_paused_node_resumes_after_the_end_of_its_lease() {
 }
 
 #[test]
-pub(crate) fn resuming_needs_a_login_and_the_current_rights() {
+pub(crate) fn resuming_requires_authentication_and_current_permissions() {
     let (mut cluster, leader, follower) = with_user(ALL);
     let mut subscriber = Subscriber::of_news(&mut cluster, leader);
     tell(&mut cluster, leader, "PUBLISH news 1");

@@ -1,6 +1,6 @@
 //! Tests that one user cannot use up the sessions that other users need.
 
-use store::LoginId;
+use store::UserId;
 use store::resp::gateway::{Request, SessionId};
 
 use super::chunks::upstream::settle;
@@ -14,7 +14,7 @@ fn take_all_sessions(cluster: &mut Cluster) {
     cluster.wait(200);
     let mut store = cluster.nodes[0].data.store.clone();
     for id in 100..85_000 {
-        let _ = store.open_session(SessionId(id), LoginId(1));
+        let _ = store.open_session(SessionId(id), UserId(1));
     }
     for node in &mut cluster.nodes {
         node.data.store = store.clone();

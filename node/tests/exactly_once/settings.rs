@@ -25,7 +25,7 @@ const SETTINGS: [(&str, &str, bool); 13] = [
 ];
 const ONLY_INFO: &str = "+client|info";
 
-fn login() -> String {
+fn auth_command() -> String {
     format!("AUTH app {}", password(1))
 }
 
@@ -49,7 +49,7 @@ fn assert_shown_before_and_after_a_reroute(rig: &mut Rig, field: &str) {
 pub(crate) fn losing_a_permission_has_the_same_result_after_a_reroute() {
     for (commands, field, needs_right) in SETTINGS {
         let mut rig = rig_with_user(ALL);
-        assert_eq!(rig.ask(&login()), "+OK");
+        assert_eq!(rig.ask(&auth_command()), "+OK");
         rig.ask(commands);
         change(&mut rig.cluster, rig.leader, UserChange::SetRules(ONLY_INFO.into()));
         rig.replies();
@@ -66,16 +66,16 @@ pub(crate) fn auth_without_a_permission_has_the_same_result_after_a_reroute() {
     for (commands, field, needs_right) in SETTINGS {
         let mut rig = rig_with_user(ONLY_INFO);
         rig.ask(commands);
-        let reply = rig.ask(&login());
+        let reply = rig.ask(&auth_command());
         assert!(reply.starts_with(if needs_right { "-NOPERM" } else { "+OK" }), "{commands}");
         assert_shown_before_and_after_a_reroute(&mut rig, field);
     }
 }
 
 #[test]
-fn client_keeps_its_database_if_it_loses_only_other_rights() {
+fn client_keeps_its_database_if_it_loses_only_other_permissions() {
     let mut rig = rig_with_user(ALL);
-    rig.ask(&format!("{}; SELECT 1", login()));
+    rig.ask(&format!("{}; SELECT 1", auth_command()));
     change(&mut rig.cluster, rig.leader, UserChange::SetRules(format!("{ONLY_INFO} +select")));
     assert_shown_before_and_after_a_reroute(&mut rig, " db=1 ");
 }
@@ -84,9 +84,9 @@ fn client_keeps_its_database_if_it_loses_only_other_rights() {
 fn direct_client_keeps_its_database_without_the_right_to_select() {
     let (mut cluster, leader, _) = with_user(ALL);
     let client = cluster.client(leader);
-    cluster.ask(leader, client, &format!("{}; SELECT 1", login()));
+    cluster.ask(leader, client, &format!("{}; SELECT 1", auth_command()));
     change(&mut cluster, leader, UserChange::SetRules(ONLY_INFO.into()));
-    assert_eq!(cluster.ask(leader, client, &login()), "+OK");
+    assert_eq!(cluster.ask(leader, client, &auth_command()), "+OK");
     assert!(cluster.ask(leader, client, "CLIENT INFO").contains(" db=1 "));
 }
 
@@ -159,7 +159,7 @@ fn operator_finds_a_client_by_its_address() {
 fn slow_log_shows_the_address_on_a_dedicated_upstream_and_the_user_on_a_shared_one() {
     for command in ["GET k", "INCR k"] {
         let mut rig = rig_with_user(ALL);
-        rig.ask_both(&login(), &login());
+        rig.ask_both(&auth_command(), &auth_command());
         assert_eq!(rig.tell("CONFIG SET slowlog-log-slower-than 0"), "+OK");
         rig.ask(command);
         assert!(rig.tell("SLOWLOG GET 1").contains(ADDRESS), "{command}");

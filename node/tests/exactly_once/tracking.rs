@@ -5,7 +5,7 @@ pub(crate) mod caches;
 use config::Behaviour;
 use node::data::clients::ClientId;
 use node::data::{Effects, Job};
-use store::LoginId;
+use store::UserId;
 use store::commands::AuthenticatedUser;
 
 use super::cluster::Cluster;
@@ -194,7 +194,7 @@ fn isolated_node_closes_its_trackers_and_their_targets() {
 fn redirect_to_another_user_is_rejected() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     let target = cluster.client(leader);
-    let viewer = AuthenticatedUser { name: "viewer".to_owned(), login: LoginId(1) };
+    let viewer = AuthenticatedUser { name: "viewer".to_owned(), user_id: UserId(1) };
     cluster.nodes[leader].data.clients.table.get_mut(target).unwrap().connection.identity =
         Some(viewer);
     let on = format!("CLIENT TRACKING ON REDIRECT {}", target.0);

@@ -226,15 +226,15 @@ pub(crate) fn new_user_and_wider_rules_work_at_once_at_a_lagging_node() {
 #[test]
 fn wrong_password_needs_no_log_entry_and_an_isolated_node_does_not_judge_it() {
     let (mut cluster, leader, follower) = with_user(ALL);
-    let (client, login) =
+    let (client, auth_command) =
         (unauthenticated_client(&mut cluster, follower), format!("AUTH {}", password(2)));
     let before = cluster.nodes[leader].first_unapplied();
-    assert!(cluster.ask(follower, client, &login).starts_with("-WRONGPASS"));
+    assert!(cluster.ask(follower, client, &auth_command).starts_with("-WRONGPASS"));
     assert_eq!(cluster.nodes[leader].first_unapplied(), before);
     cluster.cut_off(follower);
     let outcome = try_change(&mut cluster, follower, "app", UserChange::Remove);
     assert!(matches!(outcome, Err(UsersError::TryAgain(_))));
-    assert!(cluster.ask(follower, client, &login).starts_with("-CLUSTERDOWN"));
+    assert!(cluster.ask(follower, client, &auth_command).starts_with("-CLUSTERDOWN"));
 }
 
 #[test]
@@ -253,14 +253,14 @@ fn forbidden_command_aborts_its_transaction_and_obeys_client_reply() {
 fn password_alone_finds_its_user_unless_one_is_called_default() {
     let (mut cluster, leader, _) = with_user(ALL);
     try_change(&mut cluster, leader, "other", addition(2, ALL)).unwrap();
-    let (client, login) =
+    let (client, auth_command) =
         (unauthenticated_client(&mut cluster, leader), format!("AUTH {}", password(2)));
     assert!(
         cluster.ask(leader, client, &format!("AUTH app {}", password(2))).starts_with("-WRONGPASS")
     );
-    assert_eq!(cluster.ask(leader, client, &format!("{login}; ACL WHOAMI")), "+OK $other");
+    assert_eq!(cluster.ask(leader, client, &format!("{auth_command}; ACL WHOAMI")), "+OK $other");
     try_change(&mut cluster, leader, "default", addition(3, ALL)).unwrap();
-    assert!(cluster.ask(leader, client, &login).starts_with("-WRONGPASS"));
+    assert!(cluster.ask(leader, client, &auth_command).starts_with("-WRONGPASS"));
 }
 
 /// An attacker who tries common passwords must not find one that an administrator has chosen.

@@ -11,7 +11,7 @@ use node::snapshot::{backup, load_newest};
 use paxos::{Configuration, Slot};
 use store::resp::gateway::SessionId;
 use store::resp::{Protocol, Reply};
-use store::{Applying, LoginId, STORE_VERSION_NEWEST, STORE_VERSION_OLDEST, Store};
+use store::{Applying, STORE_VERSION_NEWEST, STORE_VERSION_OLDEST, Store, UserId};
 
 use super::disk::{a_snapshot, a_store};
 use super::golden;
@@ -89,7 +89,7 @@ fn ask(store: &mut Store, command: &str) -> String {
 fn write_sample(store_version: u32) {
     let mut store = a_store();
     store.set_version(store_version);
-    store.open_session(SessionId(1), LoginId(1)).unwrap();
+    store.open_session(SessionId(1), UserId(1)).unwrap();
     for command in CONTENTS.iter().flat_map(|(writes, _)| writes.split("; ")) {
         let count = if command.contains('%') { 200 } else { 1 };
         for number in 0..count {

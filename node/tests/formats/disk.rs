@@ -216,8 +216,8 @@ pub(super) fn a_store() -> Store {
         assert!(!reply.is_error(), "{reply:?}");
     }
     let applying = Applying { slot: 5, time_ms: 1_000, seed: 0 };
-    store.open_session(CHUNK.session, store::LoginId::OPEN).unwrap();
-    store.note_executed_chunk(CHUNK, store::LoginId::OPEN);
+    store.open_session(CHUNK.session, store::UserId::OPEN).unwrap();
+    store.note_executed_chunk(CHUNK, store::UserId::OPEN);
     store.apply_users_request(applying, user_changes()[0].as_command()).unwrap();
     store
 }

@@ -151,7 +151,7 @@ fn log_entries_keep_their_format() {
     };
     let commands = [["SET", "key", "value"], ["DEL", "a", ""]];
     let mut internal = BatchBuilder::default();
-    let mode = Mode { db: 3, login: store::LoginId(0x0a0b), ..Mode::default() };
+    let mode = Mode { db: 3, user_id: store::UserId(0x0a0b), ..Mode::default() };
     for change in user_changes() {
         internal.push_encoded(mode, &[change.as_command().encoded()], false);
     }

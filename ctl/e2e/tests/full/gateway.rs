@@ -47,7 +47,7 @@ fn count_in_a_pipeline(client: &mut Client, count: &mut u64) {
 }
 
 #[tokio::test]
-async fn all_kinds_of_clients_ride_through_a_kill_with_logins_and_tls() {
+async fn all_kinds_of_clients_survive_a_kill_with_auth_and_tls() {
     let Encrypted { mut cluster, ca, .. } = Encrypted::start(3).await;
     let (leader, gateway) =
         gateway_at_leader(&mut cluster, &format!("--ca {}", ca.display())).await;
@@ -208,7 +208,7 @@ mod long_runs {
 
     #[tokio::test]
     #[ignore = "long run"]
-    async fn five_thousand_blocked_clients_with_logins_ride_through_a_kill() {
+    async fn five_thousand_blocked_clients_with_auth_survive_a_kill() {
         kill_under_blocked_clients(start_with_users(3, &[APP]).await, "").await;
     }
 

@@ -35,7 +35,7 @@ fn init_writes_an_inventory_for_a_closed_cluster() {
     let inventory = read(&path);
     assert_eq!(inventory.hosts.len(), 3);
     assert_eq!(inventory.hosts[2].ssh.port, Some(8022));
-    assert!(inventory.needs_login());
+    assert!(inventory.requires_auth());
 }
 
 #[test]

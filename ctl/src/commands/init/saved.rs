@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use api::format::{harmless, harmless_text};
 use deploy::LoginFailure;
 use deploy::protocol::{ReadFile, TextFile};
-use deploy::reach::ssh::{Destination, Rights, Session, Ssh};
+use deploy::reach::ssh::{Destination, Privileges, Session, Ssh};
 use hosts::SshAddress;
 use toml::{Table, Value};
 
@@ -131,7 +131,15 @@ fn destination(place: &str, identity_file: Option<PathBuf>) -> Result<Destinatio
     // Only the deploy directory is read.
     let (deploy_dir, data_dir) = (directory.into(), directory.into());
     let binary = hosts::Binary::Built;
-    Ok(Destination { name, address, ssh, deploy_dir, data_dir, binary, rights: Rights::Owner })
+    Ok(Destination {
+        name,
+        address,
+        ssh,
+        deploy_dir,
+        data_dir,
+        binary,
+        privileges: Privileges::Owner,
+    })
 }
 
 /// Fetches a host's saved inventory and settings file, and strips the settings that a host must not

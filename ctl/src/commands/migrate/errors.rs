@@ -5,7 +5,7 @@ use api::format::{counted, harmless_text};
 use deploy::artifacts::certificates::Obstacle;
 use redis_client::Lost;
 
-use crate::cluster::login;
+use crate::cluster::auth;
 use crate::error::{Error, Kind};
 
 const STATUS_HINT: &str = "`paxosctl status` shows the state of the cluster";
@@ -23,7 +23,7 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
         Failure::Rejected(side, lost) if side == cluster => lost_connection(name_of(side), true, &lost),
         Failure::Rejected(side, lost) => {
             Error::new(Kind::Remote, format!("cannot connect to {}", name_of(side)))
-                .because(login::explain(&lost))
+                .because(auth::explain(&lost))
                 .hint(if uses_tls { CLIENT_HINT } else { "if the server requires TLS, use `rediss://`" })
         }
         Failure::ErrorReply(side, reply) => rejection(name_of(side), side == cluster, &reply),
@@ -80,7 +80,7 @@ fn lost_connection(name: &str, is_cluster: bool, lost: &Lost) -> Error {
         Lost::Connect { .. } | Lost::Handshake(_) => format!("cannot connect to {name}"),
         _ => format!("lost the connection to {name}"),
     };
-    let error = Error::new(Kind::Remote, doing).because(login::explain(lost));
+    let error = Error::new(Kind::Remote, doing).because(auth::explain(lost));
     match lost {
         _ if is_cluster => Error { kind: Kind::Unavailable, ..error }.hint(STATUS_HINT),
         Lost::Handshake(cause) => error.hint(match Obstacle::of(cause) {

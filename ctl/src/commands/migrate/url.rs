@@ -72,7 +72,7 @@ impl Url {
         }
         let uses_tls = matches!(scheme.as_str(), "rediss" | "valkeys");
         let is_socket = scheme == "unix";
-        let (login, address_and_database) = match rest.rsplit_once('@') {
+        let (userinfo, address_and_database) = match rest.rsplit_once('@') {
             Some(parts) if !rest.starts_with('/') => parts,
             _ => ("", rest),
         };
@@ -80,9 +80,9 @@ impl Url {
         let (address, database) =
             address_and_database.split_once(separator).unwrap_or((address_and_database, ""));
         let has_options =
-            login.contains('?') || address.contains('?') || database.contains(['?', '&']);
+            userinfo.contains('?') || address.contains('?') || database.contains(['?', '&']);
         // Some client libraries take the password from `?password=`, and redis-cli from `PASSWORD@`.
-        if login.contains(':') || has_options || (!login.is_empty() && !has_password) {
+        if userinfo.contains(':') || has_options || (!userinfo.is_empty() && !has_password) {
             let why = "the URL must not contain a password or options, because other users on this \
                        machine can see the arguments of every process. Put the password in the \
                        environment variable REDISCLI_AUTH";
@@ -108,7 +108,7 @@ impl Url {
                 format!("{address}:6379")
             },
             uses_tls,
-            user: (!login.is_empty()).then(|| decode(login)).transpose()?,
+            user: (!userinfo.is_empty()).then(|| decode(userinfo)).transpose()?,
             database,
         })
     }
@@ -141,7 +141,7 @@ impl Url {
             address,
             tls: if uses_tls { Some(tls_settings.client_config()?) } else { None },
             tls_name: options.sni.clone(),
-            login: user.map(String::into_bytes).into_iter().chain(password()).collect(),
+            auth_args: user.map(String::into_bytes).into_iter().chain(password()).collect(),
             database,
         })
     }

@@ -330,7 +330,8 @@ pub enum Cause {
     /// changed.
     DataOfOtherAccount,
     /// The deploy directory is not owned by the login account, which does not use sudo.
-    NotOfLogin,
+    #[serde(rename = "not_of_login")]
+    NotOwnedByLogin,
     /// The login account cannot write to the path.
     Unwritable,
     #[serde(rename = "not_a_folder")]

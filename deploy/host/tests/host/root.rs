@@ -205,7 +205,7 @@ fn login_rejects_a_deploy_directory_owned_by_another_account() {
     let rejected = Serve::start(&mut login).try_ask(SURVEY).unwrap_err();
     assert!(matches!(
         rejected,
-        Failure::DirectoryProblem(DirectoryProblem { cause: Cause::NotOfLogin, .. })
+        Failure::DirectoryProblem(DirectoryProblem { cause: Cause::NotOwnedByLogin, .. })
     ));
 }
 

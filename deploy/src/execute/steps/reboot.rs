@@ -96,13 +96,13 @@ async fn await_boot(
         pause = (2 * pause).min(PAUSE_MAX);
         run.fail_if_stopped("wait until the host has booted")?;
         let cause = match log_in(host, &absence).await {
-            Ok(Login::Booted(member)) => {
+            Ok(LoginOutcome::Booted(member)) => {
                 absence.end(member.session).await;
                 run.progress
                     .step(name, format!("back online after {} s", began.elapsed().as_secs()));
                 return Ok(());
             }
-            Ok(Login::OrderWasLost) => {
+            Ok(LoginOutcome::OrderWasLost) => {
                 return Err(Error::new(Kind::Ssh, "the host did not reboot")
                     .on(&**name)
                     .because("the connection was lost, but the node is still running")
@@ -121,7 +121,7 @@ async fn await_boot(
     }
 }
 
-enum Login {
+enum LoginOutcome {
     /// The new connection holds the operator lock.
     Booted(Box<Member>),
     /// The node is still running, so the host never received the reboot request.
@@ -129,15 +129,15 @@ enum Login {
 }
 
 /// Reconnects and checks whether the host has booted. An error means that it is not back yet.
-async fn log_in(host: &Rebooted<'_>, absence: &Absence<'_>) -> Result<Login> {
+async fn log_in(host: &Rebooted<'_>, absence: &Absence<'_>) -> Result<LoginOutcome> {
     let member = Member { host: host.member.host.clone(), session: absence.connect().await? };
     // A host holds the previous lock for as long as it is handling the reboot request.
     member.ask("reacquire the operator lock", TakeLock(host.holder.clone())).await?;
     let found = facts::read(&member).await?;
     if machine::has_booted(&host.machine, &found.machine) {
-        Ok(Login::Booted(Box::new(member)))
+        Ok(LoginOutcome::Booted(Box::new(member)))
     } else if host.gets_order && found.process.is_some() {
-        Ok(Login::OrderWasLost)
+        Ok(LoginOutcome::OrderWasLost)
     } else {
         Err(Error::new(Kind::Remote, "the host is responding but has not rebooted yet"))
     }

@@ -150,7 +150,7 @@ fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     vec![warn(format!(
         "systemd stops the {role} when {user} logs out (KillUserProcesses=yes): run `loginctl \
          enable-linger {}` to prevent this",
-        diagnosis::login_in_hints(host)
+        diagnosis::ssh_user_for_hints(host)
     ))]
 }
 

@@ -100,7 +100,7 @@ impl Connections {
     /// password. A node that could not be counted is also treated as a risk.
     pub fn risk_of(&self, change: &Change) -> Option<Risk> {
         let (name, counts) = (&change.name, self.of(change.before.as_ref()?));
-        let (count, login, remedy) = match change.edit {
+        let (count, credential, remedy) = match change.edit {
             Edit::Remove => (counts.iter().sum(), format!("user {name}"), "another user"),
             Edit::DropOldPassword => {
                 (*counts.first()?, format!("the old password of user {name}"), "the new password")
@@ -109,10 +109,12 @@ impl Connections {
         };
         let effect = if count > 0 {
             let connections = counted(count as usize, "connection");
-            format!("closes {connections} authenticated with {login}, and locks those clients out")
+            format!(
+                "closes {connections} authenticated with {credential}, and locks those clients out"
+            )
         } else if !self.uncounted.is_empty() {
             let nodes = Vec::from_iter(self.uncounted.keys().map(String::as_str)).join(", ");
-            format!("may lock out clients that use {login} on {nodes}")
+            format!("may lock out clients that use {credential} on {nodes}")
         } else {
             return None;
         };

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use hosts::{Binary, Host, Inventory, Ssh};
-use paxos_host::site::Rights;
+use paxos_host::site::Privileges;
 
 use crate::error::{Error, Result};
 
@@ -18,7 +18,7 @@ pub struct Destination {
     pub data_dir: PathBuf,
     /// The node binary. A `paxos-host` for another architecture may be located next to it.
     pub binary: Binary,
-    pub rights: Rights,
+    pub privileges: Privileges,
 }
 
 impl Destination {
@@ -30,7 +30,7 @@ impl Destination {
             deploy_dir: host.deploy_dir.clone(),
             data_dir: host.data_dir.clone(),
             binary: inventory.cluster.binary.clone(),
-            rights: Rights::Owner,
+            privileges: Privileges::Owner,
         }
     }
 

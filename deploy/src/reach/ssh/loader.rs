@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use api::format::harmless;
 use paxos_host::protocol::{BYTES_PER_SECOND_MIN, GREETING, VERSION};
-use paxos_host::site::Rights;
+use paxos_host::site::Privileges;
 use tokio::io::{AsyncBufRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -155,14 +155,15 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
     /// that it exited. If sudo does not work without a prompt, the shell first waits for an empty
     /// line.
     fn command(&self, sudo: &str) -> String {
-        let Destination { rights, deploy_dir, data_dir, .. } = self.destination;
+        let Destination { privileges, deploy_dir, data_dir, .. } = self.destination;
         let lines = SCRIPT.lines().filter(|line| !line.starts_with('#'));
         let script = quote(&lines.collect::<Vec<_>>().join("\\n"));
-        let rights = if *rights == Rights::Owner { "owner" } else { "login" };
+        let privileges = if *privileges == Privileges::Owner { "owner" } else { "login" };
         let (mark, directories) =
             (self.mark, [deploy_dir, data_dir].map(|it| quote_path(it)).join(" "));
-        let run_script =
-            |sudo| format!("/bin/sh -c \"$s\" paxosctl {mark} {sudo} {rights} {directories} 2>&1");
+        let run_script = |sudo| {
+            format!("/bin/sh -c \"$s\" paxosctl {mark} {sudo} {privileges} {directories} 2>&1")
+        };
         let prompt = format!("\"$(printf '\\n{mark} password\\n ')\"");
         let await_sudo_turn = format!(
             "sudo -n /bin/sh -c : </dev/null 2>&1 || {{ echo {mark} sudo-refuses; read -r m; }}"

@@ -126,7 +126,7 @@ mod tests {
 
     /// These messages are copied from OpenSSH's output.
     #[test]
-    fn log_of_ssh_gives_the_reason_for_a_failed_login() {
+    fn login_failure_is_classified_from_the_ssh_log() {
         use LoginFailure::{ChangedKey, Rejected, Slow, UnknownKey, Unreachable};
         for (output, failure) in [
             ("ops@10.0.0.1: Permission denied (publickey).", Rejected),

@@ -11,7 +11,7 @@ rules::names! {
     TrackingClientUsesItsOwnUpstream,
     InvalidationWaitsForResp3,
     DefaultSettingIsNotRepeated,
-    LibraryIsNamedBeforeLogin,
+    LibraryInfoPrecedesAuth,
     FailedUpstreamPausesOnlyItsKey,
     BlockedCommandKeepsItsIds,
     ResumptionSkipsSeenFrames,

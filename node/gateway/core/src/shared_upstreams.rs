@@ -166,12 +166,13 @@ impl SharedUpstreams {
         else {
             return;
         };
-        let Mode { login, db, is_resp3 } = &*key.mode;
+        let Mode { credentials, db, is_resp3 } = &*key.mode;
         let (db, protocol) = (db.to_string(), if *is_resp3 { b"3" } else { b"2" });
         let mut greeting: Vec<Vec<&[u8]>> = Vec::new();
-        if !login.is_empty() {
-            greeting
-                .push([&b"AUTH"[..]].into_iter().chain(login.iter().map(Vec::as_slice)).collect());
+        if !credentials.is_empty() {
+            greeting.push(
+                [&b"AUTH"[..]].into_iter().chain(credentials.iter().map(Vec::as_slice)).collect(),
+            );
         }
         greeting.push(vec![b"HELLO", protocol, b"SETNAME", SHARED_UPSTREAM_NAME.as_bytes()]);
         // Skip `SELECT 0`: a user without permission to run `SELECT` is always in database 0.

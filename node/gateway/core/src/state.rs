@@ -74,7 +74,7 @@ impl Effect {
 enum Setting {
     LibraryName,
     LibraryVersion,
-    Login,
+    Auth,
     Name,
     Resp3,
     Database,
@@ -86,7 +86,7 @@ enum Setting {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Mode {
     /// The arguments of `AUTH`. Empty if the client has not authenticated.
-    pub(crate) login: Vec<Vec<u8>>,
+    pub(crate) credentials: Vec<Vec<u8>>,
     pub(crate) db: i64,
     pub(crate) is_resp3: bool,
 }
@@ -170,7 +170,7 @@ impl State {
             _ if has_failed => {}
             Effect::Unwatch => self.is_watching = false,
             Effect::Multi => self.transaction.push(command, false),
-            Effect::Auth => self.set(Setting::Login, command),
+            Effect::Auth => self.set(Setting::Auth, command),
             Effect::Select => self.set(Setting::Database, command),
             Effect::Hello => self.note_hello(args),
             Effect::Client => self.note_client(command),
@@ -216,7 +216,8 @@ impl State {
     fn update_mode(&mut self) {
         let words = |setting| self.settings.get(&setting).map(|it| it.as_command().words_after(1));
         let mode = Mode {
-            login: words(Setting::Login).map_or(Vec::new(), |it| it.map(<[u8]>::to_vec).collect()),
+            credentials: words(Setting::Auth)
+                .map_or(Vec::new(), |it| it.map(<[u8]>::to_vec).collect()),
             db: words(Setting::Database).map_or(0, |mut index| index.integer().unwrap_or(0)),
             is_resp3: self.settings.contains_key(&Setting::Resp3),
         };
@@ -250,7 +251,7 @@ impl State {
         while let Ok([option, name]) = args.words() {
             if option.eq_ignore_ascii_case(b"auth") {
                 let password = args.next().unwrap_or_default();
-                self.set(Setting::Login, CommandBuf::of([option, name, password]));
+                self.set(Setting::Auth, CommandBuf::of([option, name, password]));
             } else {
                 self.set_name(name);
             }
@@ -380,17 +381,17 @@ impl State {
         self.can_reroute() && !self.listens() && !has_keys && !self.is_in_transaction()
     }
 
-    pub(crate) fn login(&self) -> Option<Command<'_>> {
-        self.settings.get(&Setting::Login).map(CommandBuf::as_command)
+    pub(crate) fn credentials(&self) -> Option<Command<'_>> {
+        self.settings.get(&Setting::Auth).map(CommandBuf::as_command)
     }
 
     /// Returns the first commands for a new upstream connection. `AUTH` comes last, because
     /// `CLIENT SETINFO` needs no permission before authentication.
     pub(crate) fn greeting(&self) -> impl Iterator<Item = Command<'_>> {
         let order = rule!(
-            LibraryIsNamedBeforeLogin,
-            [Setting::LibraryName, Setting::LibraryVersion, Setting::Login],
-            instead_of = [Setting::Login, Setting::LibraryName, Setting::LibraryVersion]
+            LibraryInfoPrecedesAuth,
+            [Setting::LibraryName, Setting::LibraryVersion, Setting::Auth],
+            instead_of = [Setting::Auth, Setting::LibraryName, Setting::LibraryVersion]
         );
         order.into_iter().filter_map(|it| self.settings.get(&it)).map(CommandBuf::as_command)
     }

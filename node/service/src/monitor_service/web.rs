@@ -31,9 +31,9 @@ async fn request(method: Method, url: &str, body: String) -> Result<String> {
     let mut request =
         Request::builder().method(method).uri(path).header(USER_AGENT, "paxos-monitor");
     request = match authority.as_str().rsplit_once('@') {
-        Some((login, host)) => request
+        Some((credentials, host)) => request
             .header(HOST, host)
-            .header(AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(login))),
+            .header(AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(credentials))),
         None => request.header(HOST, authority.as_str()),
     };
     let request = request.header(CONTENT_TYPE, "application/json").body(body)?;

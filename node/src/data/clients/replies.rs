@@ -146,7 +146,7 @@ impl Client {
             mode: Mode {
                 db: self.connection.db,
                 protocol: self.connection.protocol,
-                login: self.connection.login(),
+                user_id: self.connection.user_id(),
             },
             wants_reply: true,
             may_cache_reply: false,

@@ -41,12 +41,12 @@ impl Resume {
         self.commands.iter().map(OwnedCommand::call)
     }
 
-    pub fn check_rights(
+    pub fn check_permissions(
         &self,
         clients: &Clients,
         users: &Users,
         id: RequestId,
     ) -> Result<(), Reply> {
-        self.calls().try_for_each(|call| clients.check_rights(users, id, call))
+        self.calls().try_for_each(|call| clients.check_permissions(users, id, call))
     }
 }

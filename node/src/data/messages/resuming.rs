@@ -80,9 +80,11 @@ impl Messages {
         }
         self.count_subscriptions(&mut clients.table, client_id);
         // The ACL rules may have changed since the request arrived.
-        if let Err(error) =
-            rule!(ResumeNeedsRights, resume.check_rights(clients, users, id), instead_of = Ok(()))
-        {
+        if let Err(error) = rule!(
+            ResumeNeedsPermissions,
+            resume.check_permissions(clients, users, id),
+            instead_of = Ok(())
+        ) {
             self.unsubscribe_all(&mut clients.table, client_id);
             return clients.complete(id, &error);
         }

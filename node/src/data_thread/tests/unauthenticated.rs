@@ -15,7 +15,7 @@ const PASSWORD: &str = "5f0c8a7e2b914d36a1c07f5be8d2943610fb6c7d58e94a23b7160c9d
 async fn listen_with_user(alone: &Alone) -> SocketAddr {
     let digest = hex::encode(ring::digest::digest(&ring::digest::SHA256, PASSWORD.as_bytes()));
     until(&alone.handle, |thread| thread.data.consensus_status.service.serves()).await;
-    let words = ["add", "0", "app", &digest, api::users::ALL_RIGHTS];
+    let words = ["add", "0", "app", &digest, api::users::ALL_PERMISSIONS];
     alone.administer("user", &words).await.expect("a valid user");
     alone.handle.thread.borrow_mut().set_open(false);
     alone.listen().await
@@ -138,10 +138,10 @@ fn only_the_setting_opens_a_node() {
         alone.administer("user", &["remove", "1", "app"]).await.expect("the user exists");
         assert!(is_closed(&mut user).await);
         let mut late = connect(address).await;
-        let login = format!("AUTH default {PASSWORD}\r\n");
-        assert!(ask(&mut late, &login).await.starts_with("-WRONGPASS"));
+        let auth = format!("AUTH default {PASSWORD}\r\n");
+        assert!(ask(&mut late, &auth).await.starts_with("-WRONGPASS"));
         assert!(ask(&mut late, "DEL k\r\n").await.contains("`paxosctl user add`"));
-        assert_eq!(alone.handle.thread.borrow().data.counts.failed_logins, 1);
+        assert_eq!(alone.handle.thread.borrow().data.counts.failed_auths, 1);
     });
 }
 
@@ -357,7 +357,7 @@ fn new_connections_wait_for_the_event_loop_and_for_other_unauthenticated_clients
 /// unauthenticated clients from its address, or the connections of a large pool would displace each
 /// other.
 #[test]
-fn login_that_has_arrived_passes_the_unauthenticated_clients_of_its_address() {
+fn early_auth_overtakes_unauthenticated_clients_from_the_same_address() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         let _other = connect(address).await;

@@ -10,7 +10,7 @@ use crate::resp::{Command, Reply};
 use crate::spec::{AuthenticatedUser, CommandContext, ConnectionState, ServerView, Spec};
 use crate::state::Users;
 
-const NO_LOGIN: &str = "NOAUTH Authentication required.";
+const AUTH_REQUIRED: &str = "NOAUTH Authentication required.";
 const NO_USERS: &str =
     "NOAUTH Authentication required. This node knows no user yet: `paxosctl user add` creates one";
 const WRONG_PASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
@@ -42,9 +42,9 @@ fn authenticate(users: &Users, name: &[u8], password: &[u8]) -> Option<Authentic
     let is_any = name == b"default" && users.named(name).is_none();
     for user in users.iter() {
         let named = is_any || user.name.as_bytes() == name;
-        for (login, known) in &user.passwords {
+        for (user_id, known) in &user.passwords {
             if bool::from(known.ct_eq(&digest)) & named {
-                found = Some(AuthenticatedUser { name: user.name.clone(), login: *login });
+                found = Some(AuthenticatedUser { name: user.name.clone(), user_id: *user_id });
             }
         }
     }
@@ -70,10 +70,11 @@ pub(super) fn log_in(
     } else {
         Err(NO_PASSWORD)
     };
-    context.has_failed_login = identity.is_err();
+    context.has_failed_auth = identity.is_err();
     let identity = identity.map_err(Reply::error)?;
-    let forbidden = forbidden_setting(&context.server.users(), identity.login, context.connection);
-    if let Some(command) = rule!(LoginNeedsRightsToSettings, forbidden) {
+    let forbidden =
+        forbidden_setting(&context.server.users(), identity.user_id, context.connection);
+    if let Some(command) = rule!(UserNeedsPermissionForSettings, forbidden) {
         return Err(Reply::error(format!(
             "NOPERM User {} has no permissions to run the '{command}' command, which the gateway \
              must repeat for this connection: log in on a new connection",
@@ -96,7 +97,7 @@ pub fn has_unknown_password(users: &Users, spec: &Spec, command: Command<'_>) ->
 /// Returns an error if the connection's state does not allow the command.
 pub fn authorize(connection: &ConnectionState, spec: &Spec, users: &Users) -> Result<(), Reply> {
     if connection.is_unauthenticated() && !spec.serves_unauthenticated {
-        return Err(Reply::error(if users.is_empty() { NO_USERS } else { NO_LOGIN }));
+        return Err(Reply::error(if users.is_empty() { NO_USERS } else { AUTH_REQUIRED }));
     }
     if connection.is_upstream()
         && let Some((container, _)) = spec.name.split_once('|')

@@ -7,13 +7,13 @@ use rules::required;
 use super::{find, introspect};
 use crate::budget::{Budget, Limit};
 use crate::keyspace::Topic;
+use crate::permissions::{ALL_PERMISSIONS, Permissions};
 use crate::resp::{Command, CommandBuf, Reply};
-use crate::rights::{ALL_RIGHTS, Rights};
 use crate::spec::{
     CommandContext, ConnectionState, Handler, Spec, SubscriptionChange, TO_ALL_NODES, container,
     help, local, shown, wrong_number_of_arguments,
 };
-use crate::state::{LoginId, Outcome, Users, View, error};
+use crate::state::{Outcome, UserId, Users, View, error};
 
 const FLAGS: &str = "noscript loading stale";
 const ADMIN_FLAGS: &str = "admin noscript loading stale";
@@ -41,38 +41,39 @@ pub(super) enum Denial<'a> {
     Channel(&'a [u8]),
 }
 
-/// Returns `None` if `rights` allow the command. All permission checks go through this function.
+/// Returns `None` if `permissions` allow the command. All permission checks go through this
+/// function.
 pub(super) fn denial<'a>(
-    rights: &Rights,
+    permissions: &Permissions,
     spec: &'static Spec,
     command: Command<'a>,
     budget: &Budget,
 ) -> Result<Option<Denial<'a>>, Limit> {
-    if rights.are_all() || spec.needs_no_rights {
+    if permissions.are_all() || spec.needs_no_permissions {
         return Ok(None);
     }
-    if !rights.allow_command(spec.name, spec.categories, budget)? {
+    if !permissions.allow_command(spec.name, spec.categories, budget)? {
         return Ok(Some(Denial::Command(spec.name)));
     }
-    if let Some(key) = denied_key(rights, spec, command, budget)? {
+    if let Some(key) = denied_key(permissions, spec, command, budget)? {
         return Ok(Some(Denial::Key(key)));
     }
-    Ok(denied_channel(rights, spec, command, budget)?.map(Denial::Channel))
+    Ok(denied_channel(permissions, spec, command, budget)?.map(Denial::Channel))
 }
 
 fn denied_key<'a>(
-    rights: &Rights,
+    permissions: &Permissions,
     spec: &Spec,
     command: Command<'a>,
     budget: &Budget,
 ) -> Result<Option<&'a [u8]>, Limit> {
-    if rights.has_all_keys() {
+    if permissions.has_all_keys() {
         return Ok(None);
     }
     for keys in spec.keys {
         let Some(needed) = keys.needed_access(command) else { continue };
         for key in keys.of(command) {
-            if !rights.allow_key(key, needed, budget)? {
+            if !permissions.allow_key(key, needed, budget)? {
                 return Ok(Some(key));
             }
         }
@@ -81,7 +82,7 @@ fn denied_key<'a>(
 }
 
 fn denied_channel<'a>(
-    rights: &Rights,
+    permissions: &Permissions,
     spec: &Spec,
     command: Command<'a>,
     budget: &Budget,
@@ -95,8 +96,8 @@ fn denied_channel<'a>(
     };
     for name in spec.arguments(command).take(count) {
         let is_allowed = match topic {
-            Topic::Pattern => rights.allow_channel_pattern(name, budget)?,
-            Topic::Channel | Topic::ShardChannel => rights.allow_channel(name, budget)?,
+            Topic::Pattern => permissions.allow_channel_pattern(name, budget)?,
+            Topic::Channel | Topic::ShardChannel => permissions.allow_channel(name, budget)?,
         };
         if !is_allowed {
             return Ok(Some(name));
@@ -107,33 +108,35 @@ fn denied_channel<'a>(
 
 /// Checks the user's permissions. Call this before the store executes a command.
 pub(super) fn permit(view: View<'_>, spec: &'static Spec, command: Command<'_>) -> Outcome {
-    if required!(RightsAreCheckedAtExecution, view.rights().are_all()) {
+    if required!(PermissionsAreCheckedAtExecution, view.permissions().are_all()) {
         return Ok(());
     }
-    let Some(denial) = denial(view.rights(), spec, command, view.budget())? else { return Ok(()) };
+    let Some(denial) = denial(view.permissions(), spec, command, view.budget())? else {
+        return Ok(());
+    };
     let start = if view.execution.is_in_script { "ERR ACL failure in script:" } else { "NOPERM" };
     Err(error(format!("{start} {}", denial.text(view.user_name()))))
 }
 
 /// Checks permissions outside the store, for example when a command arrives.
-pub fn check_rights(
+pub fn check_permissions(
     users: &Users,
-    login: LoginId,
+    user_id: UserId,
     spec: &'static Spec,
     command: Command<'_>,
 ) -> Result<(), Reply> {
-    match denial_at_node(users.rights(login), spec, command)? {
+    match denial_at_node(users.permissions(user_id), spec, command)? {
         None => Ok(()),
-        Some(denial) => Err(Reply::error(format!("NOPERM {}", denial.text(users.name(login))))),
+        Some(denial) => Err(Reply::error(format!("NOPERM {}", denial.text(users.name(user_id))))),
     }
 }
 
-/// Returns a command that the gateway would replay after rerouting this connection but that `login`
-/// may not run. A node cannot exempt such commands from the ACL rules, because any client can pose
-/// as a gateway.
+/// Returns a command that the gateway would replay after rerouting this connection but that
+/// `user_id` may not run. A node cannot exempt such commands from the ACL rules, because any client
+/// can pose as a gateway.
 pub fn forbidden_setting(
     users: &Users,
-    login: LoginId,
+    user_id: UserId,
     connection: &ConnectionState,
 ) -> Option<&'static str> {
     if !connection.is_upstream() {
@@ -142,7 +145,7 @@ pub fn forbidden_setting(
     let is_forbidden = |name: &&str| {
         let command = CommandBuf::of(name.split('|'));
         let spec = find(command.as_command()).expect("this command is in the table");
-        check_rights(users, login, spec, command.as_command()).is_err()
+        check_permissions(users, user_id, spec, command.as_command()).is_err()
     };
     let settings = [
         (connection.db != 0, "select"),
@@ -154,14 +157,14 @@ pub fn forbidden_setting(
 }
 
 fn denial_at_node<'a>(
-    rights: &Rights,
+    permissions: &Permissions,
     spec: &'static Spec,
     command: Command<'a>,
 ) -> Result<Option<Denial<'a>>, Reply> {
     const TOO_LONG: &str =
         "ERR the check of the user's rules takes too long: use fewer or shorter keys";
     let budget = Budget::new(config::STEPS_MAX_DEFAULT as usize, 0);
-    denial(rights, spec, command, &budget).map_err(|_| Reply::error(TOO_LONG))
+    denial(permissions, spec, command, &budget).map_err(|_| Reply::error(TOO_LONG))
 }
 
 /// Validates ACL rules supplied by an operator and normalizes their whitespace. This is the only
@@ -169,8 +172,8 @@ fn denial_at_node<'a>(
 /// commands differs between releases.
 pub fn check_rules(rules: &str) -> Result<String, String> {
     let rules = Vec::from_iter(rules.split_ascii_whitespace()).join(" ");
-    let rights = Rights::parse(&rules)?;
-    match rights.command_names().find(|name| introspect::named(name.as_bytes()).is_none()) {
+    let permissions = Permissions::parse(&rules)?;
+    match permissions.command_names().find(|name| introspect::named(name.as_bytes()).is_none()) {
         Some(name) => Err(format!(
             "invalid rule: {name:?} is no command or subcommand; COMMAND LIST shows them all"
         )),
@@ -201,17 +204,18 @@ impl Denial<'_> {
 /// A user as reported by `ACL`, without password digests.
 struct Shown<'a> {
     flags: &'static [&'static str],
-    rights: &'a Rights,
+    permissions: &'a Permissions,
 }
 
 /// Returns the user with this name. If the node does not require authentication, unauthenticated
 /// clients appear as the user `default`.
 fn shown_user<'a>(users: &'a Users, is_open: bool, name: &[u8]) -> Option<Shown<'a>> {
     match users.named(name) {
-        Some((_, rights)) => Some(Shown { flags: &["on", "sanitize-payload"], rights }),
-        None if is_open && name == b"default" => {
-            Some(Shown { flags: &["on", "nopass", "sanitize-payload"], rights: &ALL_RIGHTS })
-        }
+        Some((_, permissions)) => Some(Shown { flags: &["on", "sanitize-payload"], permissions }),
+        None if is_open && name == b"default" => Some(Shown {
+            flags: &["on", "nopass", "sanitize-payload"],
+            permissions: &ALL_PERMISSIONS,
+        }),
         None => None,
     }
 }
@@ -233,14 +237,14 @@ fn users(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Rep
 /// `ACL LIST`
 fn list(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let mut lines = Vec::new();
-    for (name, Shown { flags, rights }) in
+    for (name, Shown { flags, permissions }) in
         shown_users(&context.server.users(), context.server.is_open())
     {
         let mut parts = vec![
             flags.join(" "),
-            rights.key_rules(),
-            rights.channel_rules(),
-            rights.command_rules(),
+            permissions.key_rules(),
+            permissions.channel_rules(),
+            permissions.command_rules(),
         ];
         parts.retain(|part| !part.is_empty());
         lines.push(Reply::bulk(format!("user {name} {}", parts.join(" "))));
@@ -251,16 +255,16 @@ fn list(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Repl
 /// `ACL GETUSER name`
 fn getuser(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let users = context.server.users();
-    let Some(Shown { flags, rights }) = shown_user(&users, context.server.is_open(), argv[2])
+    let Some(Shown { flags, permissions }) = shown_user(&users, context.server.is_open(), argv[2])
     else {
         return Ok(Reply::Null);
     };
     Ok(Reply::map([
         ("flags", Reply::Set(Reply::bulks(flags))),
         ("passwords", Reply::Array(Vec::new())),
-        ("commands", Reply::bulk(rights.command_rules())),
-        ("keys", Reply::bulk(rights.key_rules())),
-        ("channels", Reply::bulk(rights.channel_rules())),
+        ("commands", Reply::bulk(permissions.command_rules())),
+        ("keys", Reply::bulk(permissions.key_rules())),
+        ("channels", Reply::bulk(permissions.channel_rules())),
         ("selectors", Reply::Array(Vec::new())),
     ]))
 }
@@ -276,7 +280,7 @@ fn dryrun(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Rep
     if !spec.accepts(command.len()) {
         return Err(wrong_number_of_arguments(spec.name));
     }
-    let denial = denial_at_node(user.rights, spec, command)?;
+    let denial = denial_at_node(user.permissions, spec, command)?;
     Ok(denial.map_or(Reply::OK, |denial| Reply::bulk(denial.detailed_text(&shown(argv[2])))))
 }
 

@@ -15,7 +15,7 @@ use crate::activity::CallLog;
 use crate::keyspace::KeyId;
 use crate::resp::{Command, CommandBuf};
 use crate::spec::Blocks;
-use crate::state::{Execution, LoginId, Store};
+use crate::state::{Execution, Store, UserId};
 
 /// A blocking command with its database.
 #[derive(Clone, Copy)]
@@ -147,7 +147,7 @@ impl Store {
     /// Calls `look` with a view of the store as of the last log entry.
     fn look<T>(&self, db: u8, look: impl FnOnce(View<'_>) -> T) -> T {
         let log = CallLog::default();
-        let request = crate::state::Request::new(Budget::unlimited(), LoginId::NOBODY, &log);
+        let request = crate::state::Request::new(Budget::unlimited(), UserId::NOBODY, &log);
         let execution = Execution::new(db, self.time_ms(), 0, &request);
         look(View { store: self, execution: &execution })
     }

@@ -6,13 +6,13 @@ use std::iter::Take;
 use rules::rule;
 
 use super::access::authorize;
-use super::acl::check_rights;
+use super::acl::check_permissions;
 use super::transaction::Transaction;
 use super::{check, check_version, validate};
 use crate::resp::gateway::FURTHER_COUNT_MAX;
 use crate::resp::{Args, Command, CommandBuf};
 use crate::spec::{ConnectionEffect, ConnectionState, Handler, Spec, TransactionStep, database};
-use crate::state::{LoginId, Users};
+use crate::state::{UserId, Users};
 
 pub enum Block<'a> {
     /// A read or a write with valid arguments.
@@ -37,7 +37,7 @@ impl Block<'_> {
 /// The state that determines which blocks from an upstream connection may be added to its chunk.
 pub struct BlockReader<'a> {
     pub connection: &'a ConnectionState,
-    pub login: LoginId,
+    pub user_id: UserId,
     /// Whether a `WATCH` can abort the connection's next transaction.
     pub is_watching: bool,
     pub users: &'a Users,
@@ -96,7 +96,7 @@ impl BlockReader<'_> {
         let is_complete = command.words_after(command.len()).rest().encoded().is_empty();
         let spec = check(command).ok().filter(|_| is_complete)?;
         authorize(self.connection, spec, self.users).ok()?;
-        check_rights(self.users, self.login, spec, command).ok()?;
+        check_permissions(self.users, self.user_id, spec, command).ok()?;
         check_version(spec, self.store_version).ok()?;
         Some((spec, command))
     }

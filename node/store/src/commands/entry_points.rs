@@ -9,8 +9,8 @@ use crate::activity::CallLog;
 use crate::budget::{Budget, Limit};
 use crate::resp::{Args, Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::state::{
-    Applying, BRIEF_STEPS, Consumption, Execution, LoginId, Outcome, PastDeadline, Reading,
-    Request, Sender, Stop, Store, Unfinished, View,
+    Applying, BRIEF_STEPS, Consumption, Execution, Outcome, PastDeadline, Reading, Request, Sender,
+    Stop, Store, Unfinished, UserId, View,
 };
 
 /// The resources that a request used, as counted by its budget.
@@ -42,7 +42,7 @@ impl Store {
     pub(crate) fn apply_or_postpone(
         &mut self,
         seed: u64,
-        (Sender { login, db }, command): (Sender, Command<'_>),
+        (Sender { user_id, db }, command): (Sender, Command<'_>),
         postponed_at_steps: usize,
         local_replies: &[LocalReply],
         log: &CallLog,
@@ -50,7 +50,7 @@ impl Store {
     ) -> Option<Cost> {
         let stats = self.stats_if_expired();
         let steps_max = self.steps_for_write();
-        let request = Request::new(self.budget_for_write(steps_max), login, log);
+        let request = Request::new(self.budget_for_write(steps_max), user_id, log);
         request.budget.withhold_above(postponed_at_steps);
         let execution = Execution::new(db, self.time_ms(), seed, &request);
         let bytes_before = self.bytes_without_scripts();
@@ -113,9 +113,9 @@ impl Store {
     /// Runs a script or transaction on a copy of the store. Returns true if it would add data
     /// without consuming any, or if it would run for long. The node checks this while disks are
     /// full, because a request takes up journal space even if it is rejected when applied.
-    pub fn is_producer(&self, (Sender { login, db }, command): (Sender, Command<'_>)) -> bool {
+    pub fn is_producer(&self, (Sender { user_id, db }, command): (Sender, Command<'_>)) -> bool {
         let log = CallLog::default();
-        let request = Request::new(self.budget_for_read(BRIEF_STEPS), login, &log);
+        let request = Request::new(self.budget_for_read(BRIEF_STEPS), user_id, &log);
         let execution = Execution::new(db, self.time_ms(), 0, &request);
         let reply = &mut ReplyWriter::default();
         let outcome = self.clone().atomically(|copy| copy.execute(&execution, command, &[], reply));
@@ -165,12 +165,12 @@ impl Store {
     pub fn read_command(
         &self,
         reading: Reading,
-        (Sender { login, db }, command): (Sender, Command<'_>),
+        (Sender { user_id, db }, command): (Sender, Command<'_>),
         steps_max: usize,
         log: &CallLog,
         reply: &mut ReplyWriter,
     ) -> Result<usize, Unfinished> {
-        let request = Request::new(self.budget_for_read(steps_max), login, log);
+        let request = Request::new(self.budget_for_read(steps_max), user_id, log);
         let (steps_max, start) = (request.budget.steps_left(), reply.len_bytes());
         let view = View { store: self, execution: &self.begin_read(reading, db, &request) };
         let spec = execute::find(self, command).map_err(Stop::from);
@@ -201,7 +201,7 @@ impl Store {
         mut keys: Args<'_>,
     ) -> Result<(), PastDeadline> {
         let log = CallLog::default();
-        let request = Request::new(Budget::unlimited(), LoginId::NOBODY, &log);
+        let request = Request::new(Budget::unlimited(), UserId::NOBODY, &log);
         let execution = self.begin_read(reading, db, &request);
         let view = View { store: self, execution: &execution };
         if keys.all(|key| view.find(key).is_ok()) { Ok(()) } else { Err(PastDeadline) }

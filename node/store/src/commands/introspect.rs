@@ -3,9 +3,9 @@
 //! `COMMAND DOCS` is not implemented. When it fails, `redis-cli` falls back to its built-in help.
 
 use super::{PATTERN_STEPS, find};
+use crate::permissions::Categories;
 use crate::resp::glob;
 use crate::resp::{Command, CommandBuf, Reply};
-use crate::rights::Categories;
 use crate::spec::{Begin, CommandContext, Find, Keys, Spec, help, local, shown, syntax_error};
 
 const FLAGS: &str = "loading stale @connection";

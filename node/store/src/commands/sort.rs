@@ -169,7 +169,7 @@ impl<'a> Sort<'a> {
     /// Returns the selected items in their final order.
     fn items<'v>(&self, view: View<'v>) -> Outcome<Vec<&'v [u8]>> {
         if let Some(option) = self.reading_option
-            && !view.rights().may_read_all_keys()
+            && !view.permissions().may_read_all_keys()
         {
             return Err(error(format!(
                 "ERR {option} option of SORT denied due to insufficient ACL permissions."

@@ -189,7 +189,7 @@ pub(super) fn execute(
 /// Checks all permissions up front. The ACL rules may have changed since the commands were queued,
 /// and that must not leave a transaction partially executed.
 fn permit_all(view: View<'_>, commands: &[Command<'_>]) -> Outcome {
-    if view.rights().are_all() {
+    if view.permissions().are_all() {
         return Ok(());
     }
     permit(view, &EXEC, Command::default())?;

@@ -8,18 +8,18 @@ use config::Behaviour;
 use crate::activity::{Activity, Caller};
 use crate::resp::gateway::UpstreamKind;
 use crate::resp::{Protocol, Reply};
-use crate::state::{DatabaseStats, EventFlags, LoginId, ScriptCounts, StoreStats, Users};
+use crate::state::{DatabaseStats, EventFlags, ScriptCounts, StoreStats, UserId, Users};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthenticatedUser {
     pub name: String,
-    pub login: LoginId,
+    pub user_id: UserId,
 }
 
 impl AuthenticatedUser {
     /// The user for a connection that has not sent credentials, on a node with `clients = "open"`.
     pub fn default_user() -> AuthenticatedUser {
-        AuthenticatedUser { name: "default".to_owned(), login: LoginId::OPEN }
+        AuthenticatedUser { name: "default".to_owned(), user_id: UserId::OPEN }
     }
 }
 
@@ -117,8 +117,8 @@ impl ConnectionState {
         self.identity.is_none()
     }
 
-    pub fn login(&self) -> LoginId {
-        self.identity.as_ref().map_or(LoginId::NOBODY, |identity| identity.login)
+    pub fn user_id(&self) -> UserId {
+        self.identity.as_ref().map_or(UserId::NOBODY, |identity| identity.user_id)
     }
 
     pub fn user_name(&self) -> &str {
@@ -300,7 +300,7 @@ pub struct CommandContext<'a> {
     pub killed: Vec<u64>,
     /// The id of a blocked connection that the caller must unblock, and the reply to send to it.
     pub unblocked: Option<(u64, Reply)>,
-    pub has_failed_login: bool,
+    pub has_failed_auth: bool,
 }
 
 impl<'a> CommandContext<'a> {
@@ -315,7 +315,7 @@ impl<'a> CommandContext<'a> {
             activity,
             killed: Vec::new(),
             unblocked: None,
-            has_failed_login: false,
+            has_failed_auth: false,
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Redis *key specifications*, which describe which arguments of a command are keys.
 
+use crate::permissions::KeyAccess;
 use crate::resp::Command;
 use crate::resp::number::parse_u64;
-use crate::rights::KeyAccess;
 
 /// Returns the flags of a key specification for an invocation with these arguments.
 type AccessOf = fn(Command<'_>) -> &'static str;

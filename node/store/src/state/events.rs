@@ -15,7 +15,7 @@ use super::Store;
 use super::execution::{Execution, Request};
 use super::read::View;
 use super::subscribers::publication;
-use super::users::LoginId;
+use super::users::UserId;
 use crate::activity::CallLog;
 use crate::budget::Budget;
 use crate::keyspace::{ExpiresAt, Kind, Publication, Record, SUBSCRIBERS, Topic, natural};
@@ -188,7 +188,7 @@ impl Store {
         }
         let log = CallLog::default();
         let steps_left = STEPS_MAX - self.events.entry_steps;
-        let request = Request::new(Budget::new(steps_left, usize::MAX), LoginId::NOBODY, &log);
+        let request = Request::new(Budget::new(steps_left, usize::MAX), UserId::NOBODY, &log);
         let execution = Execution::new(0, self.time_ms, 0, &request);
         let view = View { store: self, execution: &execution };
         let outcome = publication(view, Topic::Channel, channel, payload);

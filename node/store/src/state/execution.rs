@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::users::LoginId;
+use super::users::UserId;
 use crate::activity::CallLog;
 use crate::budget::{Budget, Limit};
 use crate::keyspace::WrongType;
@@ -24,7 +24,7 @@ pub(crate) enum Consumption {
 /// request.
 pub(crate) struct Request<'a> {
     pub(crate) budget: Budget,
-    pub(crate) login: LoginId,
+    pub(crate) user_id: UserId,
     log: &'a CallLog,
     /// Whether a command that may add data has modified anything.
     pub(crate) has_added: Cell<bool>,
@@ -58,10 +58,10 @@ pub enum Stop {
 }
 
 impl<'a> Request<'a> {
-    pub(crate) fn new(budget: Budget, login: LoginId, log: &'a CallLog) -> Self {
+    pub(crate) fn new(budget: Budget, user_id: UserId, log: &'a CallLog) -> Self {
         Request {
             budget,
-            login,
+            user_id,
             log,
             has_added: false.into(),
             consumption: Consumption::None.into(),

@@ -8,7 +8,7 @@ use super::Store;
 use super::execution::{Execution, Outcome, Stop};
 use crate::budget::{Budget, Counted, STEP_BYTES, TREE_STEPS};
 use crate::keyspace::{Collection, Database, ExpiresAt, Field, Kind, Place, Record, Unexpired};
-use crate::rights::Rights;
+use crate::permissions::Permissions;
 
 /// A read-only view of the selected database, for the duration of one command.
 #[derive(Clone, Copy)]
@@ -19,12 +19,12 @@ pub struct View<'a> {
 
 impl<'a> View<'a> {
     /// The current permissions of the request's user.
-    pub(crate) fn rights(self) -> &'a Rights {
-        self.store.users.rights(self.execution.request.login)
+    pub(crate) fn permissions(self) -> &'a Permissions {
+        self.store.users.permissions(self.execution.request.user_id)
     }
 
     pub(crate) fn user_name(self) -> &'a str {
-        self.store.users.name(self.execution.request.login)
+        self.store.users.name(self.execution.request.user_id)
     }
 
     /// The time of this command, in log time.

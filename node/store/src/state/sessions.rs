@@ -16,7 +16,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use rules::{required, rule};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
-use super::{LoginId, Store};
+use super::{Store, UserId};
 use crate::keyspace::Secret;
 use crate::resp::gateway::{ChunkId, SessionId};
 
@@ -76,7 +76,7 @@ struct Session {
     used_ms: u64,
     /// The user ID that used the session last. Snapshots store it in the key of the piece.
     #[borsh(skip)]
-    login: LoginId,
+    user_id: UserId,
 }
 
 /// Sorted by id.
@@ -91,36 +91,36 @@ pub(super) struct Sessions {
 
 impl Store {
     /// Creates a session, unless it already exists.
-    pub fn open_session(&mut self, id: SessionId, login: LoginId) -> Result<(), TooManySessions> {
+    pub fn open_session(&mut self, id: SessionId, user_id: UserId) -> Result<(), TooManySessions> {
         if rule!(OpenKeepsExistingSession, self.session(id).is_some()) {
             return Ok(());
         }
         let index = shard_of(self.keyspace.secret, id);
         let shard = &self.sessions.shards[index];
         if shard.len() >= SHARD_SESSIONS_MAX {
-            let place = self.replaceable(shard, login).ok_or(TooManySessions)?;
+            let place = self.replaceable(shard, user_id).ok_or(TooManySessions)?;
             self.sessions.remove(index, place);
         }
-        self.use_number(ChunkId { session: id, number: 0 }, false, login);
+        self.use_number(ChunkId { session: id, number: 0 }, false, user_id);
         Ok(())
     }
 
     /// Returns the index of the session to evict from a full shard in favor of a new session for
-    /// `login`.
-    fn replaceable(&self, shard: &Shard, login: LoginId) -> Option<usize> {
-        let mut counts = BTreeMap::from([(login, 0)]);
+    /// `user_id`.
+    fn replaceable(&self, shard: &Shard, user_id: UserId) -> Option<usize> {
+        let mut counts = BTreeMap::from([(user_id, 0)]);
         for session in shard {
-            *counts.entry(session.login).or_default() += 1;
+            *counts.entry(session.user_id).or_default() += 1;
         }
         let is_beyond_share = |place: &usize| {
-            let owner = shard[*place].login;
-            let is_removed = owner != LoginId::OPEN && self.users.of(owner).is_none();
-            is_removed || required!(LoginKeepsItsShareOfSessions, counts[&owner] > SHARE_SESSIONS)
+            let owner = shard[*place].user_id;
+            let is_removed = owner != UserId::OPEN && self.users.of(owner).is_none();
+            is_removed || required!(UserKeepsItsShareOfSessions, counts[&owner] > SHARE_SESSIONS)
         };
         let used_ms = |place: &usize| shard[*place].used_ms;
         let beyond_share = (0..shard.len()).filter(is_beyond_share).min_by_key(used_ms);
         if beyond_share.is_some()
-            && rule!(LoginGetsItsShareOfSessions, counts[&login] < SHARE_SESSIONS)
+            && rule!(UserGetsItsShareOfSessions, counts[&user_id] < SHARE_SESSIONS)
         {
             return beyond_share;
         }
@@ -137,12 +137,12 @@ impl Store {
     }
 
     /// Call this after executing commands from an [accepted](Store::accepts_chunk) chunk.
-    pub fn note_executed_chunk(&mut self, id: ChunkId, login: LoginId) {
+    pub fn note_executed_chunk(&mut self, id: ChunkId, user_id: UserId) {
         assert!(
             self.accepts_chunk(id),
             "{id:?} was executed, but its session is missing or has already used this number"
         );
-        self.use_number(id, true, login);
+        self.use_number(id, true, user_id);
     }
 
     /// Returns the final outcome of a chunk, and voids its number if it was not executed.
@@ -157,7 +157,7 @@ impl Store {
             );
         };
         let was_executed = session.was_executed && session.last_number == id.number;
-        rule!(SettleMakesNumberVoid, self.use_number(id, was_executed, session.login));
+        rule!(SettleMakesNumberVoid, self.use_number(id, was_executed, session.user_id));
         if was_executed { Settled::Executed } else { Settled::Void }
     }
 
@@ -170,7 +170,7 @@ impl Store {
         shard.get(shard.binary_search_by_key(&id, |session| session.id).ok()?)
     }
 
-    fn use_number(&mut self, id: ChunkId, was_executed: bool, login: LoginId) {
+    fn use_number(&mut self, id: ChunkId, was_executed: bool, user_id: UserId) {
         if let Some(previous) = self.session(id.session) {
             let is_repeated =
                 id.number == previous.last_number && was_executed == previous.was_executed;
@@ -191,7 +191,7 @@ impl Store {
             last_number: id.number,
             was_executed,
             used_ms: self.time_ms,
-            login,
+            user_id,
         };
         self.sessions.put(self.keyspace.secret, session);
     }
@@ -206,7 +206,7 @@ impl Session {
     fn hash(&self) -> u128 {
         let mut bytes = [0; 16 + 8 + 1 + 8];
         self.serialize(&mut &mut bytes[..]).expect("a serialized session has this length");
-        xxh3_128_with_seed(&bytes, self.login.0.into())
+        xxh3_128_with_seed(&bytes, self.user_id.0.into())
     }
 }
 
@@ -241,14 +241,14 @@ impl Sessions {
     }
 
     /// Returns the keys and values for a snapshot. A key is a user ID, or empty for
-    /// [`LoginId::OPEN`].
+    /// [`UserId::OPEN`].
     pub(super) fn save(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let used = self.shards.iter().filter(|it| rule!(SnapshotContainsSessions, !it.is_empty()));
-        let runs = used.flat_map(|shard| shard.chunk_by(|one, next| one.login == next.login));
+        let runs = used.flat_map(|shard| shard.chunk_by(|one, next| one.user_id == next.user_id));
         runs.map(|sessions| {
-            let key = match sessions[0].login {
-                LoginId::OPEN => Vec::new(),
-                login => login.0.to_le_bytes().to_vec(),
+            let key = match sessions[0].user_id {
+                UserId::OPEN => Vec::new(),
+                user_id => user_id.0.to_le_bytes().to_vec(),
             };
             (key, borsh::to_vec(sessions).expect("a shard is small enough to serialize"))
         })
@@ -256,9 +256,9 @@ impl Sessions {
 
     /// Loads one item produced by [`Sessions::save`]. Returns `None` if it is invalid.
     pub(super) fn load(&mut self, secret: Secret, key: &[u8], value: &[u8]) -> Option<()> {
-        let login = if key.is_empty() { LoginId::OPEN } else { borsh::from_slice(key).ok()? };
+        let user_id = if key.is_empty() { UserId::OPEN } else { borsh::from_slice(key).ok()? };
         for session in Shard::try_from_slice(value).ok()? {
-            self.put(secret, Session { login, ..session });
+            self.put(secret, Session { user_id, ..session });
         }
         Some(())
     }
@@ -281,8 +281,8 @@ mod tests {
     fn settled_outcome_never_changes() {
         let mut store = Store::new();
         assert_eq!(store.settle_chunk(chunk(7, 1)), Settled::Unknown);
-        store.open_session(SessionId(7), LoginId::OPEN).unwrap();
-        store.note_executed_chunk(chunk(7, 2), LoginId::OPEN);
+        store.open_session(SessionId(7), UserId::OPEN).unwrap();
+        store.note_executed_chunk(chunk(7, 2), UserId::OPEN);
         let copy = store.clone();
         for (number, outcome) in [(2, Settled::Executed), (5, Settled::Void)] {
             for _ in 0..2 {
@@ -300,9 +300,9 @@ mod tests {
     #[should_panic(expected = "has already used this number")]
     fn execution_of_a_void_chunk_stops_the_node() {
         let mut store = Store::new();
-        store.open_session(SessionId(7), LoginId::OPEN).unwrap();
+        store.open_session(SessionId(7), UserId::OPEN).unwrap();
         store.settle_chunk(chunk(7, 1));
-        store.note_executed_chunk(chunk(7, 1), LoginId::OPEN);
+        store.note_executed_chunk(chunk(7, 1), UserId::OPEN);
     }
 
     #[test]
@@ -310,16 +310,16 @@ mod tests {
         let mut store = Store::new();
         pass_time(&mut store, 1);
         let rejected =
-            (0..).find(|id| store.open_session(SessionId(*id), LoginId::OPEN).is_err()).unwrap();
+            (0..).find(|id| store.open_session(SessionId(*id), UserId::OPEN).is_err()).unwrap();
         assert!((50_000..=65_536).contains(&rejected), "{rejected}");
         pass_time(&mut store, IDLE_MS_MIN);
-        assert_eq!(store.open_session(SessionId(rejected), LoginId::OPEN), Err(TooManySessions));
+        assert_eq!(store.open_session(SessionId(rejected), UserId::OPEN), Err(TooManySessions));
         for id in 0..rejected / 2 {
-            store.note_executed_chunk(chunk(id, 1), LoginId::OPEN);
+            store.note_executed_chunk(chunk(id, 1), UserId::OPEN);
         }
 
         pass_time(&mut store, 1_000_000 * IDLE_MS_MIN);
-        store.open_session(SessionId(rejected), LoginId::OPEN).unwrap();
+        store.open_session(SessionId(rejected), UserId::OPEN).unwrap();
         let gone = Vec::from_iter((0..=rejected).filter(|id| !store.accepts_chunk(chunk(*id, 2))));
         assert!(matches!(gone[..], [id] if (rejected / 2..rejected).contains(&id)), "{gone:?}");
 

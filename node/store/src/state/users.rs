@@ -11,8 +11,8 @@ use borsh::{BorshDeserialize, BorshSerialize};
 
 use super::{Applying, Store};
 use crate::keyspace::{ExpiresAt, Record, USERS, natural};
+use crate::permissions::{ALL_PERMISSIONS, NO_PERMISSIONS, Permissions};
 use crate::resp::{Command, CommandBuf};
-use crate::rights::{ALL_RIGHTS, NO_RIGHTS, Rights};
 
 /// Maximum number of users. They need a separate limit, because they do not count toward the data
 /// limit.
@@ -24,14 +24,14 @@ const REVISION_KEY: &[u8] = b"";
 /// Each request in the log carries the ID that its client authenticated with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[derive(BorshSerialize, BorshDeserialize)]
-pub struct LoginId(pub u32);
+pub struct UserId(pub u32);
 
-impl LoginId {
+impl UserId {
     /// A client that has not sent credentials, on a node with `clients = "open"`. It has full
     /// permissions.
-    pub const OPEN: LoginId = LoginId(0);
+    pub const OPEN: UserId = UserId(0);
     /// An ID with no permissions.
-    pub const NOBODY: LoginId = LoginId(u32::MAX);
+    pub const NOBODY: UserId = UserId(u32::MAX);
 }
 
 /// The SHA-256 digest of a password.
@@ -42,16 +42,16 @@ pub struct User {
     pub name: String,
     pub rules: String,
     /// The user's password. During a rotation there are two, and the old one comes first.
-    pub passwords: Vec<(LoginId, Digest)>,
+    pub passwords: Vec<(UserId, Digest)>,
 }
 
 #[derive(Debug, Default)]
 pub struct Users {
     revision: u32,
     /// Sorted by name.
-    users: Vec<(User, Rights)>,
+    users: Vec<(User, Permissions)>,
     /// The index in `users` for each password.
-    logins: BTreeMap<LoginId, usize>,
+    index_by_id: BTreeMap<UserId, usize>,
 }
 
 /// The log command with which an operator lists or changes the users.
@@ -109,27 +109,27 @@ impl Users {
         self.users.is_empty()
     }
 
-    pub(crate) fn named(&self, name: &[u8]) -> Option<&(User, Rights)> {
+    pub(crate) fn named(&self, name: &[u8]) -> Option<&(User, Permissions)> {
         let index = self.users.binary_search_by_key(&name, |(user, _)| user.name.as_bytes());
         index.ok().map(|index| &self.users[index])
     }
 
-    /// Returns the user with this ID. Returns `None` for [`LoginId::OPEN`], or if the user or
+    /// Returns the user with this ID. Returns `None` for [`UserId::OPEN`], or if the user or
     /// password was removed.
-    pub fn of(&self, login: LoginId) -> Option<&User> {
-        self.logins.get(&login).map(|index| &self.users[*index].0)
+    pub fn of(&self, user_id: UserId) -> Option<&User> {
+        self.index_by_id.get(&user_id).map(|index| &self.users[*index].0)
     }
 
     /// Returns the username for use in messages, such as a permission error.
-    pub fn name(&self, login: LoginId) -> &str {
-        self.of(login).map_or("(removed)", |user| &user.name)
+    pub fn name(&self, user_id: UserId) -> &str {
+        self.of(user_id).map_or("(removed)", |user| &user.name)
     }
 
-    pub(crate) fn rights(&self, login: LoginId) -> &Rights {
-        if login == LoginId::OPEN {
-            return &ALL_RIGHTS;
+    pub(crate) fn permissions(&self, user_id: UserId) -> &Permissions {
+        if user_id == UserId::OPEN {
+            return &ALL_PERMISSIONS;
         }
-        self.logins.get(&login).map_or(&NO_RIGHTS, |index| &self.users[*index].1)
+        self.index_by_id.get(&user_id).map_or(&NO_PERMISSIONS, |index| &self.users[*index].1)
     }
 
     /// Returns the user as it would be after the change, or `None` if the change removes it.
@@ -161,7 +161,7 @@ impl Users {
             UserChange::DropOldPassword => _ = user.passwords.remove(0),
             UserChange::Remove => return Ok(None),
         }
-        Rights::parse(&user.rules)?;
+        Permissions::parse(&user.rules)?;
         Ok(Some(user))
     }
 
@@ -177,11 +177,11 @@ impl Users {
 
     /// Assigns an ID to a new password. Rejects a password that is already in use, because a client
     /// can authenticate with just a password, which must then identify the user.
-    fn new_password(&self, digest: Digest) -> Result<(LoginId, Digest), String> {
+    fn new_password(&self, digest: Digest) -> Result<(UserId, Digest), String> {
         if self.iter().flat_map(|user| &user.passwords).any(|(_, known)| *known == digest) {
             return Err("this password is already in use: generate a new one".to_owned());
         }
-        Ok((LoginId(self.revision + 1), digest))
+        Ok((UserId(self.revision + 1), digest))
     }
 }
 
@@ -229,13 +229,13 @@ impl Store {
                 all.revision = borsh::from_slice(value).ok()?;
             } else {
                 let user: User = borsh::from_slice(value).ok()?;
-                let rights = Rights::parse(&user.rules).ok()?;
-                all.users.push((user, rights));
+                let permissions = Permissions::parse(&user.rules).ok()?;
+                all.users.push((user, permissions));
             }
         }
         all.users.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
         for (index, (user, _)) in all.users.iter().enumerate() {
-            all.logins.extend(user.passwords.iter().map(|(login, _)| (*login, index)));
+            all.index_by_id.extend(user.passwords.iter().map(|(user_id, _)| (*user_id, index)));
         }
         Some(Arc::new(all))
     }

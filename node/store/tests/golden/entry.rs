@@ -13,7 +13,7 @@ use store::commands::{self, Cost, SubscriberUpdate, SubscriptionChange};
 use store::resp::gateway::{ChunkId, SessionId};
 use store::resp::{Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use store::{
-    Applying, Joined, Limits, LoginId, Part, Sender, Store, Topic, UserChange, UsersError,
+    Applying, Joined, Limits, Part, Sender, Store, Topic, UserChange, UserId, UsersError,
     UsersRequest,
 };
 
@@ -196,7 +196,7 @@ impl Node {
                 self.store.set_limits(self.limits);
             }
             (b"@db", [db]) => self.sender.db = number(db),
-            (b"@login", [id]) => self.sender.login = LoginId(number(id)),
+            (b"@login", [id]) => self.sender.user_id = UserId(number(id)),
             (b"@user", [revision, name, change @ ..]) => {
                 results.replies.push(self.change_user(number(revision), text(name), change));
             }

@@ -160,7 +160,7 @@ impl Run {
                 (spec.may_grow, "grows"),
                 (spec.consumes(), "consumes"),
                 (!spec.serves_scripts, "noscript"),
-                (spec.needs_no_rights, "norights"),
+                (spec.needs_no_permissions, "norights"),
             ] {
                 if holds {
                     write!(today, " {word}").unwrap();

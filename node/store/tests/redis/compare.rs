@@ -11,7 +11,7 @@ use store::commands::{
     self, CommandContext, ConnectionState, Handler, SubscriberUpdate, SubscriptionChange,
 };
 use store::resp::{CommandBuf, Protocol, Reply, ReplyWriter};
-use store::{Applying, LoginId, Reading, Sender, Store, Topic, UserChange, Users, UsersRequest};
+use store::{Applying, Reading, Sender, Store, Topic, UserChange, UserId, Users, UsersRequest};
 
 use crate::real::{Connection, Real};
 use crate::repeat::RepeatHint;
@@ -163,7 +163,7 @@ impl Pair {
 
     pub(crate) fn log_in(&mut self) {
         assert_eq!(self.theirs(&["AUTH", "u", "password"]), b"+OK\r\n");
-        self.sender.login = LoginId(1);
+        self.sender.user_id = UserId(1);
     }
 
     /// Asserts that both sides published the same messages since the last call.
@@ -240,8 +240,9 @@ impl Pair {
         let mut checked = commands::validate(spec, command);
         // For data commands, the store itself must check the permissions.
         if checked.is_err() || !spec.is_data() {
-            checked = commands::check_rights(self.store.users(), self.sender.login, spec, command)
-                .and(checked);
+            checked =
+                commands::check_permissions(self.store.users(), self.sender.user_id, spec, command)
+                    .and(checked);
         }
         match (checked, spec.handler) {
             (Err(error), _) => error.write(&mut reply),

@@ -57,7 +57,7 @@ impl Pair {
             address: redis.address.to_string(),
             tls: None,
             tls_name: None,
-            login: Vec::new(),
+            auth_args: Vec::new(),
             database: None,
         };
         let plan = Plan {

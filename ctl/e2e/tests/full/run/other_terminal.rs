@@ -52,9 +52,10 @@ impl Terminal<'_> {
         let choice = format!("`paxosctl run` cluster: {} (found on this machine)\n", self.dir());
         assert_eq!((output.stdout.as_str(), output.stderr.as_str()), ("hello\n", choice.as_str()));
         self.ctl(&format!("-i {} restart --yes", self.dir())).expect(2).says("only `status`");
-        let mut login = self.command("call --user app GET greeting");
-        let output =
-            CommandOutput::of(login.env("PAXOS_PASSWORD", "of-another-cluster").output().unwrap());
+        let mut call_with_user = self.command("call --user app GET greeting");
+        let output = CommandOutput::of(
+            call_with_user.env("PAXOS_PASSWORD", "of-another-cluster").output().unwrap(),
+        );
         output.expect(2).says("may belong to another cluster");
         self.ctl("user list").expect(0).says(&choice);
         self.reads_the_logs();

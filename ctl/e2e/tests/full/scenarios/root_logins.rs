@@ -52,7 +52,7 @@ fn victim_is_unchanged(site: &Site) {
 
 #[test]
 #[ignore = "needs root"]
-fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() {
+fn node_account_gains_no_privileges_when_the_operator_logs_in_as_root() {
     let Some(site) = Site::new("rootless", 1) else { return };
     let inventory = &site.open_inventory();
     let on = |script: &str| site.lab.output("n1", script).unwrap();

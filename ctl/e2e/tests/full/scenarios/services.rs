@@ -70,7 +70,7 @@ fn whole_system_runs(system: &System) {
     assert_eq!(health.0, 200, "{}", health.1);
     drop(grafana);
     system.sh("n5", &format!("rm {GRAFANA_PLUGIN}"));
-    services_have_few_rights(system);
+    services_are_unprivileged(system);
 
     system.with_queue(["n1", "n4"], || {
         let release = system.releases.build("second");
@@ -119,7 +119,7 @@ fn install_grafana(system: &System, host: &str) {
     system.sh(host, &format!("install -D -m 644 /dev/null {GRAFANA_PLUGIN}"));
 }
 
-fn services_have_few_rights(system: &System) {
+fn services_are_unprivileged(system: &System) {
     system
         .ctl("exec -n near,monitor --as-node -- id -un")
         .expect(0)

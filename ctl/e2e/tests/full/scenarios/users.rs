@@ -11,10 +11,10 @@ use test_support::wait::blocking::eventually;
 
 /// Authenticates and sends a command. Returns the first line of its reply, or `None` if the node
 /// refuses or closes the connection.
-fn ask(site: &Site, host: &str, login: &str, command: &str) -> Option<String> {
+fn ask(site: &Site, host: &str, credentials: &str, command: &str) -> Option<String> {
     let mut stream = TcpStream::connect((site.address(host), 6379)).ok()?;
     stream.set_read_timeout(Some(SOON)).unwrap();
-    stream.write_all(format!("AUTH {login}\r\n{command}\r\n").as_bytes()).ok()?;
+    stream.write_all(format!("AUTH {credentials}\r\n{command}\r\n").as_bytes()).ok()?;
     BufReader::new(stream).lines().nth(1)?.ok()
 }
 

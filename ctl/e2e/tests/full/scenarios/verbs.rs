@@ -66,7 +66,12 @@ impl Cluster {
         nodes.iter().map(release).collect()
     }
 
-    fn login(&self, host: &str, user: &str, password: &str) -> (BufReader<TcpStream>, String) {
+    fn authenticate(
+        &self,
+        host: &str,
+        user: &str,
+        password: &str,
+    ) -> (BufReader<TcpStream>, String) {
         let stream = TcpStream::connect((self.releases.site.address(host), 6379)).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         let mut stream = BufReader::new(stream);
@@ -77,10 +82,10 @@ impl Cluster {
     /// Replaces the user `app` with the new user `web`, and returns the password of `web`.
     fn users_change_without_a_restart(&self, password: &str) -> String {
         let before = self.pids();
-        let (mut removed, output) = self.login("n1", "app", password);
+        let (mut removed, output) = self.authenticate("n1", "app", password);
         assert_eq!(output, "+OK\r\n");
         let fresh = self.ctl(&["user", "add", "web"]).expect(0).stdout.trim().to_owned();
-        let (mut stays, output) = self.login("n1", "web", &fresh);
+        let (mut stays, output) = self.authenticate("n1", "web", &fresh);
         assert_eq!(output, "+OK\r\n");
         assert_eq!(ask(&mut removed, "PING"), "+PONG\r\n", "its user has not changed");
 
@@ -91,7 +96,7 @@ impl Cluster {
             0,
             "the connection of a removed user is closed"
         );
-        assert!(self.login("n1", "app", password).1.starts_with("-WRONGPASS"));
+        assert!(self.authenticate("n1", "app", password).1.starts_with("-WRONGPASS"));
         assert_eq!(ask(&mut stays, "PING"), "+PONG\r\n");
         assert_eq!(self.pids(), before, "no node was restarted");
         self.ctl(&["up"]).expect(0).says("No changes");
@@ -190,7 +195,7 @@ impl Cluster {
             .expect(0)
             .says("restore the previous ports in the log");
         self.ctl(&["member", "lead", "n1"]).expect(0);
-        let (mut client, _) = self.login("n2", "web", web);
+        let (mut client, _) = self.authenticate("n2", "web", web);
         // The reply has five lines. The last one is the port of the leader.
         let mut output = ask(&mut client, "SENTINEL get-master-addr-by-name mymaster");
         for _ in 0..4 {

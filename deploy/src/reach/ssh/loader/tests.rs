@@ -65,9 +65,9 @@ impl Host {
             deploy_dir: home.path().join("it's $HOME"),
             data_dir: home.path().join("data"),
             binary: hosts::Binary::File(binary()),
-            // In a user namespace no directory is owned by root, so `Rights::Owner` would be
+            // In a user namespace no directory is owned by root, so `Privileges::Owner` would be
             // rejected.
-            rights: Rights::Login,
+            privileges: Privileges::Login,
             ..Destination::of(&inventory, &inventory.hosts[0])
         };
         Host { home, destination, uid: None }
@@ -169,7 +169,7 @@ async fn binary_starts_under_every_login_shell_and_profile() {
 
 #[tokio::test]
 #[ignore = "needs sudo and other shells"]
-async fn login_that_runs_no_command_is_explained() {
+async fn login_shell_that_runs_no_command_gets_a_clear_error() {
     let host = Host::new();
     host.write(".bashrc", b"echo this account is locked; exit\n");
     let error = host.log_in(&["bash"]).await.unwrap_err();

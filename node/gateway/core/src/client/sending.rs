@@ -60,7 +60,7 @@ impl Client {
     /// reject its writes, so they need no chunk.
     pub(super) fn has_access(&self, shared: &Shared) -> bool {
         shared.nodes.cluster().is_some_and(|cluster| cluster.is_open)
-            || self.state.login().is_some()
+            || self.state.credentials().is_some()
     }
 
     fn send_on_own_upstream(&mut self, shared: &mut Shared) {

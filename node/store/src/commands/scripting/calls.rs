@@ -121,7 +121,9 @@ impl<'a> Calls<'a> {
         let words = CommandBuf::of(words);
         let Some(spec) = self.find(words.as_command()) else { return Ok(None) };
         let view = View { store: self.target.store(), execution: self.outer };
-        Ok(Some(acl::denial(view.rights(), spec, words.as_command(), view.budget())?.is_none()))
+        Ok(Some(
+            acl::denial(view.permissions(), spec, words.as_command(), view.budget())?.is_none(),
+        ))
     }
 
     /// Returns the result of `work` and its cost in Lua steps. An error aborts the script.

@@ -24,7 +24,7 @@ fn a_snapshot_is_the_moment_it_began() {
         apply(store, 2, &["APPEND", &format!("k{}", round * 23), "more"]);
         apply(store, 2, &["SET", &format!("new{round}"), "v"]);
         apply(store, 2, &["RENAME", &format!("k{}", round * 19), "renamed"]);
-        store.open_session(crate::resp::gateway::SessionId(round), crate::LoginId::OPEN).unwrap();
+        store.open_session(crate::resp::gateway::SessionId(round), crate::UserId::OPEN).unwrap();
         if round == 40 {
             apply(store, 2, &["FLUSHALL"]);
         }

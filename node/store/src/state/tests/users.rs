@@ -19,28 +19,28 @@ fn change_at(
 }
 
 /// Applies a change. If it adds a password, the result is that password's user ID.
-fn change(store: &mut Store, name: &str, change: UserChange) -> LoginId {
+fn change(store: &mut Store, name: &str, change: UserChange) -> UserId {
     change_at(store, store.users().revision(), name, change).expect("a valid change");
-    LoginId(store.users().revision())
+    UserId(store.users().revision())
 }
 
 fn addition(digest: u8, rules: &str) -> UserChange {
     UserChange::Add { digest: [digest; 32], rules: rules.to_owned() }
 }
 
-fn with_user(rules: &str) -> (Store, LoginId) {
+fn with_user(rules: &str) -> (Store, UserId) {
     let mut store = Store::new();
-    let login = change(&mut store, "app", addition(1, rules));
-    (store, login)
+    let user_id = change(&mut store, "app", addition(1, rules));
+    (store, user_id)
 }
 
 #[track_caller]
-fn expect(store: &mut Store, login: LoginId, line: &str, start: &str) {
+fn expect(store: &mut Store, user_id: UserId, line: &str, start: &str) {
     let (command, mut reply) =
         (CommandBuf::of(line.split(' ')), ReplyWriter::new(Protocol::Resp2, usize::MAX));
     store.apply_command(
         APPLYING,
-        (Sender { login, db: 0 }, command.as_command()),
+        (Sender { user_id, db: 0 }, command.as_command()),
         &[],
         &CallLog::default(),
         &mut reply,
@@ -63,7 +63,7 @@ fn users_are_hashed_and_survive_a_flush_and_a_snapshot() {
 }
 
 #[test]
-fn neither_a_late_request_nor_the_same_name_brings_a_login_back() {
+fn removed_user_id_is_not_revived_by_a_late_request_or_name_reuse() {
     let (mut store, old) = with_user("~* +@all");
     change(&mut store, "app", UserChange::Remove);
     let mut store = reloaded(&store);
@@ -103,7 +103,7 @@ fn error_names_the_invalid_rule_but_no_password() {
 }
 
 #[test]
-fn dropped_password_has_no_rights() {
+fn dropped_password_has_no_permissions() {
     let (mut store, app) = with_user("~a +@all");
     let rotated = change(&mut store, "app", UserChange::AddPassword([3; 32]));
     change(&mut store, "app", UserChange::DropOldPassword);
@@ -146,5 +146,5 @@ fn patterns_of_rules_cost_steps() {
             "-ERR the request was not executed, because it ran too long",
         );
     }
-    expect(&mut store, LoginId::OPEN, &format!("DEL {key}"), ":0");
+    expect(&mut store, UserId::OPEN, &format!("DEL {key}"), ":0");
 }

@@ -15,7 +15,7 @@ const RULES_BYTES_MAX: usize = 4 << 10;
 const COMPARISONS_PER_STEP: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Rights {
+pub(crate) struct Permissions {
     /// Whether a command is allowed if no rule in `commands` matches it.
     has_other_commands: bool,
     /// The last matching rule wins.
@@ -42,12 +42,12 @@ pub(crate) struct KeyAccess {
     pub(crate) writes: bool,
 }
 
-pub(crate) static ALL_RIGHTS: Rights = Rights::all_or_none(true);
-pub(crate) static NO_RIGHTS: Rights = Rights::all_or_none(false);
+pub(crate) static ALL_PERMISSIONS: Permissions = Permissions::all_or_none(true);
+pub(crate) static NO_PERMISSIONS: Permissions = Permissions::all_or_none(false);
 
-impl Rights {
-    const fn all_or_none(has_all: bool) -> Rights {
-        Rights {
+impl Permissions {
+    const fn all_or_none(has_all: bool) -> Permissions {
+        Permissions {
             has_other_commands: has_all,
             commands: Vec::new(),
             has_all_keys: has_all,
@@ -58,14 +58,14 @@ impl Rights {
     }
 
     /// Starts with no permissions, and applies the rules from left to right.
-    pub(crate) fn parse(rules: &str) -> Result<Rights, String> {
+    pub(crate) fn parse(rules: &str) -> Result<Permissions, String> {
         if rules.len() > RULES_BYTES_MAX {
             return Err(format!(
                 "the rules are longer than {RULES_BYTES_MAX} bytes: use categories and broader \
                  patterns"
             ));
         }
-        let mut rights = NO_RIGHTS.clone();
+        let mut permissions = NO_PERMISSIONS.clone();
         for rule in rules.split_ascii_whitespace() {
             // This error must not echo the password.
             if rule.starts_with(['>', '<', '#', '!']) {
@@ -74,9 +74,9 @@ impl Rights {
                         .to_owned(),
                 );
             }
-            rights.add(rule).map_err(|why| format!("invalid rule {rule:?}: {why}"))?;
+            permissions.add(rule).map_err(|why| format!("invalid rule {rule:?}: {why}"))?;
         }
-        Ok(rights)
+        Ok(permissions)
     }
 
     fn add(&mut self, rule: &str) -> Result<(), &'static str> {

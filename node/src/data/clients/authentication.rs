@@ -2,15 +2,15 @@
 
 use store::commands::{self, ConnectionState};
 use store::resp::{Command, CommandBuf, Reply};
-use store::{LoginId, Users};
+use store::{UserId, Users};
 
 use super::{Call, Client, ClientId, Clients, RequestId, request_bytes};
 use crate::status::metrics::Op;
 
 impl Client {
     /// Returns all identities that this connection may still depend on.
-    pub fn logins(&self) -> impl Iterator<Item = LoginId> {
-        self.previous_user_ids.iter().copied().chain([self.connection.login()])
+    pub fn user_ids(&self) -> impl Iterator<Item = UserId> {
+        self.previous_user_ids.iter().copied().chain([self.connection.user_id()])
     }
 
     /// Returns a copy of the connection state, for a command that shows or changes it.
@@ -20,10 +20,10 @@ impl Client {
 
     /// Call this after a command that may have changed the connection, such as `AUTH`.
     pub fn replace_connection(&mut self, connection: ConnectionState) {
-        let previous = std::mem::replace(&mut self.connection, connection).login();
+        let previous = std::mem::replace(&mut self.connection, connection).user_id();
         if !self.has_pending() && !self.connection.is_listener() {
             self.previous_user_ids.clear();
-        } else if self.logins().all(|login| login != previous) {
+        } else if self.user_ids().all(|user_id| user_id != previous) {
             self.previous_user_ids.push(previous);
         }
     }
@@ -31,14 +31,19 @@ impl Client {
 
 impl Clients {
     /// Checks permissions for a pending request that the store does not execute, such as `WATCH`.
-    pub(in crate::data) fn check_rights(
+    pub(in crate::data) fn check_permissions(
         &self,
         users: &Users,
         id: RequestId,
         call: Call<'_>,
     ) -> Result<(), Reply> {
         let Some(client) = self.table.get(id.client_id) else { return Ok(()) };
-        commands::check_rights(users, client.mode(id.sequence).login, call.spec, call.command)
+        commands::check_permissions(
+            users,
+            client.mode(id.sequence).user_id,
+            call.spec,
+            call.command,
+        )
     }
 
     /// Adds a barrier: a request without a reply, which defers `command` until it completes.

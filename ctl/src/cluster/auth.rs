@@ -13,7 +13,7 @@ use crate::error::{Error, Kind, Result};
 
 /// The user and password options for Redis authentication.
 #[derive(Debug, clap::Args)]
-pub struct Login {
+pub struct AuthOptions {
     /// User to authenticate as [default: no authentication].
     #[arg(long, value_name = "NAME", env = "PAXOS_USER")]
     user: Option<String>,
@@ -25,7 +25,7 @@ pub struct Login {
     password_stdin: bool,
 }
 
-impl Login {
+impl AuthOptions {
     /// Returns the settings with which a client on this machine connects to the `selected` nodes.
     /// It follows redirects only to hosts in the inventory.
     pub async fn target(
