@@ -18,7 +18,7 @@
 //! - Clients that cache replies are notified when their keys change (`tracking.rs`).
 //! - A gateway's write and the commands that follow it form one numbered log command, a *chunk*
 //!   (`chunk_plan.rs`).
-//! - Long reads and dry runs of long writes run on copies of the store (`jobs.rs`).
+//! - Long reads and dry runs of long writes run on copies of the store (`tasks.rs`).
 //! - Operators change users through the log (`users.rs`).
 //! - Gateways interleave their own requests with their clients' commands (`gateway.rs`).
 //!
@@ -40,7 +40,6 @@ mod dispatch;
 mod gateway;
 mod held_requests;
 mod hold;
-mod jobs;
 mod messages;
 mod monitors;
 mod name_index;
@@ -48,6 +47,7 @@ mod reads;
 mod reply_cache;
 mod requests;
 mod route;
+mod tasks;
 mod tracking;
 mod transactions;
 mod users;
@@ -68,12 +68,12 @@ use self::blocking::Blocking;
 use self::clients::{Client, ClientId, Clients, Stage};
 pub use self::gateway::Profile;
 pub use self::hold::Hold;
-pub use self::jobs::{FinishedJob, Job};
 pub use self::messages::MessageCounts;
 use self::messages::Messages;
 use self::monitors::Monitors;
 use self::reads::{PendingReads, ReadPath, Wait};
 use self::reply_cache::ReplyCache;
+pub use self::tasks::{BackgroundTask, FinishedTask};
 use self::tracking::Trackers;
 pub use self::users::Deferred;
 use self::write_logging::WriteLogging;

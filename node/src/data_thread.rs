@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 use self::connection_scheduler::ConnectionScheduler;
 use self::connections::Connections;
 use crate::client_tls::ClientTls;
-use crate::data::{Data, Effects, FinishedJob, Hold, Job};
+use crate::data::{BackgroundTask, Data, Effects, FinishedTask, Hold};
 use crate::exchange::ToData;
 use crate::mailboxes::{Mailboxes, Order};
 use crate::os::tick_timer::TickTimer;
@@ -144,7 +144,7 @@ pub async fn run(
                 Order::Sleep(time) => std::thread::sleep(time),
                 Order::End => return,
             },
-            Some(job) = finished.recv() => handle.thread.borrow_mut().data.finish_job(job),
+            Some(task) = finished.recv() => handle.thread.borrow_mut().data.finish_task(task),
             () = mailboxes.wake_data.notified() => {}
             () = handle.scheduler.closed.notified() => {}
             () = timer.expired() => {}
@@ -156,8 +156,8 @@ pub async fn run(
             // Never postpone the timer: that would cost two system calls per read on a follower.
             timer.set(thread.iterate(mailboxes).min(timer.due_us()));
             more = thread.effects.more;
-            while let Some(job) = thread.data.begin_job() {
-                run_apart(job, send_finished.clone());
+            while let Some(task) = thread.data.begin_task() {
+                run_apart(task, send_finished.clone());
             }
         }
         // Let the runtime poll the kernel for events and run the connection tasks. Otherwise a
@@ -170,9 +170,9 @@ pub async fn run(
 /// Runs a background task on a new thread. Memory that the task frees becomes available to other
 /// threads only when its thread exits. Spawning a thread is cheap: 1% of the duration of the
 /// shortest long read.
-fn run_apart(job: Job, results: mpsc::UnboundedSender<FinishedJob>) {
+fn run_apart(task: BackgroundTask, results: mpsc::UnboundedSender<FinishedTask>) {
     // Ignore the error: sending fails only if the node is stopping.
-    let started = threads::start_behind("job", move || drop(results.send(job.run())));
+    let started = threads::start_behind("job", move || drop(results.send(task.run())));
     started.unwrap_or_else(|error| panic!("cannot start a thread for a background task: {error}"));
 }
 

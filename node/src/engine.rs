@@ -78,17 +78,17 @@ impl Engine {
         is_urgent
     }
 
-    /// Like [`Engine::turn_without_jobs`], but also runs one long read or dry run.
+    /// Like [`Engine::run_iteration_without_tasks`], but also runs one long read or dry run.
     pub fn turn(&mut self, now: Now, effects: &mut Effects) {
-        self.turn_without_jobs(now, effects);
-        if let Some(job) = self.data.begin_job() {
-            self.data.finish_job(job.run());
+        self.run_iteration_without_tasks(now, effects);
+        if let Some(task) = self.data.begin_task() {
+            self.data.finish_task(task.run());
             effects.more = true;
         }
     }
 
     /// Alternates between both sides until the data side has nothing new for the consensus side.
-    pub fn turn_without_jobs(&mut self, now: Now, effects: &mut Effects) {
+    pub fn run_iteration_without_tasks(&mut self, now: Now, effects: &mut Effects) {
         let mut of_data = data::Effects::default();
         self.consensus.turn(now, effects);
         while self.turn_data(now, &mut of_data) {

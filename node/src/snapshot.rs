@@ -50,7 +50,7 @@ pub use self::file::{
     verify_checksums,
 };
 pub use self::last_copy::{Outcome as LastCopyOutcome, Task as LastCopyTask};
-pub use self::worker::{Done, Files, Job, Jobs, NewSnapshot};
+pub use self::worker::{Done, Files, NewSnapshot, SnapshotTask, WorkerQueues};
 
 /// On a full disk, the node writes a snapshot only if the log is at least this large. Otherwise the
 /// snapshot would free almost no space.
@@ -80,7 +80,7 @@ impl PartSender for PeerConnections {
 pub struct Snapshots {
     disk: Arc<dyn Disk>,
     /// The queues to and from the snapshot thread.
-    jobs: Sender<Job>,
+    tasks: Sender<SnapshotTask>,
     done: Receiver<Done>,
     metrics: Arc<Metrics>,
     /// The complete snapshot files, keyed by the first slot that each does not cover.
@@ -144,15 +144,15 @@ impl Writing {
 
 impl Snapshots {
     /// `found` lists the files returned by [`load_newest`]. The caller must drive the returned
-    /// [`Jobs`]: either on a thread with [`Jobs::start_thread`], or one task at a time with
-    /// [`Files::work`].
+    /// [`WorkerQueues`]: either on a thread with [`WorkerQueues::start_thread`], or one task at a
+    /// time with [`Files::work`].
     pub fn new(
         disk: Arc<dyn Disk>,
         every_bytes: u64,
         found: Vec<(Slot, u64)>,
         metrics: Arc<Metrics>,
-    ) -> (Snapshots, Jobs) {
-        let ((jobs, received), (results, done)) = (channel(), channel());
+    ) -> (Snapshots, WorkerQueues) {
+        let ((tasks, received), (results, done)) = (channel(), channel());
         let file = |(below, bytes)| {
             let store_version = file::store_version_of(&*disk, below);
             (below, CompleteFile { bytes, check: Check::Missing, store_version })
@@ -163,7 +163,7 @@ impl Snapshots {
         let snapshots = Snapshots {
             last_copy: LastCopy::found_on(&*disk),
             disk,
-            jobs,
+            tasks,
             done,
             metrics,
             kept,
@@ -181,12 +181,12 @@ impl Snapshots {
             paused_until_us: BTreeMap::new(),
             failure: None,
         };
-        (snapshots, Jobs { received, results })
+        (snapshots, WorkerQueues { received, results })
     }
 
-    fn order(&self, job: Job) {
+    fn order(&self, task: SnapshotTask) {
         // Sending fails only if the node is stopping.
-        let _ = self.jobs.send(job);
+        let _ = self.tasks.send(task);
     }
 
     /// `found_bytes` is the size of the journal that no snapshot covered at startup. It counts
@@ -240,7 +240,7 @@ impl Snapshots {
         self.schedule.note_journal(journal_bytes);
         let was_full = std::mem::replace(&mut self.is_full, consensus.is_full());
         if self.is_full && !was_full {
-            self.order(Job::Remove { below: None });
+            self.order(SnapshotTask::Remove { below: None });
         }
         while let Ok(done) = self.done.try_recv() {
             self.on_done(now, done, consensus, connections);
@@ -383,7 +383,7 @@ impl Snapshots {
             }
             Done::RestoredState { file, loaded } => {
                 let store_version = loaded.configuration.store_version;
-                self.order(Job::Free(consensus.install(now, *loaded)));
+                self.order(SnapshotTask::Free(consensus.install(now, *loaded)));
                 self.has_arrived(now, file, store_version);
             }
         }
@@ -397,14 +397,14 @@ impl Snapshots {
             writing.copy = state.store.stats();
             let (started_us, written_bytes) = (now.mono_us, Arc::clone(&writing.written_bytes));
             let snapshot = NewSnapshot { state, started_us, written_bytes };
-            self.order(Job::Write(Box::new(snapshot)));
+            self.order(SnapshotTask::Write(Box::new(snapshot)));
         }
         // Memory may not suffice for both stores.
         if let Some(file) = self.to_load.take_if(|_| consensus.has_dropped_store()) {
             // This task also cancels this node's own snapshot, which is older than the received
             // one.
             self.writing = None;
-            self.order(Job::Load(file));
+            self.order(SnapshotTask::Load(file));
         }
     }
 
@@ -431,15 +431,15 @@ impl Snapshots {
         self.unreadable.retain(|bad| !self.kept.contains_key(bad));
         for below in std::mem::take(&mut self.unreadable) {
             tracing::info!(%below, "removing a corrupt snapshot now that a new one is complete");
-            self.order(Job::Remove { below: Some(below) });
+            self.order(SnapshotTask::Remove { below: Some(below) });
         }
-        self.order(Job::Forget { below });
+        self.order(SnapshotTask::Forget { below });
         self.forget_old();
         let second = self.kept.keys().rev().nth(rule!(TrimStopsAtSecondSnapshot, 1));
         let Some(second) = second.copied() else { return };
         let first_kept = self.first_needed().map_or(second, |needed| needed.min(second));
         let (replica, output) = consensus.replica_mut();
-        self.order(Job::Free(replica.trim(first_kept, output)));
+        self.order(SnapshotTask::Free(replica.trim(first_kept, output)));
     }
 
     /// Removes all snapshot files except the two newest and any that are being sent.
@@ -451,8 +451,8 @@ impl Snapshots {
         for below in old {
             self.kept.remove(&below);
             self.order(match self.is_full {
-                true => Job::Remove { below: Some(below) },
-                false => Job::Recycle { below, newest_bytes },
+                true => SnapshotTask::Remove { below: Some(below) },
+                false => SnapshotTask::Recycle { below, newest_bytes },
             });
         }
     }

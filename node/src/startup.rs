@@ -195,9 +195,9 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let log_writer = LogWriter::start(journal, Arc::clone(&wake), observe)?;
     log_writer.state.limit_unsynced(4 * config.behaviour.window_bytes);
     let every_bytes = config.behaviour.snapshot_every_bytes;
-    let (snapshots, jobs) =
+    let (snapshots, tasks) =
         Snapshots::new(Arc::clone(&snapshot_disk), every_bytes, snapshots, metrics);
-    jobs.start_thread(Arc::clone(&snapshot_disk), Arc::clone(&wake))?;
+    tasks.start_thread(Arc::clone(&snapshot_disk), Arc::clone(&wake))?;
     let mut snapshots =
         snapshots.behind(uncovered_bytes).within(log_bytes_max).founded_with(members.store_version);
     scrubber.repair(corrupt_files, &mut snapshots, &engine.replica);

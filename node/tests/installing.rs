@@ -14,7 +14,7 @@ use node::consensus::{Effects, RestoredState};
 use node::engine::Engine;
 use node::log::order::ProcessId;
 use node::settings;
-use node::snapshot::{Done, Files, Job, load_newest};
+use node::snapshot::{Done, Files, SnapshotTask, load_newest};
 use node::wire::TransferMessage;
 use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output, Replica, Slot};
 use store::{Applying, Store};
@@ -177,7 +177,11 @@ fn write_snapshot(directory: &Path, below: Slot, value: &str) -> usize {
     let bytes = store.memory_bytes();
     let mut files = Files::new(Arc::new(RealDisk::create(directory).expect("a directory")));
     assert!(matches!(
-        files.work(Job::write(RestoredState { below, store, ..RestoredState::nothing(members()) })),
+        files.work(SnapshotTask::write(RestoredState {
+            below,
+            store,
+            ..RestoredState::nothing(members())
+        })),
         Some(Done::Written { .. })
     ));
     bytes

@@ -19,7 +19,7 @@ use journal::{Disk, Journal};
 use node::consensus::RestoredState;
 use node::disk::log_writer::{Append, Appender};
 use node::peers::{DiskHistory, for_journal};
-use node::snapshot::{Done, Files, Job, load_newest};
+use node::snapshot::{Done, Files, SnapshotTask, load_newest};
 use node::wire::{FileId, Hello, JournalRecord, Lane};
 use paxos::{Ballot, Configuration, NodeId, Position, Slot};
 use store::{Applying, Store};
@@ -82,7 +82,7 @@ pub(crate) fn state_is_complete_after_a_crash_at_any_step_of_a_snapshot() {
             match installs {
                 true => {
                     let done = receive(&mut follower.files, file, &bytes);
-                    follower.jobs.results.send(done).expect("the receiver exists");
+                    follower.tasks.results.send(done).expect("the receiver exists");
                 }
                 false => follower.journal_bytes += DUE_BYTES,
             }
@@ -115,18 +115,18 @@ pub(crate) fn state_is_complete_after_a_crash_at_any_step_of_a_snapshot() {
 }
 
 /// Returns the task that writes a snapshot of a store with one key.
-fn jobs(below: u64, value: &[u8], configuration: Configuration) -> Vec<Job> {
+fn write_tasks(below: u64, value: &[u8], configuration: Configuration) -> Vec<SnapshotTask> {
     let mut store = Store::new();
     store.apply(Applying { slot: 1, time_ms: 1, seed: 0 }, &[b"SET", b"key", value]);
-    vec![Job::write(RestoredState {
+    vec![SnapshotTask::write(RestoredState {
         below: Slot(below),
         store,
         ..RestoredState::nothing(configuration)
     })]
 }
 
-fn work(files: &mut Files, jobs: Vec<Job>) -> Vec<Done> {
-    jobs.into_iter().filter_map(|job| files.work(job)).collect()
+fn work(files: &mut Files, write_tasks: Vec<SnapshotTask>) -> Vec<Done> {
+    write_tasks.into_iter().filter_map(|task| files.work(task)).collect()
 }
 
 /// PITFALLS 6: a node reads back each new snapshot file, and gives it its final name only if the
@@ -135,10 +135,10 @@ fn work(files: &mut Files, jobs: Vec<Job>) -> Vec<Done> {
 pub(crate) fn snapshot_with_a_wrong_state_hash_gets_no_name() {
     let disk = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(disk.clone()));
-    let done = work(&mut files, jobs(10, b"a value", members()));
+    let done = work(&mut files, write_tasks(10, b"a value", members()));
     assert!(matches!(done[..], [Done::Written { .. }]));
     let other_version = Configuration { store_version: store::STORE_VERSION_NEWEST, ..members() };
-    let done = work(&mut files, jobs(20, b"a value", other_version));
+    let done = work(&mut files, write_tasks(20, b"a value", other_version));
     let [Done::WriteFailed { error, .. }] = &done[..] else {
         panic!("the wrong snapshot was accepted")
     };
@@ -151,8 +151,8 @@ pub(crate) fn snapshot_with_a_wrong_state_hash_gets_no_name() {
 fn file_of(value: &[u8]) -> (FileId, Bytes) {
     let disk = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(disk.clone()));
-    work(&mut files, jobs(50, value, members()));
-    let checked = files.work(Job::Check { below: Slot(50) });
+    work(&mut files, write_tasks(50, value, members()));
+    let checked = files.work(SnapshotTask::Check { below: Slot(50) });
     let Some(Done::Checked { result: Ok(file), .. }) = checked else {
         panic!("the snapshot is invalid")
     };
@@ -168,9 +168,9 @@ pub(crate) fn received_file_that_differs_from_the_offer_is_not_installed() {
     let disk = FaultyDisk::new(2);
     let mut files = Files::new(Arc::new(disk.clone()));
     let mut receive = |bytes: Bytes| {
-        let received = files.work(Job::Receive { file: offered, offset: 0, bytes });
+        let received = files.work(SnapshotTask::Receive { file: offered, offset: 0, bytes });
         assert!(matches!(received, Some(Done::Received { have, .. }) if have == offered.bytes));
-        files.work(Job::Verify(offered))
+        files.work(SnapshotTask::Verify(offered))
     };
     let Some(Done::ReceiveFailed { bad: true, error, .. }) = receive(bytes) else {
         panic!("it was installed")
@@ -219,13 +219,14 @@ pub(crate) fn data_of_a_failed_sync_is_never_reported_as_durable() {
 /// Simulates a peer that offers a snapshot file and sends the part that this node is missing.
 /// Returns the result.
 fn receive(files: &mut Files, file: FileId, bytes: &Bytes) -> Done {
-    let offered =
-        files.work(Job::Receive { file, offset: 0, bytes: Bytes::new() }).expect("a result");
+    let offered = files
+        .work(SnapshotTask::Receive { file, offset: 0, bytes: Bytes::new() })
+        .expect("a result");
     let Done::Received { have: offset, .. } = offered else { return offered };
     let bytes = bytes.slice(offset as usize..);
-    let received = files.work(Job::Receive { file, offset, bytes }).expect("a result");
+    let received = files.work(SnapshotTask::Receive { file, offset, bytes }).expect("a result");
     let Done::Received { .. } = received else { return received };
-    files.work(Job::Verify(file)).expect("a result")
+    files.work(SnapshotTask::Verify(file)).expect("a result")
 }
 
 /// PITFALLS 2: if any fsync of a snapshot fails, the node stops. The next process must not trust
@@ -275,7 +276,7 @@ pub(crate) fn failed_sync_of_an_own_snapshot_is_reported() {
         let disk = FaultyDisk::new(1);
         disk.fail_sync_after(syncs, FailedSync::DropsDirty);
         let mut files = Files::new(Arc::new(disk.clone()));
-        let done = work(&mut files, jobs(10, b"a value", members()));
+        let done = work(&mut files, write_tasks(10, b"a value", members()));
         match &done[..] {
             [Done::SyncFailed { .. }] => assert_eq!(disk.list().expect("list"), [""; 0]),
             [Done::Written { .. }] if syncs > 1 => break,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use journal::Disk;
 use node::engine::Engine;
-use node::snapshot::{Files, Jobs, PartSender, Snapshots};
+use node::snapshot::{Files, PartSender, Snapshots, WorkerQueues};
 use node::status::metrics::Metrics;
 use node::wire::TransferMessage;
 use paxos::{NodeId, Now, Slot};
@@ -27,7 +27,7 @@ impl PartSender for Outbox {
 
 pub(crate) struct SnapshotDriver {
     pub(crate) snapshots: Snapshots,
-    jobs: Jobs,
+    tasks: WorkerQueues,
     files: Files,
     pub(crate) outbox: Outbox,
 }
@@ -38,8 +38,8 @@ impl SnapshotDriver {
     /// `every_bytes`.
     pub(crate) fn new(disk: Arc<dyn Disk>, every_bytes: u64, found: Vec<(Slot, u64)>) -> Self {
         let metrics = Arc::new(Metrics::new("0", "0"));
-        let (snapshots, jobs) = Snapshots::new(Arc::clone(&disk), every_bytes, found, metrics);
-        SnapshotDriver { snapshots, jobs, files: Files::new(disk), outbox: Outbox::default() }
+        let (snapshots, tasks) = Snapshots::new(Arc::clone(&disk), every_bytes, found, metrics);
+        SnapshotDriver { snapshots, tasks, files: Files::new(disk), outbox: Outbox::default() }
     }
 
     /// Starts sending the newest snapshot to a peer.
@@ -53,9 +53,9 @@ impl SnapshotDriver {
 
     /// Executes all pending snapshot file tasks, and advances the transfers to peers.
     pub(crate) fn tick(&mut self, now: Now, node: &mut Engine, journal_bytes: u64) {
-        while let Ok(job) = self.jobs.received.try_recv() {
-            if let Some(done) = self.files.work(job) {
-                self.jobs.results.send(done).expect("the receiver exists");
+        while let Ok(task) = self.tasks.received.try_recv() {
+            if let Some(done) = self.files.work(task) {
+                self.tasks.results.send(done).expect("the receiver exists");
             }
         }
         self.snapshots.tick(now, node, &self.outbox, journal_bytes);

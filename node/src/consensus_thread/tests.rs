@@ -96,9 +96,9 @@ impl Alone {
         let metrics = Arc::new(Metrics::new("0", "0"));
         let latest_status = Arc::new(LatestStatus::new(Arc::clone(&metrics)));
         let files: Arc<dyn Disk> = Arc::new(files.clone());
-        let (snapshots, jobs) =
+        let (snapshots, worker) =
             Snapshots::new(Arc::clone(&files), every_bytes, Vec::new(), metrics);
-        jobs.start_thread(files, Arc::clone(&synced)).expect("a thread");
+        worker.start_thread(files, Arc::clone(&synced)).expect("a thread");
         let connection_settings = ConnectionSettings {
             peer_disks: Vec::new(),
             listen: address,

@@ -14,7 +14,7 @@ use store::resp::{Command, Reply, ReplyWriter};
 use store::{Applying, Joined, Limit, Reading, Settled, TooManySessions, UserId};
 
 use super::Data;
-use super::background::JobKind;
+use super::background::TaskKind;
 use super::batching::{BatchedRequest, RequestKind};
 use super::clients::{
     Call, Client, ClientId, ClientRequest, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REJECT,
@@ -362,7 +362,7 @@ impl Data {
         };
         if self.clients.postpone(id, request, seed) {
             self.clients.table.report_postponement(id.client_id);
-            self.background.add(id, JobKind::DryRun);
+            self.background.add(id, TaskKind::DryRun);
         }
     }
 

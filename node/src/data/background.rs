@@ -11,7 +11,7 @@ use super::clients::RequestId;
 const THREADS_MAX: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum JobKind {
+pub(super) enum TaskKind {
     Read,
     ReadingScript,
     DryRun,
@@ -20,14 +20,14 @@ pub(super) enum JobKind {
 #[derive(Clone, Debug)]
 pub(super) struct Ticket {
     pub(super) id: RequestId,
-    pub(super) kind: JobKind,
+    pub(super) kind: TaskKind,
     pub(super) cancel: Cancel,
 }
 
 impl Ticket {
     /// Whether the task may run indefinitely. Every dry run counts as a script.
     pub(super) fn is_script(&self) -> bool {
-        self.kind != JobKind::Read
+        self.kind != TaskKind::Read
     }
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Background {
 }
 
 impl Background {
-    pub(super) fn add(&mut self, id: RequestId, kind: JobKind) {
+    pub(super) fn add(&mut self, id: RequestId, kind: TaskKind) {
         self.waiting.push_back(Ticket { id, kind, cancel: Cancel::default() });
     }
 

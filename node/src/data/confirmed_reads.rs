@@ -10,7 +10,7 @@ use paxos::Slot;
 use rand::RngCore;
 
 use super::Data;
-use super::background::JobKind;
+use super::background::TaskKind;
 use super::clients::{ClientId, ClientRequest, OwnedCommand, REQUEST_BYTES};
 use super::reads::{Wait, WaitingRead};
 use crate::log::batch::Mode;
@@ -32,7 +32,7 @@ const SHORT_BYTES_MAX: usize = 2 << 20;
 impl Data {
     /// Turns all reads back into held requests, to be routed again or rejected.
     pub(super) fn restart_reads(&mut self) {
-        self.background.cancel(|ticket| ticket.kind != JobKind::DryRun);
+        self.background.cancel(|ticket| ticket.kind != TaskKind::DryRun);
         let reads = self.reads.take_all();
         self.hold_reads(reads);
     }
@@ -85,7 +85,7 @@ impl Data {
             {
                 // At the memory limit, the task queue decides which read gets memory first.
                 let runs_script = read.command.as_ref().is_some_and(|it| it.spec.runs_script);
-                let kind = if runs_script { JobKind::ReadingScript } else { JobKind::Read };
+                let kind = if runs_script { TaskKind::ReadingScript } else { TaskKind::Read };
                 self.background.add(read.id, kind);
                 Some(Wait::OtherThread)
             } else {

@@ -83,17 +83,17 @@ pub struct LogReader {
 }
 
 /// The reader thread's end of the queues.
-pub struct ReadJobs {
+pub struct ReadWorker {
     log: StoredLog,
     reads: Receiver<JournalRead>,
     finished: Sender<Finished>,
 }
 
 impl LogReader {
-    pub fn new(log: StoredLog) -> (LogReader, ReadJobs) {
+    pub fn new(log: StoredLog) -> (LogReader, ReadWorker) {
         let ((reads, received), (results, finished)) = (channel(), channel());
-        let jobs = ReadJobs { log, reads: received, finished: results };
-        (LogReader { reads, finished, waiting: BTreeSet::new() }, jobs)
+        let worker = ReadWorker { log, reads: received, finished: results };
+        (LogReader { reads, finished, waiting: BTreeSet::new() }, worker)
     }
 
     /// Starts a read, unless one is already in progress for the same node. In that case the replica
@@ -129,7 +129,7 @@ impl LogReader {
     }
 }
 
-impl ReadJobs {
+impl ReadWorker {
     /// Starts the reader thread. It notifies `wake` after each read.
     pub fn start_thread(self, wake: Arc<Notify>) -> std::io::Result<()> {
         let work = move || {

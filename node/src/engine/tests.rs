@@ -239,7 +239,7 @@ fn heavy_read_with_a_short_reply_is_long() {
     node.ask(client, &[b"LCS", b"a", b"b", b"LEN"]);
     let read = node.long_read();
     assert_eq!(node.read(client), b"");
-    node.engine.data.finish_job(read.run());
+    node.engine.data.finish_task(read.run());
     assert_eq!(node.read(client), b":0\r\n");
 }
 

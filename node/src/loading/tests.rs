@@ -8,7 +8,7 @@ use crate::disk::identity::PREVIOUS_COUNT;
 use crate::engine::tests::entry;
 use crate::log::entry::Head;
 use crate::peers::{DiskHistory, Remembered};
-use crate::snapshot::{Files, Job, SnapshotError};
+use crate::snapshot::{Files, SnapshotError, SnapshotTask};
 use crate::wire::{self, Hello, Lane, Versions};
 
 fn accepted(slot: u64, round: u64) -> Record {
@@ -45,7 +45,7 @@ fn members() -> Configuration {
 
 /// Writes a snapshot of an empty store.
 fn write_snapshot(disk: &FaultyDisk, below: u64) {
-    Files::new(Arc::new(disk.clone())).work(Job::write(RestoredState {
+    Files::new(Arc::new(disk.clone())).work(SnapshotTask::write(RestoredState {
         below: Slot(below),
         ..RestoredState::nothing(members())
     }));
@@ -53,7 +53,7 @@ fn write_snapshot(disk: &FaultyDisk, below: u64) {
 
 /// Writes a snapshot of the node's current state.
 fn snapshot_of(node: &mut Engine, disk: &FaultyDisk) {
-    Files::new(Arc::new(disk.clone())).work(Job::write(node.snapshot()));
+    Files::new(Arc::new(disk.clone())).work(SnapshotTask::write(node.snapshot()));
 }
 
 fn origin(journal: &FaultyDisk, snapshots: &FaultyDisk) -> Origin {
@@ -349,7 +349,7 @@ fn cluster_that_began_with_a_dropped_version_starts_only_from_a_later_snapshot()
             let mut state = RestoredState::nothing(Configuration { store_version, ..members() });
             state.below = Slot(LAST + 1);
             state.store.set_version(store_version);
-            Files::new(Arc::new(snapshots.clone())).work(Job::write(state));
+            Files::new(Arc::new(snapshots.clone())).work(SnapshotTask::write(state));
         }
         journal.kill();
         let mut origin = origin(&journal, &snapshots);

@@ -24,7 +24,7 @@ use rules::rule;
 
 use self::files::{Action, Listing, Provisional, Save, Target, saved_name};
 pub use self::files::{Outcome, Task};
-use super::{Job, PartSender, RETRY_US, Snapshots, partial_file};
+use super::{PartSender, RETRY_US, SnapshotTask, Snapshots, partial_file};
 use crate::consensus::{AcceptedTail, Consensus};
 use crate::disk::stale_peers;
 use crate::wire::FileId;
@@ -208,7 +208,7 @@ impl Snapshots {
             Action::Save(save) if matches!(save.target, Target::Reported(_)) => Work::Saving,
             _ => Work::Running,
         };
-        self.order(Job::LastCopy(Task(action)));
+        self.order(SnapshotTask::LastCopy(Task(action)));
     }
 
     /// Lets the installation of a received snapshot proceed, or starts saving the state first.
@@ -245,7 +245,7 @@ impl Snapshots {
         match rule!(LastCopyIsSaved, target) {
             None => {
                 (self.last_copy.received, self.last_copy.blocked) = (None, None);
-                self.order(Job::Verify(file));
+                self.order(SnapshotTask::Verify(file));
             }
             Some(target) if consensus.can_begin_snapshot() => {
                 self.last_copy.provisional_for = Some(file);

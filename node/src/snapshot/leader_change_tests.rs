@@ -10,7 +10,7 @@ use paxos::{Envelope, Message, NodeId, Now};
 
 use super::stream_tests::Outbox;
 use super::tests::{new_node_of, snapshots_found};
-use super::{Done, Files, Jobs, Snapshots};
+use super::{Done, Files, Snapshots, WorkerQueues};
 use crate::consensus::Effects;
 use crate::data::clients::ClientId;
 use crate::disk::log_writer::Append;
@@ -35,7 +35,7 @@ enum Frame {
 struct Machine {
     engine: Engine,
     snapshots: Snapshots,
-    jobs: Jobs,
+    tasks: WorkerQueues,
     files: Files,
     outbox: Outbox,
     client_id: ClientId,
@@ -62,13 +62,13 @@ impl World {
     fn new() -> World {
         let machine = |id: NodeId| {
             let disk = FaultyDisk::new(u64::from(id.0));
-            let (snapshots, jobs) = snapshots_found(&disk, Vec::new(), EVERY_BYTES);
+            let (snapshots, tasks) = snapshots_found(&disk, Vec::new(), EVERY_BYTES);
             let mut engine = new_node_of(id);
             let state = |id| ConnectionState::new(id, String::new(), String::new(), true, 0);
             let client_id = engine.data.clients.table.open(state);
             let (files, outbox) = (Files::new(Arc::new(disk)), Outbox::default());
             let (journal_bytes, installed) = (0, 0);
-            Machine { engine, snapshots, jobs, files, outbox, client_id, journal_bytes, installed }
+            Machine { engine, snapshots, tasks, files, outbox, client_id, journal_bytes, installed }
         };
         World {
             now_us: SECOND,
@@ -162,10 +162,10 @@ impl World {
         let now = self.now();
         for id in [A, B, C] {
             let machine = self.at(id);
-            while let Ok(job) = machine.jobs.received.try_recv() {
-                if let Some(done) = machine.files.work(job) {
+            while let Ok(task) = machine.tasks.received.try_recv() {
+                if let Some(done) = machine.files.work(task) {
                     machine.installed += u32::from(matches!(done, Done::RestoredState { .. }));
-                    machine.jobs.results.send(done).expect("the event loop is running");
+                    machine.tasks.results.send(done).expect("the event loop is running");
                 }
             }
             let Machine { engine, snapshots, outbox, journal_bytes, .. } = machine;

@@ -165,7 +165,7 @@ mod tests {
         let accept = Message::Accept { ballot, slot: Slot(20), value, chosen_below };
         let chosen = Message::Chosen { first: Slot(3), values: vec![Value::Noop] };
         let mut engine = new_node_of(NodeId(2));
-        let (snapshots, _jobs) = snapshots_found(&FaultyDisk::new(1), Vec::new(), 1);
+        let (snapshots, _tasks) = snapshots_found(&FaultyDisk::new(1), Vec::new(), 1);
         let mut snapshots = snapshots.within(1 << 20);
         let mut taken_after = |slots, value_bytes| {
             engine.turn(NOW, &mut Effects::default());
@@ -184,7 +184,7 @@ mod tests {
     fn new_entries_do_not_fill_the_memory_of_a_follower_that_catches_up() {
         let ballot = Ballot { configuration: 0, round: 1, node: NodeId(1) };
         let mut engine = new_node_of(NodeId(2));
-        let (snapshots, _jobs) = snapshots_found(&FaultyDisk::new(1), Vec::new(), 1 << 30);
+        let (snapshots, _tasks) = snapshots_found(&FaultyDisk::new(1), Vec::new(), 1 << 30);
         let mut snapshots = snapshots.within(1 << 20);
         for slot in (100..150).map(Slot) {
             let value = Value::Batch { id: Default::default(), payload: vec![0; 100_000].into() };
@@ -207,7 +207,7 @@ mod tests {
         let (ballot, slot) = (Ballot { configuration: 0, round: 1, node: NodeId(1) }, Slot(20));
         let accept = Message::Accept { ballot, slot, value: Value::Noop, chosen_below: Slot(3) };
         let mut engine = new_node_of(NodeId(2));
-        let (snapshots, _jobs) = snapshots_found(&FaultyDisk::new(1), Vec::new(), 1);
+        let (snapshots, _tasks) = snapshots_found(&FaultyDisk::new(1), Vec::new(), 1);
         let mut snapshots = snapshots.within(1 << 20);
         let mut learn = |engine: &mut crate::engine::Engine, slot, argv: &[&str]| {
             let values = vec![crate::engine::tests::write(slot, argv)];

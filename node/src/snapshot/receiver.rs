@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use paxos::{NodeId, Now, Replica, Slot};
 
-use super::{Job, PART_BYTES_MAX, PartSender, Snapshots};
+use super::{PART_BYTES_MAX, PartSender, SnapshotTask, Snapshots};
 use crate::status::metrics::SnapshotKind;
 use crate::wire::{FileId, TransferMessage};
 
@@ -135,7 +135,7 @@ impl Snapshots {
             started_us: now_us,
             reported_us: 0,
         });
-        self.order(Job::Receive { file, offset: 0, bytes: Bytes::new() });
+        self.order(SnapshotTask::Receive { file, offset: 0, bytes: Bytes::new() });
     }
 
     pub(super) fn on_part(&mut self, now: Now, file: FileId, offset: u64, bytes: Bytes) {
@@ -153,7 +153,7 @@ impl Snapshots {
         incoming.part_bytes = part_bytes.clamp(PART_BYTES_MIN, PART_BYTES_MAX);
         incoming.timeout_us = (4 * took_us).clamp(TIMEOUT_US_MIN, TIMEOUT_US_MAX);
         (incoming.stage, incoming.other_since_us) = (Stage::Writing, None);
-        self.order(Job::Receive { file, offset, bytes });
+        self.order(SnapshotTask::Receive { file, offset, bytes });
     }
 
     /// Aborts the transfer if its sender no longer has the file. The partial file stays on disk.
@@ -201,7 +201,7 @@ impl Snapshots {
         let Some(incoming) = &mut self.incoming else { return };
         if incoming.file.below <= replica.first_unchosen() {
             let below = incoming.file.below;
-            self.order(Job::Forget { below });
+            self.order(SnapshotTask::Forget { below });
             self.incoming = None;
         } else if now.mono_us >= incoming.reported_us + REPORT_US {
             incoming.reported_us = now.mono_us;

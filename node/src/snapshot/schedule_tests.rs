@@ -7,10 +7,10 @@ use paxos::{NodeId, Now, Slot};
 
 use super::schedule::{Schedule, Sizes};
 use super::tests::{
-    NOW, Nowhere, installed, jobs, learn, names, new_node, snapshots, snapshots_found,
+    NOW, Nowhere, installed, learn, names, new_node, snapshots, snapshots_found, tasks,
     write_snapshot, written,
 };
-use super::{Done, FileId, Files, Job, Snapshots, load_newest};
+use super::{Done, FileId, Files, SnapshotTask, Snapshots, load_newest};
 use crate::consensus::Effects;
 use crate::engine::Engine;
 
@@ -30,10 +30,10 @@ fn corrupt_files_found_at_startup_are_removed_after_the_next_snapshot() {
     learn(&mut engine, 1..60, 10);
     engine.turn(NOW, &mut Effects::default());
     let mut files = Files::new(Arc::new(disk.clone()));
-    let done = written(&mut files, jobs(Slot(40), 1_000));
+    let done = written(&mut files, tasks(Slot(40), 1_000));
     worker.results.send(done).expect("the event loop is running");
     snapshots.tick_with_data(NOW, &mut engine, 0);
-    worker.received.try_iter().for_each(|job| drop(files.work(job)));
+    worker.received.try_iter().for_each(|task| drop(files.work(task)));
     assert_eq!(names(&disk), [10, 40].map(name));
 }
 
@@ -44,30 +44,31 @@ fn corrupt_files_found_at_startup_are_removed_after_the_next_snapshot() {
 fn failed_snapshot_frees_the_space_of_the_oldest_file() {
     let disk = FaultyDisk::new(1);
     [10, 20, 30].into_iter().for_each(|below| write_snapshot(&disk, below, 1_000));
-    let (mut snapshots, jobs) = snapshots_found(&disk, vec![10, 20, 30], 1 << 30);
+    let (mut snapshots, tasks) = snapshots_found(&disk, vec![10, 20, 30], 1 << 30);
     let failed = Done::WriteFailed { below: Slot(40), error: "no space".to_owned() };
-    jobs.results.send(failed).expect("the event loop is running");
+    tasks.results.send(failed).expect("the event loop is running");
     snapshots.tick_with_data(NOW, &mut new_node(), 0);
-    let is_oldest = |job: &Job| matches!(job, Job::Recycle { below: Slot(10), .. });
-    assert!(jobs.received.try_iter().any(|job| is_oldest(&job)));
+    let is_oldest =
+        |task: &SnapshotTask| matches!(task, SnapshotTask::Recycle { below: Slot(10), .. });
+    assert!(tasks.received.try_iter().any(|task| is_oldest(&task)));
 }
 
 /// PITFALLS 59: while the disk is full, the node must not reserve disk space for the next snapshot.
 #[test]
 fn a_full_disk_keeps_no_space_for_the_next_snapshot() {
     let disk = FaultyDisk::new(1);
-    let (mut snapshots, jobs) = snapshots(&disk, 1 << 30);
+    let (mut snapshots, tasks) = snapshots(&disk, 1 << 30);
     let mut engine = new_node();
     learn(&mut engine, 1..60, 10);
     engine.turn(NOW, &mut Effects::default());
     let mut files = Files::new(Arc::new(disk.clone()));
     let mut tick = |below: Option<u64>, is_full| {
-        for job in below.map_or(Vec::new(), |below| self::jobs(Slot(below), 1_000)) {
-            files.work(job).into_iter().for_each(|done| jobs.results.send(done).expect("send"));
+        for task in below.map_or(Vec::new(), |below| self::tasks(Slot(below), 1_000)) {
+            files.work(task).into_iter().for_each(|done| tasks.results.send(done).expect("send"));
         }
         engine.set_can_accept(true, is_full);
         snapshots.tick_with_data(NOW, &mut engine, 0);
-        jobs.received.try_iter().for_each(|job| drop(files.work(job)));
+        tasks.received.try_iter().for_each(|task| drop(files.work(task)));
         names(&disk).iter().any(|name| name.starts_with("spare"))
     };
     let kept = [Some(10), Some(20), Some(30)].map(|below| tick(below, false));
@@ -82,18 +83,22 @@ fn a_full_disk_keeps_no_space_for_the_next_snapshot() {
 #[test]
 fn node_writes_no_snapshot_while_it_receives_one() {
     let disk = FaultyDisk::new(1);
-    let (mut snapshots, jobs) = snapshots(&disk, 1);
+    let (mut snapshots, tasks) = snapshots(&disk, 1);
     let mut engine = new_node();
     learn(&mut engine, 1..60, 10);
     engine.turn(NOW, &mut Effects::default());
     let offered = FileId { below: Slot(100), bytes: 8 << 20, sum: 1 };
     let offer = super::TransferMessage::Offer { file: offered, first_kept: Slot(90) };
     snapshots.received(NOW, NodeId(1), offer, &engine.replica, &Nowhere);
-    jobs.results.send(Done::Received { file: offered, have: 0 }).expect("send");
+    tasks.results.send(Done::Received { file: offered, have: 0 }).expect("send");
     let mut orders_after = |us| {
         let now = Now { mono_us: NOW.mono_us + us, ..NOW };
         snapshots.tick_with_data(now, &mut engine, 100);
-        jobs.received.try_iter().map(|job| matches!(job, Job::Write(_))).collect::<Vec<_>>()
+        tasks
+            .received
+            .try_iter()
+            .map(|task| matches!(task, SnapshotTask::Write(_)))
+            .collect::<Vec<_>>()
     };
     assert_eq!(orders_after(0), [false], "only the task for the offer");
     assert_eq!(orders_after(900_000), [false; 0]);
@@ -111,19 +116,20 @@ fn node_writes_snapshots_after_an_install_interrupted_one() {
         engine.turn(NOW, &mut Effects::default());
     };
     learn_in_a_turn(&mut engine, 1..9, 1 << 20);
-    let (mut snapshots, jobs) = snapshots(&FaultyDisk::new(1), 1);
+    let (mut snapshots, tasks) = snapshots(&FaultyDisk::new(1), 1);
     snapshots.tick_with_data(NOW, &mut engine, 10);
     for (done, journal_bytes) in installed(100).into_iter().zip([20, 30]) {
-        jobs.results.send(done).expect("send");
+        tasks.results.send(done).expect("send");
         snapshots.tick_with_data(NOW, &mut engine, journal_bytes);
         engine.turn(NOW, &mut Effects::default());
     }
     learn_in_a_turn(&mut engine, 100..109, 100);
-    while jobs.received.try_recv().is_ok() {}
+    while tasks.received.try_recv().is_ok() {}
     snapshots.tick_with_data(NOW, &mut engine, 1_000_000);
-    let begins = |job| matches!(job, Job::Write(snapshot) if snapshot.state.below == Slot(109));
+    let begins =
+        |task| matches!(task, SnapshotTask::Write(snapshot) if snapshot.state.below == Slot(109));
     assert!(
-        std::iter::from_fn(|| jobs.received.try_recv().ok()).any(begins),
+        std::iter::from_fn(|| tasks.received.try_recv().ok()).any(begins),
         "no further snapshot was started"
     );
 }
@@ -135,18 +141,18 @@ fn useless_install_does_not_drop_the_own_snapshot() {
     let mut engine = new_node();
     learn(&mut engine, 1..4, 10);
     engine.turn(NOW, &mut Effects::default());
-    let (mut snapshots, jobs) = snapshots(&FaultyDisk::new(1), 1);
-    let mut taken: Vec<Job> = Vec::new();
+    let (mut snapshots, tasks) = snapshots(&FaultyDisk::new(1), 1);
+    let mut taken: Vec<SnapshotTask> = Vec::new();
     let mut tick = |engine: &mut Engine| {
         snapshots.tick_with_data(NOW, engine, 10);
-        taken.extend(std::iter::from_fn(|| jobs.received.try_recv().ok()));
+        taken.extend(std::iter::from_fn(|| tasks.received.try_recv().ok()));
     };
     tick(&mut engine);
     let [verified, _] = installed(2);
-    jobs.results.send(verified).expect("send");
+    tasks.results.send(verified).expect("send");
     tick(&mut engine);
-    assert!(matches!(taken[..], [Job::Write(_), ..]) && snapshots.writing.is_some());
-    assert!(!taken.iter().any(|job| matches!(job, Job::Load(_))));
+    assert!(matches!(taken[..], [SnapshotTask::Write(_), ..]) && snapshots.writing.is_some());
+    assert!(!taken.iter().any(|task| matches!(task, SnapshotTask::Load(_))));
 }
 
 /// A snapshot is due when the journal has grown by a certain size. Bytes that were written before a
@@ -157,10 +163,10 @@ fn journal_bytes_before_a_restart_count_for_the_next_snapshot() {
         let mut engine = new_node();
         learn(&mut engine, 1..3, 10);
         engine.turn(NOW, &mut Effects::default());
-        let (snapshots, jobs) = snapshots(&FaultyDisk::new(1), 1_000);
+        let (snapshots, tasks) = snapshots(&FaultyDisk::new(1), 1_000);
         let mut snapshots = snapshots.behind(found_bytes);
         snapshots.tick_with_data(NOW, &mut engine, 100);
-        assert_eq!(jobs.received.try_recv().is_ok(), begins, "{found_bytes}");
+        assert_eq!(tasks.received.try_recv().is_ok(), begins, "{found_bytes}");
     }
 }
 
@@ -174,15 +180,15 @@ fn a_full_disk_makes_a_snapshot_due() {
         learn(engine, slots, 600_000);
         engine.turn(NOW, &mut Effects::default());
     };
-    let (mut snapshots, jobs) = snapshots(&FaultyDisk::new(1), 1 << 30);
+    let (mut snapshots, tasks) = snapshots(&FaultyDisk::new(1), 1 << 30);
     let begins_at = |engine: &mut Engine, snapshots: &mut Snapshots, after_us| {
         let now = Now { mono_us: NOW.mono_us + after_us, ..NOW };
         snapshots.tick_with_data(now, engine, 100);
-        std::iter::from_fn(|| jobs.received.try_recv().ok()).find_map(|job| match job {
-            Job::Write(snapshot) => {
+        std::iter::from_fn(|| tasks.received.try_recv().ok()).find_map(|task| match task {
+            SnapshotTask::Write(snapshot) => {
                 let below = snapshot.state.below;
                 let written = Done::Written { below, bytes: 9, started_us: 0 };
-                jobs.results.send(written).expect("send");
+                tasks.results.send(written).expect("send");
                 Some(below)
             }
             _ => None,

@@ -8,7 +8,7 @@ use paxos::{NodeId, Now, Replica, Slot};
 
 use super::file::name_of;
 use super::lagging::LaggingPeer;
-use super::{Check, Job, PART_BYTES_MAX, PartSender, Snapshots};
+use super::{Check, PART_BYTES_MAX, PartSender, SnapshotTask, Snapshots};
 use crate::status::metrics::SnapshotKind;
 use crate::wire::{FileId, TransferMessage};
 
@@ -64,7 +64,7 @@ impl Snapshots {
             Check::Running(_) => {}
             Check::Missing => {
                 kept.check = Check::Running(peer);
-                self.order(Job::Check { below });
+                self.order(SnapshotTask::Check { below });
             }
         }
     }

@@ -11,7 +11,7 @@ use paxos::{Envelope, Message, NodeId, Now, Slot};
 
 use super::file::verify;
 use super::tests::{learn, node_with_snapshot, snapshots_found, write_snapshot};
-use super::{Done, FileId, Files, Jobs, PART_BYTES_MAX, PartSender, Snapshots};
+use super::{Done, FileId, Files, PART_BYTES_MAX, PartSender, Snapshots, WorkerQueues};
 use crate::consensus::Effects;
 use crate::engine::Engine;
 use crate::wire::TransferMessage;
@@ -40,7 +40,7 @@ struct Machine {
     disk: FaultyDisk,
     engine: Engine,
     snapshots: Snapshots,
-    jobs: Jobs,
+    tasks: WorkerQueues,
     files: Files,
     outbox: Outbox,
     installed: u32,
@@ -53,12 +53,12 @@ impl Machine {
         let slots = names.iter().filter_map(|name| name.strip_prefix("snapshot-")?.parse().ok());
         let slots: Vec<u64> = slots.collect();
         let below = slots.iter().max().map_or(Slot::FIRST, |below| Slot(*below));
-        let (snapshots, jobs) = snapshots_found(disk, slots, 1 << 30);
+        let (snapshots, tasks) = snapshots_found(disk, slots, 1 << 30);
         Machine {
             disk: disk.clone(),
             engine: node_with_snapshot(id, below),
             snapshots,
-            jobs,
+            tasks,
             files: Files::new(Arc::new(disk.clone())),
             outbox: Outbox::default(),
             installed: 0,
@@ -140,10 +140,10 @@ impl World {
             }
         }
         for machine in self.machines.values_mut() {
-            while let Ok(job) = machine.jobs.received.try_recv() {
-                if let Some(done) = machine.files.work(job) {
+            while let Ok(task) = machine.tasks.received.try_recv() {
+                if let Some(done) = machine.files.work(task) {
                     machine.installed += u32::from(matches!(done, Done::RestoredState { .. }));
-                    machine.jobs.results.send(done).expect("the event loop is running");
+                    machine.tasks.results.send(done).expect("the event loop is running");
                 }
             }
             let Machine { engine, snapshots, outbox, journal_bytes, .. } = machine;
@@ -455,12 +455,12 @@ fn checked_file_is_offered_although_a_newer_one_is_complete() {
     let mut world = World::new(1_000_000, 100_000);
     world.want(A, B);
     let now = world.now();
-    let Machine { disk, jobs, engine, snapshots, outbox, .. } = world.at(A);
+    let Machine { disk, tasks, engine, snapshots, outbox, .. } = world.at(A);
     write_snapshot(disk, 60, 100_000);
     learn(engine, 50..60, 10);
     engine.turn(now, &mut Effects::default());
     let written = Done::Written { below: Slot(60), bytes: 100_000, started_us: 0 };
-    jobs.results.send(written).expect("the event loop is running");
+    tasks.results.send(written).expect("the event loop is running");
     snapshots.tick(now, engine, outbox, 0);
     // A's replica does not request a snapshot again.
     (0..40).for_each(|_| world.step());

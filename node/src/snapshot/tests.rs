@@ -12,7 +12,7 @@ use paxos::{
 };
 
 use super::durable::DiskPacing;
-use super::{Done, FileId, Files, Job, Jobs, PartSender, Snapshots, load_newest};
+use super::{Done, FileId, Files, PartSender, SnapshotTask, Snapshots, WorkerQueues, load_newest};
 use crate::consensus::Effects;
 use crate::consensus::RestoredState;
 use crate::disk::log_writer::{Append, Appender};
@@ -26,13 +26,13 @@ use store::Store;
 pub(super) const NOW: Now = Now { mono_us: 1_000_000, wall_ms: 1_000_000 };
 
 /// Returns the tasks that write a snapshot of a store with `value_bytes` of values.
-pub(super) fn jobs(below: Slot, value_bytes: usize) -> Vec<Job> {
+pub(super) fn tasks(below: Slot, value_bytes: usize) -> Vec<SnapshotTask> {
     let mut store = Store::new();
     let applying = store::Applying { slot: 1, time_ms: 1, seed: 0 };
     for (number, value) in vec![b'v'; value_bytes].chunks(100_000).enumerate() {
         store.apply(applying, &[b"SET", format!("key{number}").as_bytes(), value]);
     }
-    vec![Job::write(RestoredState {
+    vec![SnapshotTask::write(RestoredState {
         below,
         store,
         ..RestoredState::nothing(Configuration::default())
@@ -53,7 +53,7 @@ fn a_snapshot_that_finds_no_room_leaves_nothing() {
     let mut files = Files::new(Arc::clone(&shared));
     for below in [10, 20, 30] {
         let done: Vec<Done> =
-            jobs(Slot(below), 4 << 20).into_iter().filter_map(|job| files.work(job)).collect();
+            tasks(Slot(below), 4 << 20).into_iter().filter_map(|task| files.work(task)).collect();
         assert!(matches!(done[..], [Done::WriteFailed { .. }]), "{} reports", done.len());
         assert_eq!(names(&*shared), Vec::<String>::new());
     }
@@ -62,7 +62,7 @@ fn a_snapshot_that_finds_no_room_leaves_nothing() {
     for below in [40, 50, 60] {
         let bytes = Bytes::from(vec![1; 1 << 20]);
         let file = FileId { below: Slot(below), bytes: 8 << 20, sum: 1 };
-        let part = |offset| Job::Receive { file, offset, bytes: bytes.clone() };
+        let part = |offset| SnapshotTask::Receive { file, offset, bytes: bytes.clone() };
         let received = files.work(part(0));
         assert!(matches!(received, Some(Done::Received { have, .. }) if have == 1 << 20));
         assert_eq!(names(&*shared).len(), 1);
@@ -70,7 +70,7 @@ fn a_snapshot_that_finds_no_room_leaves_nothing() {
     // When there is free space again, the snapshot can be written.
     disk.set_capacity(None);
     assert!(matches!(
-        written(&mut files, jobs(Slot(70), 4 << 20)),
+        written(&mut files, tasks(Slot(70), 4 << 20)),
         Done::Written { below: Slot(70), .. }
     ));
 }
@@ -82,17 +82,17 @@ fn a_snapshot_that_finds_no_room_leaves_nothing() {
 fn an_older_snapshot_of_another_peer_takes_the_place_of_half_a_newer_one() {
     let source = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(source.clone()));
-    assert!(matches!(written(&mut files, jobs(Slot(50), 300_000)), Done::Written { .. }));
+    assert!(matches!(written(&mut files, tasks(Slot(50), 300_000)), Done::Written { .. }));
     let name = names(&source).pop().expect("the file");
     let contents = Bytes::from(source.contents(&name));
-    let checked = files.work(Job::Check { below: Slot(50) });
+    let checked = files.work(SnapshotTask::Check { below: Slot(50) });
     let Some(Done::Checked { result: Ok(older), .. }) = checked else {
         panic!("verification failed")
     };
 
     let disk = FaultyDisk::new(2);
     let mut files = Files::new(Arc::new(disk.clone()));
-    let part = |file, offset, bytes| Job::Receive { file, offset, bytes };
+    let part = |file, offset, bytes| SnapshotTask::Receive { file, offset, bytes };
     let half = Bytes::from(vec![1; 1_000]);
     let newer = FileId { below: Slot(60), bytes: 8 << 20, sum: 1 };
     let received = files.work(part(newer, 0, half));
@@ -102,7 +102,7 @@ fn an_older_snapshot_of_another_peer_takes_the_place_of_half_a_newer_one() {
     assert!(matches!(received, Some(Done::Received { have: 100_000, .. })));
     let received = files.work(part(older, 100_000, tail));
     assert!(matches!(received, Some(Done::Received { .. })));
-    let verified = files.work(Job::Verify(older));
+    let verified = files.work(SnapshotTask::Verify(older));
     let Some(Done::Verified { file, .. }) = verified else { panic!("verification failed") };
     assert_eq!(file, older);
     assert_eq!(names(&disk), [name]);
@@ -117,14 +117,14 @@ fn a_snapshot_that_does_not_read_back_gets_no_name() {
     // The state hash includes the store version, so this file reads back as a different state.
     let other_version =
         Configuration { store_version: store::STORE_VERSION_NEWEST, ..Configuration::default() };
-    let done = Vec::from_iter(files.work(Job::write(RestoredState {
+    let done = Vec::from_iter(files.work(SnapshotTask::write(RestoredState {
         below: Slot(10),
         ..RestoredState::nothing(other_version)
     })));
     assert!(matches!(done[..], [Done::WriteFailed { .. }]), "{} reports", done.len());
     assert_eq!(names(&*disk), Vec::<String>::new());
 
-    assert!(matches!(written(&mut files, jobs(Slot(20), 1_000)), Done::Written { .. }));
+    assert!(matches!(written(&mut files, tasks(Slot(20), 1_000)), Done::Written { .. }));
     let found = load_newest(&*disk).expect("readable");
     assert_eq!(found.newest.expect("a snapshot exists").below, Slot(20));
 }
@@ -132,17 +132,17 @@ fn a_snapshot_that_does_not_read_back_gets_no_name() {
 /// Writing a snapshot is slow, and other tasks must not wait for it to finish. If a peer's snapshot
 /// replaces the store, the copy of the old store must be freed first.
 #[test]
-fn later_jobs_are_done_while_a_snapshot_is_written() {
+fn later_tasks_run_while_a_snapshot_is_written() {
     let file = FileId { below: Slot(50), bytes: 8 << 20, sum: 1 };
     for is_replaced in [false, true] {
         let disk = FaultyDisk::new(1);
         let (sender, later) = std::sync::mpsc::channel();
-        sender.send(Job::Receive { file, offset: 0, bytes: Bytes::new() }).expect("send");
+        sender.send(SnapshotTask::Receive { file, offset: 0, bytes: Bytes::new() }).expect("send");
         if is_replaced {
-            sender.send(Job::Load(file)).expect("send");
+            sender.send(SnapshotTask::Load(file)).expect("send");
         }
-        let (job, mut done) = (jobs(Slot(10), 4 << 20).remove(0), Vec::new());
-        Files::new(Arc::new(disk.clone())).work_and_serve(job, &later, &mut |one| done.push(one));
+        let (task, mut done) = (tasks(Slot(10), 4 << 20).remove(0), Vec::new());
+        Files::new(Arc::new(disk.clone())).work_and_serve(task, &later, &mut |one| done.push(one));
         match is_replaced {
             true => assert!(matches!(done[..], [Done::Received { .. }, Done::LoadFailed { .. }])),
             false => assert!(matches!(done[..], [Done::Received { .. }, Done::Written { .. }])),
@@ -162,8 +162,8 @@ impl Snapshots {
 }
 
 /// Runs all tasks and returns their single result.
-pub(super) fn written(files: &mut Files, jobs: Vec<Job>) -> Done {
-    let mut done: Vec<Done> = jobs.into_iter().filter_map(|job| files.work(job)).collect();
+pub(super) fn written(files: &mut Files, tasks: Vec<SnapshotTask>) -> Done {
+    let mut done: Vec<Done> = tasks.into_iter().filter_map(|task| files.work(task)).collect();
     assert_eq!(done.len(), 1, "a snapshot reports exactly one result");
     done.remove(0)
 }
@@ -171,7 +171,7 @@ pub(super) fn written(files: &mut Files, jobs: Vec<Job>) -> Done {
 /// Writes a complete snapshot file with `value_bytes` of values. It covers the slots below `below`.
 pub(super) fn write_snapshot(disk: &FaultyDisk, below: u64, value_bytes: usize) {
     let mut files = Files::new(Arc::new(disk.clone()));
-    let done = written(&mut files, jobs(Slot(below), value_bytes));
+    let done = written(&mut files, tasks(Slot(below), value_bytes));
     assert!(matches!(done, Done::Written { .. }));
 }
 
@@ -183,21 +183,21 @@ fn the_next_snapshot_goes_into_the_space_of_an_old_one() {
     let mut files = Files::new(Arc::new(disk.clone()));
     let name = |below| super::file::name_of(Slot(below));
     for below in [10, 20] {
-        assert!(matches!(written(&mut files, jobs(Slot(below), 700_000)), Done::Written { .. }));
+        assert!(matches!(written(&mut files, tasks(Slot(below), 700_000)), Done::Written { .. }));
     }
-    let recycle = |below, newest| Job::Recycle {
+    let recycle = |below, newest| SnapshotTask::Recycle {
         below: Slot(below),
         newest_bytes: disk.contents(&name(newest)).len() as u64,
     };
     assert!(files.work(recycle(10, 20)).is_none());
     disk.set_capacity(Some(disk.used_bytes()));
-    assert!(matches!(written(&mut files, jobs(Slot(30), 700_000)), Done::Written { .. }));
+    assert!(matches!(written(&mut files, tasks(Slot(30), 700_000)), Done::Written { .. }));
     assert_eq!(names(&disk), [name(20), name(30)]);
 
     // The next snapshot is smaller than the spare file whose space it reuses, so the file must be
     // truncated. The next spare file must be as small as the newest snapshot.
     files.work(recycle(20, 30));
-    assert!(matches!(written(&mut files, jobs(Slot(40), 300_000)), Done::Written { .. }));
+    assert!(matches!(written(&mut files, tasks(Slot(40), 300_000)), Done::Written { .. }));
     assert!(disk.contents(&name(40)).len() < 301_000);
     files.work(recycle(30, 40));
     let kept: Vec<usize> = names(&disk).iter().map(|name| disk.contents(name).len()).collect();
@@ -206,14 +206,14 @@ fn the_next_snapshot_goes_into_the_space_of_an_old_one() {
     assert_eq!((found.newest.expect("a snapshot exists").below, found.files.len()), (Slot(40), 1));
 
     // The spare file must be removed if the disk is full or a file is being received.
-    assert!(files.work(Job::Remove { below: None }).is_none());
+    assert!(files.work(SnapshotTask::Remove { below: None }).is_none());
     assert_eq!(names(&disk), [name(40)]);
     disk.set_capacity(None);
-    assert!(matches!(written(&mut files, jobs(Slot(50), 300_000)), Done::Written { .. }));
+    assert!(matches!(written(&mut files, tasks(Slot(50), 300_000)), Done::Written { .. }));
     files.work(recycle(40, 50));
     assert_eq!(names(&disk).len(), 2);
     let file = FileId { below: Slot(60), bytes: 8 << 20, sum: 1 };
-    let part = Job::Receive { file, offset: 0, bytes: Bytes::from_static(b"x") };
+    let part = SnapshotTask::Receive { file, offset: 0, bytes: Bytes::from_static(b"x") };
     assert!(matches!(files.work(part), Some(Done::Received { have: 1, .. })));
     assert_eq!(names(&disk).len(), 2, "the spare file withholds space from an incoming file");
     files.work(recycle(50, 50));
@@ -232,8 +232,8 @@ fn power_cut_while_an_old_file_is_reused_keeps_two_readable_files() {
             let disk = before.fork();
             let mut files = Files::new(Arc::new(disk.clone()));
             disk.stop_after(changes);
-            files.work(Job::Recycle { below: Slot(10), newest_bytes: 100_000 });
-            let done = written(&mut files, jobs(Slot(40), 150_000));
+            files.work(SnapshotTask::Recycle { below: Slot(10), newest_bytes: 100_000 });
+            let done = written(&mut files, tasks(Slot(40), 150_000));
             has_written = matches!(done, Done::Written { .. });
             disk.crash(seed);
             let newest = load_newest(&disk).expect("readable").newest.expect("a snapshot exists");
@@ -271,7 +271,7 @@ fn a_large_snapshot_is_synced_piece_by_piece() {
     let disk = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(disk.clone()));
     files.pace = Some(DiskPacing::OF_FAST_DISK);
-    assert!(matches!(written(&mut files, jobs(Slot(10), 4 << 20)), Done::Written { .. }));
+    assert!(matches!(written(&mut files, tasks(Slot(10), 4 << 20)), Done::Written { .. }));
     let syncs = disk.counts().data_syncs;
     assert!(syncs >= 16, "only {syncs} syncs");
 }
@@ -328,7 +328,7 @@ pub(super) fn node_with_snapshot(id: NodeId, below: Slot) -> Engine {
     Engine::new(replica, loaded, config::Behaviour::default(), ProcessId::default(), output, NOW)
 }
 
-pub(super) fn snapshots(disk: &FaultyDisk, every_bytes: u64) -> (Snapshots, Jobs) {
+pub(super) fn snapshots(disk: &FaultyDisk, every_bytes: u64) -> (Snapshots, WorkerQueues) {
     snapshots_found(disk, Vec::new(), every_bytes)
 }
 
@@ -337,7 +337,7 @@ pub(super) fn snapshots_found(
     disk: &FaultyDisk,
     found: Vec<u64>,
     every_bytes: u64,
-) -> (Snapshots, Jobs) {
+) -> (Snapshots, WorkerQueues) {
     let bytes = |below| disk.contents(&super::file::name_of(Slot(below))).len() as u64;
     let found = found.into_iter().map(|below| (Slot(below), bytes(below))).collect();
     let metrics = Arc::new(Metrics::new("0", "0"));
@@ -414,9 +414,9 @@ fn trim_is_recorded_before_journal_entries_are_deleted() {
             turn(&mut engine, &mut appender);
             write(&mut appender).expect("the disk is healthy");
         }
-        let (mut snapshots, jobs) = snapshots(&FaultyDisk::new(2), 1 << 30);
+        let (mut snapshots, tasks) = snapshots(&FaultyDisk::new(2), 1 << 30);
         for done in installed(100) {
-            jobs.results.send(done).expect("send");
+            tasks.results.send(done).expect("send");
         }
 
         disk.stop_after(changes);

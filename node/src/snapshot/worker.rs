@@ -28,7 +28,7 @@ pub struct NewSnapshot {
     pub written_bytes: Arc<AtomicUsize>,
 }
 
-pub enum Job {
+pub enum SnapshotTask {
     /// Write a snapshot file. The snapshot thread runs later tasks between snapshot chunks.
     Write(Box<NewSnapshot>),
     /// Free the memory of log entries that a snapshot covers.
@@ -53,11 +53,11 @@ pub enum Job {
     LastCopy(LastCopyTask),
 }
 
-impl Job {
+impl SnapshotTask {
     /// Returns a task that writes a snapshot, for callers that do not track its progress.
-    pub fn write(state: RestoredState) -> Job {
+    pub fn write(state: RestoredState) -> SnapshotTask {
         let (started_us, written_bytes) = Default::default();
-        Job::Write(Box::new(NewSnapshot { state, started_us, written_bytes }))
+        SnapshotTask::Write(Box::new(NewSnapshot { state, started_us, written_bytes }))
     }
 }
 
@@ -80,19 +80,19 @@ pub enum Done {
     /// A verified file could not be loaded. The old store is already freed, so the node stops.
     /// After a restart it uses the previous snapshot.
     LoadFailed { error: String },
-    /// The result of [`Job::LastCopy`].
+    /// The result of [`SnapshotTask::LastCopy`].
     LastCopy(LastCopyOutcome),
     /// An fsync failed, so the disk's contents are unknown. The node stops.
     SyncFailed { error: String },
 }
 
 /// The snapshot thread's end of the two queues: it receives tasks and sends results.
-pub struct Jobs {
-    pub received: Receiver<Job>,
+pub struct WorkerQueues {
+    pub received: Receiver<SnapshotTask>,
     pub results: Sender<Done>,
 }
 
-impl Jobs {
+impl WorkerQueues {
     /// Starts the snapshot thread. It notifies `wake` after every result.
     pub fn start_thread(self, disk: Arc<dyn Disk>, wake: Arc<Notify>) -> io::Result<()> {
         let mut files = Files { pace: Some(DiskPacing::START), ..Files::new(disk) };
@@ -101,8 +101,8 @@ impl Jobs {
                 let _ = self.results.send(done);
                 wake.notify_one();
             };
-            while let Ok(job) = self.received.recv() {
-                files.work_and_serve(job, &self.received, &mut report);
+            while let Ok(task) = self.received.recv() {
+                files.work_and_serve(task, &self.received, &mut report);
             }
         })
     }
@@ -122,26 +122,28 @@ impl Files {
     }
 
     /// Runs one task. While writing a snapshot, also runs the tasks that arrive on `later`.
-    /// [`Job::Load`] cancels the write.
+    /// [`SnapshotTask::Load`] cancels the write.
     pub(super) fn work_and_serve(
         &mut self,
-        job: Job,
-        later: &Receiver<Job>,
+        task: SnapshotTask,
+        later: &Receiver<SnapshotTask>,
         report: &mut dyn FnMut(Done),
     ) {
-        let Job::Write(snapshot) = job else { return self.work(job).into_iter().for_each(report) };
+        let SnapshotTask::Write(snapshot) = task else {
+            return self.work(task).into_iter().for_each(report);
+        };
         let mut load = None;
         let done = self.write(*snapshot, &mut |files| {
-            for job in later.try_iter() {
-                if matches!(job, Job::Load(_)) {
-                    load = Some(job);
+            for task in later.try_iter() {
+                if matches!(task, SnapshotTask::Load(_)) {
+                    load = Some(task);
                     return false;
                 }
-                files.work(job).into_iter().for_each(&mut *report);
+                files.work(task).into_iter().for_each(&mut *report);
             }
             true
         });
-        load.map_or(done, |job| self.work(job)).into_iter().for_each(report);
+        load.map_or(done, |task| self.work(task)).into_iter().for_each(report);
         // If this thread loaded the store, only this thread can return the store's freed memory to
         // the kernel.
         memory::take_back_freed();
@@ -180,28 +182,32 @@ impl Files {
     }
 
     /// Runs one task to completion. Returns `None` if there is nothing to report.
-    pub fn work(&mut self, job: Job) -> Option<Done> {
-        match job {
-            Job::Write(snapshot) => self.write(*snapshot, &mut |_| true),
+    pub fn work(&mut self, work: SnapshotTask) -> Option<Done> {
+        match work {
+            SnapshotTask::Write(snapshot) => self.write(*snapshot, &mut |_| true),
             // The log entries are dropped at the end of this function, which frees their memory.
-            Job::Free(_) => None,
-            Job::Check { below } => {
+            SnapshotTask::Free(_) => None,
+            SnapshotTask::Check { below } => {
                 let result = file::verify(&*self.disk, &name_of(below));
                 let result = result.map(|(file, _)| file).map_err(|error| error.to_string());
                 Some(Done::Checked { below, result })
             }
             // Free the old file's disk space, because the file that is being received may need it.
-            Job::Recycle { below, .. } if self.incoming.is_some() => self.remove(Some(below)),
-            Job::Recycle { below, newest_bytes } => {
+            SnapshotTask::Recycle { below, .. } if self.incoming.is_some() => {
+                self.remove(Some(below))
+            }
+            SnapshotTask::Recycle { below, newest_bytes } => {
                 let recycled = file::recycle(&*self.disk, below, newest_bytes);
                 tidied("reuse the space of an old snapshot", recycled)
             }
-            Job::Remove { below } => self.remove(below),
-            Job::Receive { file, offset, bytes } => Some(match self.take(file, offset, &bytes) {
-                Ok(have) => Done::Received { file, have },
-                Err(error) => self.receive_failed(file, &error),
-            }),
-            Job::Verify(file) => {
+            SnapshotTask::Remove { below } => self.remove(below),
+            SnapshotTask::Receive { file, offset, bytes } => {
+                Some(match self.take(file, offset, &bytes) {
+                    Ok(have) => Done::Received { file, have },
+                    Err(error) => self.receive_failed(file, &error),
+                })
+            }
+            SnapshotTask::Verify(file) => {
                 let incoming = self.incoming.take_if(|incoming| incoming.file == file)?;
                 Some(match incoming.finish() {
                     Ok(Ok(configuration)) => Done::Verified { file, configuration },
@@ -209,15 +215,15 @@ impl Files {
                     Err(error) => self.receive_failed(file, &error),
                 })
             }
-            Job::Load(file) => Some(match file::load(&*self.disk, file.below) {
+            SnapshotTask::Load(file) => Some(match file::load(&*self.disk, file.below) {
                 Ok(loaded) => Done::RestoredState { file, loaded: Box::new(loaded) },
                 Err(error) => Done::LoadFailed { error: error.to_string() },
             }),
-            Job::Forget { below } => {
+            SnapshotTask::Forget { below } => {
                 self.incoming.take_if(|incoming| incoming.file.below <= below);
                 self.forget(Some(below))
             }
-            Job::LastCopy(task) => {
+            SnapshotTask::LastCopy(task) => {
                 let outcome = task.run(&self.disk);
                 Some(match outcome.error.as_ref().filter(|error| is_failed_sync(error)) {
                     Some(error) => Done::SyncFailed { error: error.to_string() },

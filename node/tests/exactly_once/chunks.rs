@@ -127,7 +127,7 @@ pub(crate) fn transaction_has_all_its_replies_at_every_node() {
 }
 
 #[test]
-fn long_job_is_pushed_in_parts_and_its_pop_is_repeated() {
+fn large_job_is_pushed_in_parts_and_its_pop_reply_can_be_resent() {
     let (mut cluster, leader, upstream) = linked();
     let job = "j".repeat(5 << 20);
     assert_eq!(upstream.ask_chunk(&mut cluster, 1, &format!("RPUSH q {job}; INCR n")), "[:1] end");
@@ -347,7 +347,7 @@ pub(crate) fn pop_that_finds_nothing_in_the_log_keeps_its_number() {
 }
 
 #[test]
-fn waiter_with_a_void_number_leaves_the_job_to_the_next_one() {
+fn waiter_whose_chunk_is_void_leaves_the_job_to_the_next_waiter() {
     let (mut cluster, leader, stale) = linked();
     stale.ask_chunk(&mut cluster, 1, "BLPOP q 0");
     let next = blocked(&mut cluster, stale.place, "BLPOP q 0");

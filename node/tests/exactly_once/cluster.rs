@@ -48,7 +48,7 @@ pub(crate) struct Cluster {
     pub(crate) held: BTreeSet<usize>,
     /// If set, long reads and dry runs are not run automatically, so the test controls when they
     /// run.
-    pub(crate) holds_jobs: bool,
+    pub(crate) holds_tasks: bool,
     /// Decides which messages between connected nodes are dropped.
     is_lost: Box<dyn Fn(&Envelope) -> bool>,
     /// The messages dropped by `is_lost`. A test can deliver them later.
@@ -137,7 +137,7 @@ impl Cluster {
             full_at_bytes: vec![0; wall_off_ms.len()],
             cut_off: BTreeSet::new(),
             held: BTreeSet::new(),
-            holds_jobs: false,
+            holds_tasks: false,
             is_lost: Box::new(|_| false),
             lost: Vec::new(),
             is_busy: false,
@@ -356,10 +356,10 @@ impl Cluster {
     fn turn(&mut self, place: usize) -> Vec<Envelope> {
         let (now, mut effects) = (self.now(place), Effects::default());
         let is_held = self.held.contains(&place);
-        let holds_jobs = self.holds_jobs;
+        let holds_tasks = self.holds_tasks;
         let turn = |node: &mut Engine, effects: &mut Effects| match is_held {
             true => node.consensus.turn(now, effects),
-            false if holds_jobs => node.turn_without_jobs(now, effects),
+            false if holds_tasks => node.run_iteration_without_tasks(now, effects),
             false => node.turn(now, effects),
         };
         turn(&mut self.nodes[place], &mut effects);

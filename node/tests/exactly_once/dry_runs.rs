@@ -3,7 +3,7 @@
 
 use config::Behaviour;
 use node::data::clients::ClientId;
-use node::data::{Data, Hold, Job};
+use node::data::{BackgroundTask, Data, Hold};
 
 use super::chunks::upstream::settle;
 use super::cluster::Cluster;
@@ -46,7 +46,7 @@ impl Scene {
 
     fn with(behaviour: Behaviour) -> Scene {
         let (mut cluster, leader) = Cluster::with_behaviour(behaviour);
-        cluster.holds_jobs = true;
+        cluster.holds_tasks = true;
         let place = (leader + 1) % 3;
         tell(&mut cluster, place, "DEL nothing");
         let client = cluster.client(place);
@@ -70,13 +70,13 @@ impl Scene {
     }
 
     #[track_caller]
-    fn job(&mut self) -> Job {
+    fn task(&mut self) -> BackgroundTask {
         self.cluster.wait(50);
-        self.data().begin_job().expect("a task is pending")
+        self.data().begin_task().expect("a task is pending")
     }
 
-    fn finish(&mut self, job: Job) {
-        self.data().finish_job(job.run());
+    fn finish(&mut self, task: BackgroundTask) {
+        self.data().finish_task(task.run());
         self.cluster.wait(50);
     }
 }
@@ -140,9 +140,9 @@ pub(crate) fn requests_of_a_direct_client_wait_behind_its_postponed_script() {
     let mut scene = Scene::new();
     scene.send(&long_set());
     scene.send("INCR n; GET k");
-    let job = scene.job();
+    let task = scene.task();
     assert_eq!(scene.tell("INCR n"), ":1");
-    scene.finish(job);
+    scene.finish(task);
     assert_eq!(scene.replies(), ":2 :3 $old");
 }
 
@@ -152,7 +152,7 @@ fn postponed_write_in_parts_survives_a_new_leader_and_a_snapshot() {
     let mut scene = Scene::with(Behaviour { store_bytes_max: 0, ..behaviour() });
     let script = eval("for i=1,1e7 do end return redis.call('INCR','n')");
     scene.send(&format!("{script} {}", "x".repeat(1_100_000)));
-    let job = scene.job();
+    let task = scene.task();
     let Scene { cluster, leader, place, .. } = &mut scene;
     cluster.cut_off(*place);
     tell(cluster, *leader, "INCR n");
@@ -160,7 +160,7 @@ fn postponed_write_in_parts_survives_a_new_leader_and_a_snapshot() {
     cluster.heal();
     cluster.make_lead((*place + 1) % 3);
     cluster.wait(6_000);
-    scene.finish(job);
+    scene.finish(task);
     assert_eq!(scene.replies(), ":2");
 }
 
@@ -169,9 +169,9 @@ pub(crate) fn write_that_turns_endless_after_its_dry_run_gets_busy() {
     let mut scene = Scene::new();
     scene.send(&eval(&format!("if not redis.call('GET','k') then {ENDLESS} end")));
     scene.tell("SET k v");
-    let job = scene.job();
+    let task = scene.task();
     scene.tell("DEL k");
-    scene.finish(job);
+    scene.finish(task);
     let reply = scene.replies();
     assert!(reply.starts_with("-BUSY"), "{reply}");
 }
@@ -200,15 +200,15 @@ pub(crate) fn script_of_a_client_that_has_left_never_overwrites_a_newer_write() 
             let mut scene = Scene::new();
             let client = scene.client;
             scene.send(&long_set());
-            let job = has_begun.then(|| scene.job());
+            let task = has_begun.then(|| scene.task());
             if !behind.is_empty() {
                 scene.send(&behind);
             }
             leave(scene.data(), client);
             scene.cluster.wait(100);
             scene.tell("SET k new");
-            if let Some(job) = job.or_else(|| scene.data().begin_job()) {
-                scene.finish(job);
+            if let Some(task) = task.or_else(|| scene.data().begin_task()) {
+                scene.finish(task);
             }
             assert_eq!(scene.tell("GET k; GET n"), format!("$new {sum}"), "{behind:.20}");
             assert!(scene.data().clients.table.get(client).is_none_or(|it| !it.drops_replies));
@@ -221,11 +221,11 @@ fn script_is_not_executed_if_its_client_closes_after_a_wait() {
     let mut scene = Scene::new();
     let client = scene.client;
     scene.send(&long_set());
-    let job = scene.job();
+    let task = scene.task();
     scene.cluster.wait(100);
     scene.data().clients.table.close_after_replies(client);
     scene.tell("SET k new");
-    scene.finish(job);
+    scene.finish(task);
     assert_eq!(scene.tell("GET k; GET n"), "$new $-1");
 }
 
@@ -240,11 +240,11 @@ pub(crate) fn dry_run_is_canceled_when_its_upstream_closes_or_its_chunk_is_settl
         let mut scene = Scene::new();
         let upstream = Upstream::with_session(&mut scene.cluster, scene.place);
         upstream.send_chunk(&mut scene.cluster, 1, &long_set());
-        let job = scene.job();
+        let task = scene.task();
         end(&mut scene, upstream);
         scene.cluster.wait(100);
         assert!(!scene.data().has_scripts_on_copies());
-        scene.finish(job);
+        scene.finish(task);
         assert_eq!(scene.tell("GET k"), "$-1");
     }
 }
@@ -259,10 +259,10 @@ pub(crate) fn long_read_does_not_wait_for_endless_scripts() {
             scene.cluster.send(scene.place, greedy, &format!("{name} {} 0", as_word(ENDLESS)));
         }
         scene.cluster.wait(50);
-        let _scripts = Vec::from_iter(std::iter::from_fn(|| scene.data().begin_job()));
+        let _scripts = Vec::from_iter(std::iter::from_fn(|| scene.data().begin_task()));
         scene.send("LRANGE list 0 -1");
-        let job = scene.job();
-        scene.finish(job);
+        let task = scene.task();
+        scene.finish(task);
         assert!(scene.replies().starts_with("*20000"));
     }
 }
@@ -273,10 +273,10 @@ fn scripts_on_store_copies_are_rejected_if_memory_is_low() {
     for request in [long_set(), format!("MULTI; {}; EXEC", long_set()), read] {
         let mut scene = Scene::new();
         scene.send(&request);
-        let job = scene.job();
+        let task = scene.task();
         scene.send("GET k");
         scene.data().reject_scripts_on_copies();
-        scene.finish(job);
+        scene.finish(task);
         let replies = scene.replies();
         assert!(replies.contains("OOM") && replies.ends_with("$-1"), "{replies}");
     }

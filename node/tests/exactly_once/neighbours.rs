@@ -36,11 +36,11 @@ pub(crate) fn neighbour_of_a_postponed_write_is_executed_once_and_settles_nothin
     // The neighbor's write makes this script short, so the store would not end the second chunk
     // after it.
     let mut rig = sharing(few_steps());
-    rig.cluster.holds_jobs = true;
+    rig.cluster.holds_tasks = true;
     rig.send("EVAL repeat\tuntil(redis.call('GET','m'))return(7) 0");
     rig.send_as_neighbour("INCR m");
     assert_eq!(rig.replies(), "");
-    rig.cluster.holds_jobs = false;
+    rig.cluster.holds_tasks = false;
     assert_eq!(rig.replies(), ":7");
     assert_eq!(rig.tell("GET m"), "$1");
 }
@@ -86,7 +86,7 @@ pub(crate) fn postponed_write_is_void_if_its_client_has_given_up() {
     for behind in ["", "QUIT", &pipeline] {
         for is_shared in [false, true] {
             let mut rig = sharing(few_steps());
-            rig.cluster.holds_jobs = true;
+            rig.cluster.holds_tasks = true;
             rig.send(LONG);
             if is_shared {
                 rig.send_as_neighbour("INCR m");
@@ -103,7 +103,7 @@ pub(crate) fn postponed_write_is_void_if_its_client_has_given_up() {
             rig.step();
             rig.add_worker("SET n 100");
             rig.replies();
-            rig.cluster.holds_jobs = false;
+            rig.cluster.holds_tasks = false;
             rig.replies();
             assert!(rig.tell("GET n") == "$100", "{behind:.9}, is_shared: {is_shared}");
             assert!(rig.is_closed);
@@ -126,11 +126,11 @@ fn client_that_has_only_finished_sending_gets_its_writes_and_replies() {
 pub(crate) fn bulk_load_behind_a_long_script_survives_its_half_close() {
     let load = vec![format!("SET v {}", "7".repeat(100_000)); 12].join("; ");
     let mut rig = Rig::with(few_steps());
-    rig.cluster.holds_jobs = true;
+    rig.cluster.holds_tasks = true;
     rig.send(&format!("{LONG}; {load}"));
     rig.hang_up_behind_input();
     rig.pass_without_nodes(2);
     assert_eq!(rig.replies(), "");
-    rig.cluster.holds_jobs = false;
+    rig.cluster.holds_tasks = false;
     assert_eq!(rig.replies(), format!(":1{}", " +OK".repeat(12)));
 }

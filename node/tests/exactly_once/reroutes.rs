@@ -264,7 +264,7 @@ pub(crate) fn rerouted_subscriber_gets_each_message_once() {
 }
 
 #[test]
-fn unreachable_node_pops_no_job_for_a_worker_that_has_left() {
+fn unreachable_node_pops_no_job_for_a_disconnected_worker() {
     let mut rig = Rig::new();
     rig.ask("BLPOP jobs 0");
     rig.stalled = Some(rig.leader);

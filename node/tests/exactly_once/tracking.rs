@@ -4,7 +4,7 @@ pub(crate) mod caches;
 
 use config::Behaviour;
 use node::data::clients::ClientId;
-use node::data::{Effects, Job};
+use node::data::{BackgroundTask, Effects};
 use store::UserId;
 use store::commands::AuthenticatedUser;
 
@@ -36,13 +36,13 @@ fn tracker(cluster: &mut Cluster, place: usize, commands: &str) -> ClientId {
 }
 
 /// Runs a node's data side. Unlike [`Cluster::step`], it returns a long read for the caller to run.
-fn begin_long_read(cluster: &mut Cluster, place: usize) -> Option<Job> {
+fn begin_long_read(cluster: &mut Cluster, place: usize) -> Option<BackgroundTask> {
     let (now, mut effects) = (cluster.now(place), Effects::default());
     // The first iteration only detects that the read is long.
     for _ in 0..2 {
         cluster.nodes[place].turn_data(now, &mut effects);
     }
-    cluster.nodes[place].data.begin_job()
+    cluster.nodes[place].data.begin_task()
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn old_value_of_a_long_read_is_invalidated_behind_its_reply() {
         let read = begin_long_read(&mut cluster, leader).expect("the lease confirms the read");
         tell(&mut cluster, follower, "SET k new");
         assert_eq!(cluster.replies(leader, client), early);
-        cluster.nodes[leader].data.finish_job(read.run());
+        cluster.nodes[leader].data.finish_task(read.run());
         assert_eq!(cluster.replies(leader, client), "$old >2 $invalidate *1 $k");
     }
 }

@@ -16,7 +16,7 @@ use node::disk::log_writer::{Append, Appender};
 use node::disk::{first_members, lockout, skipped};
 use node::loading::{Origin, load};
 use node::log::order::{BatchName, Order, ProcessId};
-use node::snapshot::{Done, Files, Job, load_newest};
+use node::snapshot::{Done, Files, SnapshotTask, load_newest};
 use node::wire::{self, JournalRecord, PeerDisk, RECORD_VERSION};
 use paxos::{Ballot, Configuration, NodeId, Position, Record, Slot, Value};
 use store::resp::gateway::{ChunkId, SessionId};
@@ -226,7 +226,7 @@ pub(super) fn a_store() -> Store {
 pub(super) fn a_snapshot(store: &Store, below: Slot, configuration: Configuration) -> Vec<u8> {
     let disk = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(disk.clone()));
-    let done = files.work(Job::write(RestoredState {
+    let done = files.work(SnapshotTask::write(RestoredState {
         below,
         configuration,
         order: an_order(),

@@ -1,6 +1,6 @@
 //! Valid inputs for each parser, taken from the golden files of the current formats.
 
-use node::snapshot::{Done, Job};
+use node::snapshot::{Done, SnapshotTask};
 use node::wire::{self, PeerDisk, TransferMessage};
 use paxos::{Ballot, NodeId, Slot};
 
@@ -83,7 +83,7 @@ fn parts() -> Vec<u8> {
     let name = source.take_snapshot();
     let file = source.snapshot_disk.contents(&name);
     let below = source.state().0;
-    let checked = source.files.work(Job::Check { below });
+    let checked = source.files.work(SnapshotTask::Check { below });
     let Some(Done::Checked { result: Ok(id), .. }) = checked else {
         panic!("the sample is invalid")
     };

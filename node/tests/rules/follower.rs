@@ -9,14 +9,14 @@ use api::crash::Position;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Journal, Options};
 use node::consensus::Effects;
-use node::disk::log_reader::{LogReader, ReadJobs};
+use node::disk::log_reader::{LogReader, ReadWorker};
 use node::disk::log_writer::{Append, Appender};
 use node::engine::Engine;
 use node::loading::{Origin, load};
 use node::log::entry::Head;
 use node::log::order::ProcessId;
 use node::settings;
-use node::snapshot::{Files, Jobs, PartSender, Snapshots};
+use node::snapshot::{Files, PartSender, Snapshots, WorkerQueues};
 use node::status::metrics::Metrics;
 use node::wire::{PeerDisks, TransferMessage};
 use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, Slot, Value};
@@ -53,11 +53,11 @@ pub struct Follower {
     pub node: Engine,
     pub appender: Appender,
     log_reader: LogReader,
-    reads: ReadJobs,
+    reads: ReadWorker,
     /// The messages that the node has sent.
     pub sent: Vec<Message>,
     pub snapshots: Snapshots,
-    pub jobs: Jobs,
+    pub tasks: WorkerQueues,
     pub files: Files,
     pub journal_bytes: u64,
     /// What the node knows about its peers' disks.
@@ -114,7 +114,7 @@ impl Follower {
         let start = load(origin, NOW, &mut |_| ())?;
         let metrics = Arc::new(Metrics::new("0", "0"));
         let shared: Arc<dyn Disk> = Arc::new(snapshot_disk.clone());
-        let (mut snapshots, jobs) =
+        let (mut snapshots, tasks) =
             Snapshots::new(Arc::clone(&shared), EVERY_BYTES, start.snapshots, metrics);
         if !start.corrupt_files.is_empty() {
             snapshots.renew(&start.engine.replica);
@@ -126,7 +126,7 @@ impl Follower {
             node: start.engine,
             appender: Appender::new(start.journal),
             snapshots,
-            jobs,
+            tasks,
             log_reader,
             reads,
             sent: Vec::new(),
@@ -204,9 +204,9 @@ impl Follower {
     /// node must stop because a snapshot fsync failed.
     pub fn go_on(&mut self) -> Result<bool, journal::Error> {
         self.snapshots.tick(NOW, &mut self.node, &Nowhere, self.journal_bytes);
-        while let Ok(job) = self.jobs.received.try_recv() {
-            if let Some(done) = self.files.work(job) {
-                self.jobs.results.send(done).expect("the receiver exists");
+        while let Ok(task) = self.tasks.received.try_recv() {
+            if let Some(done) = self.files.work(task) {
+                self.tasks.results.send(done).expect("the receiver exists");
             }
         }
         if self.snapshots.failure.is_some() {

@@ -9,7 +9,7 @@ use faulty_disk::FaultyDisk;
 use journal::Disk;
 use node::consensus::RestoredState;
 use node::disk::stale_peers;
-use node::snapshot::{Done, Files, Job, backup};
+use node::snapshot::{Done, Files, SnapshotTask, backup};
 use node::wire::{FileId, TransferMessage};
 use paxos::{Ballot, Envelope, Message, NodeId, Now, Slot};
 
@@ -31,8 +31,9 @@ fn follower_at(below: u64) -> Follower {
 fn snapshot_of(state: RestoredState) -> Snapshot {
     let (disk, below) = (FaultyDisk::new(1), state.below);
     let mut files = Files::new(Arc::new(disk.clone()));
-    files.work(Job::write(state));
-    let Some(Done::Checked { result: Ok(file), .. }) = files.work(Job::Check { below }) else {
+    files.work(SnapshotTask::write(state));
+    let Some(Done::Checked { result: Ok(file), .. }) = files.work(SnapshotTask::Check { below })
+    else {
         panic!("the snapshot is not valid")
     };
     (file, disk.contents(&format!("snapshot-{:020}", below.0)).into())

@@ -9,7 +9,7 @@ use faulty_disk::FaultyDisk;
 use journal::{Disk, Owner};
 use node::disk::identity::{self, ClusterUuid};
 use node::disk::{DataDirError, first_members, lockout, skipped};
-use node::snapshot::{Done, Files, Job, verify_checksums};
+use node::snapshot::{Done, Files, SnapshotTask, verify_checksums};
 use node::wire::PeerDisk;
 use paxos::{NodeId, Slot};
 
@@ -40,8 +40,8 @@ pub(crate) fn snapshot_from_another_cluster_is_rejected_on_receipt_scrub_and_loa
     let (file, bytes) = file_of(b"foreign");
     let disk = FaultyDisk::new(1).owned_by(OF_OTHER_CLUSTER);
     let mut files = Files::new(Arc::new(disk.clone()));
-    files.work(Job::Receive { file, offset: 0, bytes: bytes.clone() });
-    let Some(Done::ReceiveFailed { error, .. }) = files.work(Job::Verify(file)) else {
+    files.work(SnapshotTask::Receive { file, offset: 0, bytes: bytes.clone() });
+    let Some(Done::ReceiveFailed { error, .. }) = files.work(SnapshotTask::Verify(file)) else {
         panic!("it was installed")
     };
     assert!(error.contains("belongs to cluster 0000"), "{error}");

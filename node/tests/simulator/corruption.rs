@@ -7,7 +7,7 @@ use std::sync::Arc;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Owner};
 use node::consensus::RestoredState;
-use node::snapshot::{Files, Job};
+use node::snapshot::{Files, SnapshotTask};
 use paxos::{Configuration, NodeId, Slot};
 
 use super::MS;
@@ -213,7 +213,7 @@ impl Simulation {
         let disk = FaultyDisk::new(1);
         let mut state = RestoredState { below, ..RestoredState::nothing(configuration) };
         state.store.set_version(state.configuration.store_version);
-        Files::new(Arc::new(disk.clone())).work(Job::write(state));
+        Files::new(Arc::new(disk.clone())).work(SnapshotTask::write(state));
         disk
     }
 

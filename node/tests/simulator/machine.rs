@@ -14,9 +14,9 @@ use faulty_disk::{FaultyDisk, Kept, Unsynced};
 use journal::{Disk, Journal, Options, Owner};
 use node::consensus::{self, Effects};
 use node::consensus_thread::shutdown::NodeShutdown;
-use node::data::{self, FinishedJob, clients::ClientId};
+use node::data::{self, FinishedTask, clients::ClientId};
 use node::disk::identity;
-use node::disk::log_reader::{LogReader, ReadJobs};
+use node::disk::log_reader::{LogReader, ReadWorker};
 use node::disk::log_writer::DiskFullPolicy;
 use node::disk::log_writer::{Appender, SyncState};
 use node::engine::Engine;
@@ -24,7 +24,7 @@ use node::loading::{self, Origin, Start};
 use node::log::order::ProcessId;
 use node::peers::{Remembered, WITNESS_WAIT_US};
 use node::settings;
-use node::snapshot::{Files, Job, Jobs, PartSender, Snapshots};
+use node::snapshot::{Files, PartSender, SnapshotTask, Snapshots, WorkerQueues};
 use node::status::metrics::Metrics;
 use node::wire::{self, Frame, FrameDecoder, Hello, Lane};
 use paxos::{Configuration, Message, NodeId, Now, Position, Record, Slot};
@@ -99,11 +99,11 @@ pub struct Process {
     pub state: SyncState,
     disk_full_policy: DiskFullPolicy,
     log_reader: LogReader,
-    pub reads: ReadJobs,
+    pub reads: ReadWorker,
     files: Files,
-    jobs: Jobs,
+    tasks: WorkerQueues,
     /// The next snapshot file task.
-    job: Option<Job>,
+    task: Option<SnapshotTask>,
     leaving: NodeShutdown,
     /// Whether the process was told to stop and is about to do so.
     pub is_stopping: bool,
@@ -130,7 +130,7 @@ pub struct Process {
     data_is_woken: bool,
     pub data_is_scheduled: bool,
     /// The result of a long read, which the data thread gets in its next iteration.
-    served: Option<FinishedJob>,
+    served: Option<FinishedTask>,
     /// Whether an append or fsync is in progress.
     pub writing: bool,
     /// Whether a snapshot file task is in progress.
@@ -369,7 +369,7 @@ impl Machine {
         );
         let every_bytes = self.behaviour.snapshot_every_bytes;
         let metrics = Arc::clone(&METRICS);
-        let (core, jobs) = Snapshots::new(Arc::clone(&snapshots), every_bytes, kept, metrics);
+        let (core, tasks) = Snapshots::new(Arc::clone(&snapshots), every_bytes, kept, metrics);
         let mut core = core.behind(uncovered_bytes);
         if !corrupt_files.is_empty() {
             core.renew(&node.replica);
@@ -387,14 +387,14 @@ impl Machine {
             stops_at_once: false,
             was_happy_with: None,
             next_states_us: 0,
-            job: None,
+            task: None,
             node,
             appender,
             log_reader,
             reads,
             state,
             files: Files::new(snapshots),
-            jobs,
+            tasks,
             snapshots: core,
             connections,
             decoder: FrameDecoder::new(wire::FRAME_BYTES_MAX),

@@ -99,7 +99,7 @@ fn random_key_among_many_expired_keys_is_left_to_another_thread() {
     node.now.mono_us += 200_000;
     node.ask(client, &[b"RANDOMKEY"]);
     let read = node.long_read();
-    node.engine.data.finish_job(read.run());
+    node.engine.data.finish_task(read.run());
     node.turn();
     assert_eq!(node.read(client), b"$-1\r\n");
 }

@@ -5,7 +5,7 @@ use paxos::Slot;
 
 use super::TestNode;
 use crate::data::clients::{ClientId, Stage};
-use crate::data::{self, Job};
+use crate::data::{self, BackgroundTask};
 use store::resp::Protocol;
 
 const PAIRS: usize = 50_000;
@@ -37,14 +37,14 @@ impl TestNode {
 
     /// Runs both sides until the data side hands a read to a background thread, and returns that
     /// task.
-    pub(super) fn long_read(&mut self) -> Job {
+    pub(super) fn long_read(&mut self) -> BackgroundTask {
         let mut effects = data::Effects::default();
         for _ in 0..6 {
             self.engine.consensus.turn(self.now, &mut self.effects);
             self.engine.synced(self.now, self.effects.position);
             self.engine.turn_data(self.now, &mut effects);
         }
-        self.engine.data.begin_job().expect("a read is handed to a background thread")
+        self.engine.data.begin_task().expect("a read is handed to a background thread")
     }
 }
 
@@ -70,7 +70,7 @@ fn long_read_delays_only_its_own_connection() {
         node.turn();
         assert_eq!(node.read_text(other), "+OK\r\n+OK\r\n:0\r\n");
         assert_eq!(node.read(client), b"");
-        node.engine.data.finish_job(read.run());
+        node.engine.data.finish_task(read.run());
         node.turn();
         let replies = node.read_text(client);
         assert!(replies.starts_with(reply) && replies.ends_with("\r\n:1\r\n"), "{replies:.40}");
@@ -91,17 +91,17 @@ fn script_that_its_own_pipeline_makes_endless_does_not_run_in_a_batch() {
 
 /// Without cancellation, this script would run for hours.
 #[test]
-fn loop_in_lua_ends_when_its_job_is_cancelled() {
+fn lua_loop_stops_when_its_task_is_canceled() {
     let (mut node, client) = TestNode::single_with_steps(1 << 42);
     node.ask(client, &[b"SET", b"k", b"v"]);
     node.turn();
     node.ask(client, &[b"EVAL_RO", b"while true do end", b"0"]);
-    let job = node.long_read();
-    let thread = std::thread::spawn(move || job.run());
+    let task = node.long_read();
+    let thread = std::thread::spawn(move || task.run());
     // Canceling earlier would stop the task before it enters its loop.
     std::thread::sleep(std::time::Duration::from_millis(100));
     node.engine.data.close(client);
-    node.engine.data.finish_job(thread.join().unwrap());
+    node.engine.data.finish_task(thread.join().unwrap());
 }
 
 /// A closed connection does not count against the memory limit, so its reads must not stay queued
@@ -121,7 +121,7 @@ fn reads_of_a_closed_connection_are_dropped() {
     node.ask(unconfirmed, &[b"KEYS", b"*"]);
     [first, waiting, unconfirmed].into_iter().for_each(|client| node.engine.data.close(client));
     node.turn();
-    node.engine.data.finish_job(read.run());
+    node.engine.data.finish_task(read.run());
     assert_eq!(node.engine.data.pending_count(), 0);
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use node::data::Job;
+use node::data::BackgroundTask;
 use node::data::clients::ClientId;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -213,7 +213,7 @@ fn random_write(random: &mut SmallRng) -> String {
 fn work(cluster: &mut Cluster, clients: &mut [CachingClient], random: &mut SmallRng) {
     let writers = [0, 1, 2].map(|place| cluster.client(place));
     let (fault, victim) = (random.random_range(0..3), random.random_range(0..3));
-    let mut long_reads: [Option<Job>; 3] = Default::default();
+    let mut long_reads: [Option<BackgroundTask>; 3] = Default::default();
     for step in 0..160 {
         match (step, fault, cluster.who_leads()) {
             (20, 0, Some(leader)) => {
@@ -240,7 +240,7 @@ fn work(cluster: &mut Cluster, clients: &mut [CachingClient], random: &mut Small
         }
         for (place, long_read) in long_reads.iter_mut().enumerate() {
             if let Some(read) = long_read.take_if(|_| random.random_ratio(1, 4)) {
-                cluster.nodes[place].data.finish_job(read.run());
+                cluster.nodes[place].data.finish_task(read.run());
             }
             *long_read = long_read.take().or_else(|| begin_long_read(cluster, place));
         }
@@ -248,7 +248,7 @@ fn work(cluster: &mut Cluster, clients: &mut [CachingClient], random: &mut Small
     }
     for (place, long_read) in long_reads.into_iter().enumerate() {
         if let Some(read) = long_read {
-            cluster.nodes[place].data.finish_job(read.run());
+            cluster.nodes[place].data.finish_task(read.run());
         }
     }
 }

@@ -7,7 +7,7 @@ use node::data::{self, clients::ClientId};
 use node::disk::log_writer::Append;
 use node::exchange::Event;
 use node::peers::Remembered;
-use node::snapshot::{Done, Job, verify_checksums};
+use node::snapshot::{Done, SnapshotTask, verify_checksums};
 use node::wire::{Frame, PeerDisks};
 use paxos::{Envelope, Message, NodeId, Now, Position};
 use store::commands::ConnectionState;
@@ -176,13 +176,13 @@ impl Process {
         let (mut turned, mut effects) = (DataTurned::default(), data::Effects::default());
         let (data, news) = (&mut self.node.data, &mut self.node.consensus.to_data);
         if let Some(served) = self.served.take() {
-            data.finish_job(served);
+            data.finish_task(served);
         }
         turned.has_installed =
             news.events.iter().any(|event| matches!(event, Event::Install { .. }));
         data.turn(now, news, &mut effects);
         effects.more |= dispatch::resume_deferred(data, now);
-        self.served = data.begin_job().map(data::Job::run);
+        self.served = data.begin_task().map(data::BackgroundTask::run);
         self.data_is_woken = effects.more || self.served.is_some();
         turned.is_urgent = data.to_consensus.is_urgent();
         turned.counts = std::mem::take(&mut data.counts);
@@ -304,26 +304,26 @@ impl Process {
 
     /// Returns true if a snapshot file task is pending.
     pub fn has_file_work(&mut self) -> bool {
-        if self.job.is_none() {
-            self.job = self.jobs.received.try_recv().ok();
+        if self.task.is_none() {
+            self.task = self.tasks.received.try_recv().ok();
         }
-        self.job.is_some()
+        self.task.is_some()
     }
 
     /// Returns true if the next task checks a snapshot file before it is sent.
     pub fn is_checking(&self) -> bool {
-        matches!(self.job, Some(Job::Check { .. }))
+        matches!(self.task, Some(SnapshotTask::Check { .. }))
     }
 
     /// Runs the next snapshot file task. The result must be passed to [`Process::filed`].
     pub fn file_work(&mut self) -> Option<Done> {
-        let job = self.job.take()?;
-        self.files.work(job)
+        let task = self.task.take()?;
+        self.files.work(task)
     }
 
     /// Passes the result of a file task to the snapshot logic.
     pub fn filed(&mut self, done: Done) {
-        self.jobs.results.send(done).expect("the snapshot logic holds the receiver");
+        self.tasks.results.send(done).expect("the snapshot logic holds the receiver");
     }
 
     /// Returns the error if a snapshot fsync has failed. A real node's event loop then exits the

@@ -114,7 +114,7 @@ fn paxos_is_compared_with_a_baseline_without_other_servers() {
 
 /// A wrong reply fails a measurement, so this also shows that the jobs complete.
 #[test]
-fn jobs_pass_installed_gateways_and_all_get_the_same_random_arrivals() {
+fn jobs_run_through_installed_gateways_at_the_same_arrival_rate() {
     let dir = tempfile::tempdir().unwrap();
     let baseline = format!("--baseline={}", node_binary().display());
     let more = ["--duration=300ms", "--rounds=1", &baseline, CURRENT_SERVERS];

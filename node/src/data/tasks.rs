@@ -6,14 +6,14 @@ use store::resp::{Command, Reply, ReplyWriter};
 use store::{Limit, PastDeadline};
 
 use super::Data;
-use super::background::{JobKind, Ticket};
+use super::background::{TaskKind, Ticket};
 use super::reads::{Wait, WaitingRead};
 
 type Work = Box<dyn FnOnce() -> Outcome + Send>;
 
-pub struct Job(Ticket, Work);
+pub struct BackgroundTask(Ticket, Work);
 
-pub struct FinishedJob(Ticket, Outcome);
+pub struct FinishedTask(Ticket, Outcome);
 
 enum Outcome {
     /// The read saw the slots below this one.
@@ -21,17 +21,17 @@ enum Outcome {
     DryRun(Result<u64, Limit>),
 }
 
-impl Job {
-    pub fn run(self) -> FinishedJob {
-        let Job(ticket, work) = self;
-        FinishedJob(ticket, work())
+impl BackgroundTask {
+    pub fn run(self) -> FinishedTask {
+        let BackgroundTask(ticket, work) = self;
+        FinishedTask(ticket, work())
     }
 }
 
 impl Data {
     /// Returns the next task to run. Call this right after [`Data::turn`], run the task on another
-    /// thread, then call [`Data::finish_job`].
-    pub fn begin_job(&mut self) -> Option<Job> {
+    /// thread, then call [`Data::finish_task`].
+    pub fn begin_task(&mut self) -> Option<BackgroundTask> {
         // The memory limit counts a reply only once it is complete.
         let memory = &self.clients.table.memory;
         let free_bytes = memory.bytes_max().saturating_sub(memory.bytes());
@@ -40,11 +40,11 @@ impl Data {
             && let Some(ticket) = self.background.begin(reads_max)
         {
             let work = match ticket.kind {
-                JobKind::DryRun => self.prepare_dry_run(&ticket),
-                JobKind::Read | JobKind::ReadingScript => self.prepare_read(&ticket),
+                TaskKind::DryRun => self.prepare_dry_run(&ticket),
+                TaskKind::Read | TaskKind::ReadingScript => self.prepare_read(&ticket),
             };
             match work {
-                Some(work) => return Some(Job(ticket, work)),
+                Some(work) => return Some(BackgroundTask(ticket, work)),
                 None => self.background.end(&ticket),
             }
         }
@@ -88,7 +88,7 @@ impl Data {
         }))
     }
 
-    pub fn finish_job(&mut self, FinishedJob(ticket, outcome): FinishedJob) {
+    pub fn finish_task(&mut self, FinishedTask(ticket, outcome): FinishedTask) {
         self.cancel_needless_scripts();
         self.background.end(&ticket);
         match outcome {
@@ -110,7 +110,7 @@ impl Data {
 
     fn reject_task(&mut self, ticket: &Ticket, limit: Limit) {
         self.clients.statistics.count_rejection(limit);
-        if ticket.kind == JobKind::DryRun {
+        if ticket.kind == TaskKind::DryRun {
             return self.clients.reject_postponed(ticket.id, &self.store.limit_error(limit));
         }
         let mut reads = self.reads.confirmed.remove(ticket.id.client_id);
@@ -142,7 +142,7 @@ impl Data {
                 self.clients.table.close_upstream(id.client_id);
             }
             if self.clients.table.get(id.client_id).is_none_or(|client| client.is_closing())
-                || (kind == JobKind::DryRun && !self.clients.continue_dry_run(id, store))
+                || (kind == TaskKind::DryRun && !self.clients.continue_dry_run(id, store))
             {
                 self.background.cancel(|ticket| ticket.id == id);
             }
