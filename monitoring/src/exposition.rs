@@ -90,8 +90,8 @@ impl Exposition {
     /// Renders the process metrics, and every metric in the table that has a series, in the
     /// Prometheus text format.
     pub fn text(&self) -> String {
-        let page = TextEncoder::new().encode_to_string(&self.registry.gather());
-        page.expect("every family has a name and a series")
+        let text = TextEncoder::new().encode_to_string(&self.registry.gather());
+        text.expect("every family has a name and a series")
     }
 
     pub fn counter(&self, metric: &Metric) -> IntCounter {
@@ -148,8 +148,8 @@ fn wrong_kind(metric: &Metric) -> ! {
 
 /// Returns the value of a series in `/metrics` output. `series` must be written as it appears
 /// there: `name` or `name{label="value"}`.
-pub fn metric_value(page: &str, series: &str) -> Option<f64> {
-    let mut values = page.lines().filter_map(|line| line.strip_prefix(series));
+pub fn metric_value(text: &str, series: &str) -> Option<f64> {
+    let mut values = text.lines().filter_map(|line| line.strip_prefix(series));
     let value = values.find(|value| value.starts_with(char::is_whitespace))?;
     value.split_whitespace().next()?.parse().ok()
 }
@@ -176,13 +176,13 @@ mod tests {
         for value in [0.25, 0.5, 1.0, 8.0] {
             seconds.observe(value);
         }
-        let page = exposition.text();
+        let text = exposition.text();
         let lines = "# HELP m Help.\n# TYPE m counter\nm{code=\"a\\\"b\\\\c\\nd\",op=\"read\"} 3\n";
-        assert!(page.contains(lines), "{page}");
+        assert!(text.contains(lines), "{text}");
         let lines = "# HELP s More help.\n# TYPE s histogram\n\
                      s_bucket{peer=\"n2\",le=\"0.5\"} 2\ns_bucket{peer=\"n2\",le=\"2\"} 3\n\
                      s_bucket{peer=\"n2\",le=\"+Inf\"} 4\ns_sum{peer=\"n2\"} 9.75\n\
                      s_count{peer=\"n2\"} 4\n";
-        assert!(page.contains(lines), "{page}");
+        assert!(text.contains(lines), "{text}");
     }
 }

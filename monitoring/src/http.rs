@@ -125,14 +125,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn complete_page_that_is_not_utf8_is_accepted() {
+    async fn complete_response_with_invalid_utf8_is_accepted() {
         let response =
             get_from_server(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ncaf\xe9").await;
         assert_eq!(response.unwrap(), Response { code: 200, text: "caf\u{fffd}".to_owned() });
     }
 
     #[tokio::test]
-    async fn page_that_is_cut_off_is_an_error() {
+    async fn truncated_response_is_an_error() {
         let response = get_from_server(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ncaf").await;
         assert_eq!(response.unwrap_err().kind(), ErrorKind::UnexpectedEof);
     }

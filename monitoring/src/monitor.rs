@@ -74,7 +74,7 @@ impl CommandLine {
         }
         let address = local(self.listen).to_string();
         match crate::http::get(&address, self.ready_path, Duration::from_secs(2)).await {
-            Ok(page) if page.code == 200 => State::Ready,
+            Ok(response) if response.code == 200 => State::Ready,
             _ => State::NotReady,
         }
     }
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn prometheus_follows_no_redirect_and_limits_the_page_of_a_node() {
+    fn prometheus_ignores_redirects_and_limits_scrape_size() {
         let files = render(Path::new("/srv/watch"), &SETTINGS, "demo", &[]);
         let yml = text(&files, "prometheus/prometheus.yml");
         for setting in ["follow_redirects: false", "body_size_limit: 5MB", "sample_limit: 10000"] {

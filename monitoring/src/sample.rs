@@ -82,9 +82,9 @@ impl Failure {
 
 impl Reading {
     /// Parses a `/status` response. Returns an error if it is not the status of `target`.
-    pub(crate) fn from_page(target: &Target, page: &str, via: Via) -> Result<Reading, Failure> {
+    pub(crate) fn from_json(target: &Target, json: &str, via: Via) -> Result<Reading, Failure> {
         let unexpected = |what| Failure::Unexpected(format!("{}: {what}", target.http));
-        let mut status: NodeStatus = serde_json::from_str(page).map_err(|error| {
+        let mut status: NodeStatus = serde_json::from_str(json).map_err(|error| {
             unexpected(format!("/status did not return a node status: {error}"))
         })?;
         if status.id != target.id {
@@ -103,21 +103,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn error_page_of_a_node_adds_no_command_to_a_hint() {
+    fn error_response_cannot_inject_a_command_into_a_hint() {
         assert_eq!(Failure::Loading("run `id`\n".to_owned()).to_string(), "run 'id' ");
     }
 
     #[test]
     fn another_node_and_other_software_are_told_apart() {
-        let read = |id, page: &str| {
+        let read = |id, json: &str| {
             let (node, http) = (format!("own{id}"), "h1:7381".into());
             let target = Target { id, node, http, ..Target::default() };
-            Reading::from_page(&target, page, Via::Http).map_err(|error| error.to_string())
+            Reading::from_json(&target, json, Via::Http).map_err(|error| error.to_string())
         };
-        let page = r#"{"id":1,"name":"n1","chosen_slot":"1203918"}"#;
-        assert_eq!(read(1, page).unwrap().status.chosen_slot, 1_203_918);
-        assert_eq!(read(1, page).unwrap().status.name, "own1");
-        assert_eq!(read(7, page).unwrap_err(), "h1:7381: responds as n1 (id 1), not as id 7");
+        let json = r#"{"id":1,"name":"n1","chosen_slot":"1203918"}"#;
+        assert_eq!(read(1, json).unwrap().status.chosen_slot, 1_203_918);
+        assert_eq!(read(1, json).unwrap().status.name, "own1");
+        assert_eq!(read(7, json).unwrap_err(), "h1:7381: responds as n1 (id 1), not as id 7");
         let error = read(1, "<html>").unwrap_err();
         assert!(error.starts_with("h1:7381: /status did not return a node status: "), "{error}");
     }

@@ -69,15 +69,15 @@ async fn scrape(
     let response = http::get(address, "/status", http_timeout).await;
     let by_http = response
         .map_err(|error| failure(address, &error))
-        .and_then(|response| status_page(address, response));
+        .and_then(|response| status_body(address, response));
     let outcome = match (by_http, fallback) {
-        (Ok(page), _) => Reading::from_page(&target, &page, Via::Http),
+        (Ok(body), _) => Reading::from_json(&target, &body, Via::Http),
         (Err(failure @ Failure::Loading(_)), _) | (Err(failure), None) => Err(failure),
         (Err(failure), Some(fallback)) => {
             let by_ssh = timeout_at(start + deadlines.total, fallback(target.clone())).await;
             let no_response = format!("no response within {} ms", deadlines.total.as_millis());
             match by_ssh.unwrap_or(Err(Failure::Silent(no_response))) {
-                Ok(page) => Reading::from_page(&target, &page, Via::Ssh),
+                Ok(body) => Reading::from_json(&target, &body, Via::Ssh),
                 Err(by_ssh) => Err(failure.and_by_ssh(by_ssh)),
             }
         }
@@ -100,7 +100,7 @@ fn failure(address: &str, error: &io::Error) -> Failure {
 }
 
 /// Returns the body of a `/status` response, or the reason why the node did not return its status.
-fn status_page(address: &str, response: Response) -> Result<String, Failure> {
+fn status_body(address: &str, response: Response) -> Result<String, Failure> {
     let first_line = response.text.lines().next().unwrap_or_default();
     match response.code {
         200 if response.text.len() > STATUS_BYTES_MAX => Err(Failure::Unexpected(format!(

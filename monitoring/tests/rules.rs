@@ -100,8 +100,8 @@ fn known(series: &str) -> bool {
         }
         _ => series == metric.name,
     });
-    let is_on_page = || Exposition::default().text().contains(&format!("\n{series} "));
-    is_ours || is_on_page() || named(RECORDING, "record").contains(&series)
+    let is_exported = || Exposition::default().text().contains(&format!("\n{series} "));
+    is_ours || is_exported() || named(RECORDING, "record").contains(&series)
 }
 
 #[test]

@@ -157,7 +157,7 @@ async fn a_node_that_stops_while_it_is_read_is_not_other_software() {
 }
 
 #[tokio::test]
-async fn an_endless_page_is_cut() {
+async fn oversized_response_is_rejected() {
     let endless = server(|_| {
         let body = "x".repeat(8 << 20);
         format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len())
@@ -190,7 +190,7 @@ async fn nothing_to_read_is_no_sample() {
 }
 
 #[tokio::test]
-async fn long_status_page_is_not_parsed() {
+async fn oversized_status_is_not_parsed() {
     let address = server(|_| response(200, &(status(1) + &" ".repeat(200 << 10))));
     let samples = scrape_all(&[target(1, address)], LONG_DEADLINES, None).await;
     assert!(matches!(samples[0].outcome, Err(Failure::Unexpected(_))));

@@ -94,7 +94,7 @@ impl Job<'_> {
     /// voter into the local report, so that it is not forgotten if that voter fails.
     async fn await_turn(&mut self) -> Result<()> {
         loop {
-            if let Some(own) = self.read_own_page().await {
+            if let Some(own) = self.fetch_local_status().await {
                 let others = reports_of_others(&own).await;
                 let now_ms = clock::now().wall_ms;
                 let known = others.iter().chain([&self.report]).flat_map(|it| it.newest_at(now_ms));
@@ -114,10 +114,10 @@ impl Job<'_> {
         }
     }
 
-    async fn read_own_page(&self) -> Option<NodeStatus> {
-        let page =
+    async fn fetch_local_status(&self) -> Option<NodeStatus> {
+        let request =
             monitoring::http::get_local(self.config.listen.http, "/status", RESPONSE_TIMEOUT);
-        serde_json::from_str(&page.await.ok()?.text).ok()
+        serde_json::from_str(&request.await.ok()?.text).ok()
     }
 
     /// Sends one backup and saves the outcome. The start time is saved first, so that an attempt

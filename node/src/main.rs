@@ -133,7 +133,7 @@ const EXIT_SETTINGS: u8 = 78;
 
 /// Timeout for the reply to an admin request.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
-const PAGE_WITHIN: Duration = Duration::from_secs(5);
+const HTTP_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
     run(Cli::parse()).unwrap_or_else(|error| {
@@ -289,7 +289,7 @@ fn get(config: &NodeConfig, page: &str) -> Result<monitoring::http::Response> {
     // If the node listens on 0.0.0.0 or [::], Linux connects to the loopback address.
     let address = config.listen.http;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let response = runtime.block_on(monitoring::http::get_local(address, page, PAGE_WITHIN));
+    let response = runtime.block_on(monitoring::http::get_local(address, page, HTTP_TIMEOUT));
     let doing = || format!("cannot get {page} from {address}: check that the node is running");
     response.with_context(doing)
 }

@@ -27,8 +27,8 @@ fn write_at(site: &Site, ids: &[u32]) {
 fn wait_for_heartbeats(site: &Site, from: u32, to: u32) {
     let labels = format!(r#"direction="in",peer="n{from}",type="heartbeat""#);
     let count = || {
-        let page = String::from_utf8(site.ask(to, &["get", "/metrics"]).stdout).unwrap();
-        metric_value(&page, &format!("paxos_peer_messages_total{{{labels}}}"))
+        let metrics = String::from_utf8(site.ask(to, &["get", "/metrics"]).stdout).unwrap();
+        metric_value(&metrics, &format!("paxos_peer_messages_total{{{labels}}}"))
     };
     // The metrics are only refreshed periodically, so the first increase may count older
     // heartbeats.

@@ -14,11 +14,11 @@ mod follower_reads;
 mod format_command;
 mod formats;
 mod fuzz_input;
+mod http_endpoints;
 mod installing;
 mod lockout;
 #[cfg(debug_assertions)]
 mod next_release;
-mod pages;
 mod peers;
 mod processes;
 mod redis_equivalence;

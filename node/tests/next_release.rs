@@ -30,9 +30,9 @@ fn raise(site: &Site, wanted: &str) {
 
 /// Returns the store version in effect, as reported by the node's `/status` endpoint.
 fn in_effect(site: &Site, id: u32) -> Option<u64> {
-    let page = site.ask(id, &["get", "/status"]).stdout;
-    let page: serde_json::Value = serde_json::from_slice(&page).ok()?;
-    page["configuration"]["store_version"].as_u64()
+    let status = site.ask(id, &["get", "/status"]).stdout;
+    let status: serde_json::Value = serde_json::from_slice(&status).ok()?;
+    status["configuration"]["store_version"].as_u64()
 }
 
 #[test]

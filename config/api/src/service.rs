@@ -198,7 +198,7 @@ impl Status {
     }
 
     /// Parses and sanitizes the `/status` response of a host, which may be compromised.
-    pub fn parse(page: &str) -> Option<Status> {
-        parse_harmless(page).ok()
+    pub fn parse(json: &str) -> Option<Status> {
+        parse_harmless(json).ok()
     }
 }

@@ -14,7 +14,7 @@ use rand::{Rng, SeedableRng};
 use tokio::net::TcpStream;
 
 const STREAMS_PER_CONNECTION: usize = 16;
-const PAGE_WITHIN: Duration = Duration::from_secs(10);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the workload against etcd. A pipeline of depth n is run as n unpipelined clients. Blocks
 /// the calling thread, which must not belong to an async runtime.
@@ -37,9 +37,9 @@ pub fn measure(address: &str, workload: Workload, length: Length) -> Result<Meas
 /// not respond.
 pub async fn leader(members: &[String]) -> Result<usize> {
     for (index, member) in members.iter().enumerate() {
-        let page = monitoring::http::get(member, "/metrics", PAGE_WITHIN).await;
-        let page = page.map_err(|error| format!("{member}: {error}"))?;
-        if page.text.contains("\netcd_server_is_leader 1\n") {
+        let metrics = monitoring::http::get(member, "/metrics", METRICS_TIMEOUT).await;
+        let metrics = metrics.map_err(|error| format!("{member}: {error}"))?;
+        if metrics.text.contains("\netcd_server_is_leader 1\n") {
             return Ok(index);
         }
     }

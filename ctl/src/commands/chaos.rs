@@ -127,8 +127,8 @@ pub async fn run(
     let mixed_clients = Clients::start(&Handle::current(), &routes, seed);
     let clients = clients + mixed_clients.count();
     let actors = Actors::start(&Handle::current(), &routes, seed);
-    let status_pages = cluster.nodes.iter().map(|node| node.listen.http).collect();
-    let watch = Watch::start(status_pages, stats.clone(), show);
+    let status_addresses = cluster.nodes.iter().map(|node| node.listen.http).collect();
+    let watch = Watch::start(status_addresses, stats.clone(), show);
     let mut run = Run {
         context,
         cluster,

@@ -561,7 +561,7 @@ fn through_ssh(logins: Arc<Logins>) -> Fallback {
     Arc::new(move |target: Target| {
         let logins = logins.clone();
         Box::pin(async move {
-            let read = cluster_state::page_through_ssh(&logins.member(target.id).await?).await;
+            let read = cluster_state::status_over_ssh(&logins.member(target.id).await?).await;
             if matches!(read, Err(Failure::Silent(_))) {
                 logins.members.lock().await.remove(&target.id);
             }

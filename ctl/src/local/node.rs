@@ -17,7 +17,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::child_process::{self, ChildProcess};
 use super::{Spec, cannot, run_node_binary};
 
-const PAGE_WITHIN: Duration = Duration::from_millis(500);
+const HTTP_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub struct LocalNode {
@@ -177,16 +177,16 @@ impl LocalNode {
 }
 
 pub async fn status(http: SocketAddr) -> Option<NodeStatus> {
-    serde_json::from_str(&page(http, "/status").await?).ok()
+    serde_json::from_str(&fetch(http, "/status").await?).ok()
 }
 
 /// Reads an unlabeled metric from a node's `/metrics` endpoint.
 pub async fn metric(http: SocketAddr, name: &str) -> Option<f64> {
-    metric_value(&page(http, "/metrics").await?, name)
+    metric_value(&fetch(http, "/metrics").await?, name)
 }
 
-async fn page(http: SocketAddr, path: &str) -> Option<String> {
-    let response = http::get(&http.to_string(), path, PAGE_WITHIN).await.ok()?;
+async fn fetch(http: SocketAddr, path: &str) -> Option<String> {
+    let response = http::get(&http.to_string(), path, HTTP_TIMEOUT).await.ok()?;
     (response.code == 200).then_some(response.text)
 }
 

@@ -11,7 +11,7 @@ use crate::protocol::{Connection, Target};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of resolved addresses to try per host name.
 const ADDRESSES_MAX: usize = 2;
-const PAGE_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// With HTTP/1.0, the server closes the connection after the response.
 const REQUEST: &[u8] = b"GET /status HTTP/1.0\r\n\r\n";
 /// The state of a listening socket in `/proc/net/tcp`.
@@ -54,7 +54,7 @@ fn connect_to(address: SocketAddr, target: &Target) -> Connection {
     }
     match stream {
         Some(stream) if target.reads_status => {
-            Connection::Accepted { took_us, response: read_page(stream) }
+            Connection::Accepted { took_us, response: read_status(stream) }
         }
         Some(_) => Connection::Accepted { took_us, response: String::new() },
         None => Connection::Refused { took_us },
@@ -63,17 +63,17 @@ fn connect_to(address: SocketAddr, target: &Target) -> Connection {
 
 /// Requests `/status` and returns whatever arrives before the timeout. Even a partial response
 /// shows which server is listening.
-fn read_page(mut stream: TcpStream) -> String {
+fn read_status(mut stream: TcpStream) -> String {
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
-    let (mut page, mut length) = (vec![0; PAGE_BYTES_MAX], 0);
+    let (mut response, mut length) = (vec![0; RESPONSE_BYTES_MAX], 0);
     let _ = stream.write_all(REQUEST);
     // A zero timeout is an error, which ends the loop at the deadline.
     while stream.set_read_timeout(Some(deadline.saturating_duration_since(Instant::now()))).is_ok()
-        && let Ok(count @ 1..) = stream.read(&mut page[length..])
+        && let Ok(count @ 1..) = stream.read(&mut response[length..])
     {
         length += count;
     }
-    String::from_utf8_lossy(&page[..length]).into_owned()
+    String::from_utf8_lossy(&response[..length]).into_owned()
 }
 
 /// Returns the address and inode of every listening TCP socket on this host.

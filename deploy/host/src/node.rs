@@ -14,14 +14,14 @@ use crate::files::{Dir, is_same_file};
 use crate::layout;
 use crate::poll::Poll;
 use crate::process;
-use crate::protocol::{Downloaded, Failure, Output, PIECE_BYTES, Page};
+use crate::protocol::{Downloaded, Failure, Output, PIECE_BYTES, StatusResponse};
 use crate::site::{Privileges, Site};
 use crate::state::State;
 
 pub(crate) const ASK_EVERY: Duration = Duration::from_millis(5);
 /// How long a process may take to appear after it is started, or to disappear after it exits.
 pub(crate) const ABSENT_MAX: Duration = Duration::from_secs(2);
-const PAGE_WITHIN: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
 /// Sends a piece of a file to `paxosctl`. The second argument is the total file length, or 0.
@@ -102,14 +102,14 @@ pub(crate) fn demand(site: &Site, arguments: &[&str], within: Duration) -> Resul
 }
 
 /// Fetches `/status` from the running node.
-pub(crate) fn status(site: &Site, running: Option<&Running>) -> Result<Page> {
-    let Some(Running { pid, .. }) = running else { return Ok(Page::Stopped) };
+pub(crate) fn status(site: &Site, running: Option<&Running>) -> Result<StatusResponse> {
+    let Some(Running { pid, .. }) = running else { return Ok(StatusResponse::Stopped) };
     let mut command = command(site, running)?;
     command.args(["get", "/status"]).env(config::ASKED_PID_VARIABLE, pid.to_string());
-    Ok(match site.as_node(|| process::run(&mut command, "", PAGE_WITHIN)) {
-        Ok(Output { status: 0, stdout, .. }) => Page::Text(stdout),
-        Ok(Output { stdout, .. }) if !stdout.trim().is_empty() => Page::Loading(stdout),
-        _ => Page::Silent,
+    Ok(match site.as_node(|| process::run(&mut command, "", STATUS_TIMEOUT)) {
+        Ok(Output { status: 0, stdout, .. }) => StatusResponse::Text(stdout),
+        Ok(Output { stdout, .. }) if !stdout.trim().is_empty() => StatusResponse::Loading(stdout),
+        _ => StatusResponse::Silent,
     })
 }
 

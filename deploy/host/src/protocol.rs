@@ -80,7 +80,7 @@ macro_rules! requests {
 
 requests! {
     ReadSurvey -> Survey, needs_lock: false;
-    ReadStatus -> Page, needs_lock: false;
+    ReadStatus -> StatusResponse, needs_lock: false;
     ReadFile -> Option<String>, needs_lock: false;
     ReadAudit -> (), needs_lock: false;
     ReadLogs -> (), needs_lock: false;

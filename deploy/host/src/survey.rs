@@ -11,7 +11,7 @@ use crate::data::{self, Readable};
 use crate::failure::Result;
 use crate::files::{is_missing, is_same_file, system_text};
 use crate::protocol::{
-    BackupDigests, Boot, Data, Deployment, Machine, Output, Page, Process, ReadSurvey,
+    BackupDigests, Boot, Data, Deployment, Machine, Output, Process, ReadSurvey, StatusResponse,
     SupervisorState, Survey,
 };
 use crate::site::Site;
@@ -92,8 +92,8 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         survey.enrolled = members.lines().filter_map(id_in_line).collect();
     }
     survey.process = running.and_then(|node| process(site, node, &survey.releases));
-    if let Page::Text(page) = node::status(site, running)? {
-        survey.status = Some(page);
+    if let StatusResponse::Text(json) = node::status(site, running)? {
+        survey.status = Some(json);
     }
     if survey.process.is_none() {
         survey.inventory = deploy.read(layout::INVENTORY)?;

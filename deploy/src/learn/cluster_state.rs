@@ -1,5 +1,5 @@
 //! The state of the cluster, as reported by its nodes. All status queries that go through a host
-//! use [`read_page`], and all cluster changes use [`judge`] to decide whether a node is "caught
+//! use [`query_status`], and all cluster changes use [`judge`] to decide whether a node is "caught
 //! up".
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use api::format::harmless_text;
 use api::status::{self, Configuration, NodeStatus};
 use monitoring::sample::Failure;
-use paxos_host::protocol::{Page, ReadStatus};
+use paxos_host::protocol::{ReadStatus, StatusResponse};
 
 use crate::error::{Error, Kind, LoginFailure, Result};
 use crate::poll::Poll;
@@ -72,29 +72,33 @@ pub async fn read_some(fleet: &Fleet, which: impl Fn(&hosts::Host) -> bool) -> C
     ClusterState { hosts, unasked }
 }
 
-async fn read_page(member: &Member) -> Result<Page> {
+async fn query_status(member: &Member) -> Result<StatusResponse> {
     member.ask("read the node's status", ReadStatus).await
 }
 
 /// Queries a host for its node's status. An invalid status is treated as no response.
 pub(crate) async fn read_one(member: Member) -> Result<NodeReport> {
-    Ok(match read_page(&member).await? {
-        Page::Stopped => NodeReport::Stopped,
-        Page::Silent | Page::Loading(_) => NodeReport::Silent,
-        Page::Text(page) => {
-            serde_json::from_str(&page).map_or(NodeReport::Silent, NodeReport::Running)
+    Ok(match query_status(&member).await? {
+        StatusResponse::Stopped => NodeReport::Stopped,
+        StatusResponse::Silent | StatusResponse::Loading(_) => NodeReport::Silent,
+        StatusResponse::Text(json) => {
+            serde_json::from_str(&json).map_or(NodeReport::Silent, NodeReport::Running)
         }
     })
 }
 
 /// Fetches `/status` over ssh. `paxosctl status` uses this if the HTTP port is not reachable from
 /// this machine.
-pub async fn page_through_ssh(member: &Member) -> Result<String, Failure> {
-    match read_page(member).await.map_err(|error| Failure::Silent(reason(&error)))? {
-        Page::Text(page) => Ok(page),
-        Page::Stopped => Err(Failure::Stopped("no node is running on this host".to_owned())),
-        Page::Loading(output) => Err(Failure::Loading(harmless_text(output.trim()))),
-        Page::Silent => Err(Failure::Frozen("the node is running but not responding".to_owned())),
+pub async fn status_over_ssh(member: &Member) -> Result<String, Failure> {
+    match query_status(member).await.map_err(|error| Failure::Silent(reason(&error)))? {
+        StatusResponse::Text(json) => Ok(json),
+        StatusResponse::Stopped => {
+            Err(Failure::Stopped("no node is running on this host".to_owned()))
+        }
+        StatusResponse::Loading(output) => Err(Failure::Loading(harmless_text(output.trim()))),
+        StatusResponse::Silent => {
+            Err(Failure::Frozen("the node is running but not responding".to_owned()))
+        }
     }
 }
 

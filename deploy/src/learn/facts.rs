@@ -278,10 +278,10 @@ pub async fn read(member: &Member) -> Result<Facts> {
     };
     let mut survey = member.ask(doing, request).await?;
     // Gateways and monitors report their status in a different format than nodes.
-    let service_page = survey.status.take_if(|_| !member.host.is_node());
+    let service_json = survey.status.take_if(|_| !member.host.is_node());
     let facts = validate(survey)
         .map_err(|cause| member.session.error(Kind::Remote, doing).because(cause))?;
-    Ok(Facts { service_status: service_page.as_deref().and_then(service::Status::parse), ..facts })
+    Ok(Facts { service_status: service_json.as_deref().and_then(service::Status::parse), ..facts })
 }
 
 /// Returns the facts, and one error for each host that could not be reached or read.

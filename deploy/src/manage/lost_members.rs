@@ -266,10 +266,11 @@ fn judge<'a>(
         let mut found_down_count = 0;
         for reports in by_machine.into_values() {
             let accepted = reports.iter().find(|report| report.response.is_some());
-            let page = reports.iter().find(|report| report.address == member.http);
-            let page =
-                page.and_then(|page| Some((*page, previous.recognise(page.response.as_ref()?))));
-            match (page, accepted) {
+            let http_response = reports.iter().find(|report| report.address == member.http);
+            let http_response = http_response.and_then(|http_response| {
+                Some((*http_response, previous.recognise(http_response.response.as_ref()?)))
+            });
+            match (http_response, accepted) {
                 (Some((report, Listener::Member)), _) => {
                     return Err((&member.name, report, Listener::Member));
                 }
@@ -329,7 +330,7 @@ mod tests {
     }
 
     /// Returns the raw HTTP response of a node with this status.
-    fn page(status: &NodeStatus) -> String {
+    fn http_response(status: &NodeStatus) -> String {
         let status = serde_json::to_string(status).unwrap();
         format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\n\r\n{status}")
     }
@@ -370,7 +371,7 @@ mod tests {
         let stopped = &["n2".to_owned()];
         assert!(judge(&reports, stopped).unwrap().is_empty());
         // The operator says that n2 is stopped, but it is running.
-        reports.push(report("n5", "b:1", Some(&page(&status("c0", 2)))));
+        reports.push(report("n5", "b:1", Some(&http_response(&status("c0", 2)))));
         assert_eq!(judge(&reports, stopped).unwrap_err(), ("n2".to_owned(), Listener::Member));
     }
 
@@ -379,16 +380,16 @@ mod tests {
     #[test]
     fn other_processes_are_not_mistaken_for_members() {
         let recognised = |response: &str| previous().recognise(response);
-        assert_eq!(recognised(&page(&status("c0", 1))), Listener::Member);
-        assert_eq!(recognised(&page(&status("d1", 1))), Listener::Other);
+        assert_eq!(recognised(&http_response(&status("c0", 1))), Listener::Member);
+        assert_eq!(recognised(&http_response(&status("d1", 1))), Listener::Other);
         // This node runs on a host in the inventory, so it is not the lost member.
-        assert_eq!(recognised(&page(&status("c0", 5))), Listener::Other);
+        assert_eq!(recognised(&http_response(&status("c0", 5))), Listener::Other);
         for other in ["SSH-2.0-OpenSSH_9.6", "-ERR unknown command", "HTTP/1.1 404 Not Found"] {
             assert_eq!(recognised(other), Listener::Other, "{other}");
         }
         assert_eq!(recognised("HTTP/1.0 200 OK\r\n\r\n<html>"), Listener::Other);
         assert_eq!(recognised("HTTP/1.0 200 OK\r\ncontent-ty"), Listener::Unknown);
-        let half = &page(&status("c0", 1))[..90];
+        let half = &http_response(&status("c0", 1))[..90];
         for unknown in ["", "HTTP/1", "HTTP/1.1 403 Forbidden", "HTTP/1.1 503 no status yet", half]
         {
             assert_eq!(recognised(unknown), Listener::Unknown, "{unknown}");
@@ -400,22 +401,22 @@ mod tests {
         let member = Member { id: 4, name, role: MemberRole::Voter, peer, client, http };
         let configuration = Configuration { members: vec![member], ..Configuration::default() };
         let other_uuid = NodeStatus { configuration, ..status("d1", 1) };
-        assert_eq!(recognised(&page(&other_uuid)), Listener::Member);
+        assert_eq!(recognised(&http_response(&other_uuid)), Listener::Member);
     }
 
     #[test]
     fn cluster_of_a_backup_is_recognised_by_its_uuid() {
         let previous = PreviousCluster { in_backup: Some("b7".to_owned()), ..Default::default() };
-        assert_eq!(previous.recognise(&page(&status("b7", 1))), Listener::Member);
-        assert_eq!(previous.recognise(&page(&status("d1", 1))), Listener::Other);
+        assert_eq!(previous.recognise(&http_response(&status("b7", 1))), Listener::Member);
+        assert_eq!(previous.recognise(&http_response(&status("d1", 1))), Listener::Other);
     }
 
     #[tokio::test]
     async fn open_and_closed_ports_are_told_apart() {
         let open = TcpListener::bind("127.0.0.1:0").unwrap();
         let (open_at, closed) = (open.local_addr().unwrap().to_string(), "127.0.0.1:1".to_owned());
-        let page = format!("HTTP/1.1 404 Not Found {}", "long ".repeat(1_000));
-        let response = page.clone();
+        let http_response = format!("HTTP/1.1 404 Not Found {}", "long ".repeat(1_000));
+        let response = http_response.clone();
         std::thread::spawn(move || {
             for stream in open.incoming() {
                 let mut stream = stream.unwrap();
@@ -432,7 +433,7 @@ mod tests {
         });
         let reports = to_reports("n1", &targets, &connect_from_here(targets.to_vec()).await);
         let responses = Vec::from_iter(reports.into_iter().map(|report| report.response));
-        assert_eq!(responses, [Some(page), None]);
+        assert_eq!(responses, [Some(http_response), None]);
         assert_eq!(to_reports("n1", &targets, &[Connection::Blocked]), []);
     }
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use api::service::Status;
 use hosts::{Host, Inventory};
 use monitoring::http;
-use paxos_host::protocol::{Page, ReadStatus};
+use paxos_host::protocol::{ReadStatus, StatusResponse};
 
 use crate::error::{Error, Result};
 use crate::reach::fleet::{self, Fleet, Member};
 use crate::reach::ssh::Destination;
 
-const PAGE_WITHIN: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub enum Report {
@@ -29,10 +29,10 @@ pub async fn connect(inventory: &Inventory, host: &Host) -> Result<Fleet> {
 
 pub async fn read_through_ssh(member: &Member) -> Result<Report> {
     Ok(match member.ask("read the status", ReadStatus).await? {
-        Page::Stopped => Report::Stopped,
-        Page::Silent | Page::Loading(_) => Report::Silent,
-        Page::Text(page) => {
-            Status::parse(&page).map(Box::new).map_or(Report::Silent, Report::Running)
+        StatusResponse::Stopped => Report::Stopped,
+        StatusResponse::Silent | StatusResponse::Loading(_) => Report::Silent,
+        StatusResponse::Text(response) => {
+            Status::parse(&response).map(Box::new).map_or(Report::Silent, Report::Running)
         }
     })
 }
@@ -45,8 +45,8 @@ pub async fn read_directly(inventory: &Inventory, host: &Host) -> Option<Report>
         return None;
     }
     let address = hosts::endpoint(&host.address, host.http_port);
-    let page = http::get(&address, "/status", PAGE_WITHIN);
-    let status = Status::parse(&page.await.ok()?.text)?;
+    let response = http::get(&address, "/status", STATUS_TIMEOUT);
+    let status = Status::parse(&response.await.ok()?.text)?;
     let is_own = status.cluster == inventory.cluster.name && status.name == host.name;
     is_own.then(|| Report::Running(Box::new(status)))
 }

@@ -153,7 +153,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_first_request_on_a_connection_gets_a_response() {
-        for (first, page) in [
+        for (first, expected_body) in [
             (
                 "GET /a?b=c HTTP/1.1\r\nHost: N1\r\nOrigin: http://N2:80\r\n\r\n",
                 "</a b=c n1,n2:80>",
@@ -165,8 +165,11 @@ mod tests {
         ] {
             let text = responses(&format!("{first}GET /second HTTP/1.1\r\n\r\n")).await;
             let (_, body) = text.split_once("\r\n\r\n").unwrap();
-            assert_eq!(body, if first.starts_with("HEAD") { "" } else { page }, "{text}");
-            assert!(text.contains(&format!("\r\ncontent-length: {}\r\n", page.len())), "{text}");
+            assert_eq!(body, if first.starts_with("HEAD") { "" } else { expected_body }, "{text}");
+            assert!(
+                text.contains(&format!("\r\ncontent-length: {}\r\n", expected_body.len())),
+                "{text}"
+            );
             assert!(text.contains("\r\nconnection: close\r\n"), "{text}");
         }
     }

@@ -5,6 +5,7 @@
 //! because such a function would be compiled as part of `ctl`, which is built without optimization.
 
 mod connection;
+mod endpoints;
 mod event_loop;
 mod listener;
 mod metrics;
@@ -13,14 +14,13 @@ mod names;
 mod new_upstreams;
 mod options;
 mod os;
-mod pages;
 mod report;
 mod running;
 
+pub use endpoints::Endpoints;
 pub use listener::listen_at_path;
 pub use metrics::Health;
 pub use misconfiguration::Misconfiguration;
 pub use options::{Options, Update};
 pub use os::listen;
-pub use pages::Pages;
 pub use running::{Running, StartError, start, start_at};

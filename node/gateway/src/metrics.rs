@@ -103,7 +103,7 @@ impl Metrics {
         self.latest.lock().expect("no holder of this lock panics").clone()
     }
 
-    pub(crate) fn page(&self) -> String {
+    pub(crate) fn render(&self) -> String {
         self.exposition.text()
     }
 }

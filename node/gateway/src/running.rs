@@ -11,13 +11,13 @@ use std::thread::{self, JoinHandle};
 
 use monitoring::http::server::HttpResponse;
 
+use crate::endpoints::{self, Endpoints};
 use crate::event_loop::{EventLoop, Order};
 use crate::listener::Listener;
 use crate::metrics::{Health, Metrics};
 use crate::misconfiguration::Misconfiguration;
 use crate::options::{Options, Update};
 use crate::os;
-use crate::pages::{self, Pages};
 use crate::report::Report;
 
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +39,7 @@ pub struct Running {
     must_stop: Arc<AtomicBool>,
     orders: Sender<Order>,
     thread: Option<JoinHandle<Result<(), Vec<Misconfiguration>>>>,
-    _pages: Option<Pages>,
+    _endpoints: Option<Endpoints>,
 }
 
 /// Opens the ports, raises the open file limit, and starts the gateway. Clients can connect
@@ -67,12 +67,13 @@ pub fn start_at(
         listeners.push(Listener::at_path(path).map_err(|it| StartError::Socket(path.clone(), it))?);
     }
     let metrics = Arc::new(Metrics::new(options.memory_bytes_max));
-    let mut pages = None;
+    let mut endpoints = None;
     if let Some(http) = options.http {
         let metrics = Arc::clone(&metrics);
-        let served = os::listen(http)
-            .and_then(|port| Pages::serve(port, move |path| pages::respond(path, &metrics)));
-        pages = Some(served.map_err(|error| StartError::Http(http, error))?);
+        let served = os::listen(http).and_then(|port| {
+            Endpoints::serve(port, move |path| endpoints::respond(path, &metrics))
+        });
+        endpoints = Some(served.map_err(|error| StartError::Http(http, error))?);
     }
     if !address.ip().to_canonical().is_loopback() {
         tracing::warn!(
@@ -88,7 +89,7 @@ pub fn start_at(
     let thread = thread::Builder::new()
         .name("gateway".to_owned())
         .spawn(move || event_loop.run(&signal, &ordered))?;
-    Ok(Running { address, metrics, must_stop, orders, thread: Some(thread), _pages: pages })
+    Ok(Running { address, metrics, must_stop, orders, thread: Some(thread), _endpoints: endpoints })
 }
 
 impl Running {
@@ -104,7 +105,7 @@ impl Running {
 
     /// Returns the body of the `/metrics` endpoint.
     pub fn metrics(&self) -> String {
-        self.metrics.page()
+        self.metrics.render()
     }
 
     pub fn health(&self) -> Health {
@@ -113,9 +114,9 @@ impl Running {
 
     /// Returns the handler for the gateway's HTTP endpoints, for a caller that serves them
     /// alongside its own.
-    pub fn pages(&self) -> impl Fn(&str) -> HttpResponse + use<> {
+    pub fn endpoints(&self) -> impl Fn(&str) -> HttpResponse + use<> {
         let metrics = Arc::clone(&self.metrics);
-        move |path| pages::respond(path, &metrics)
+        move |path| endpoints::respond(path, &metrics)
     }
 
     pub fn update(&self, update: Update) {

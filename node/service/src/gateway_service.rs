@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use api::service::{Access, GatewaySettings, Settings, Sibling, SiblingState, Status};
-use gateway::{Options, Pages, Running, StartError, Update};
+use gateway::{Endpoints, Options, Running, StartError, Update};
 use monitoring::http::server::HttpResponse;
 use tokio::sync::watch;
 
@@ -131,9 +131,9 @@ impl GatewayService {
         }
         let (offer, offered) =
             watch::channel(Offer { status: Status::default(), ports: Some(ports) });
-        let pages = running.pages();
+        let endpoints = running.endpoints();
         // A gateway must be able to start on a full disk.
-        if let Err(error) = dir.serve(offered, move || pages("/metrics").body).await {
+        if let Err(error) = dir.serve(offered, move || endpoints("/metrics").body).await {
             tracing::warn!(
                 "cannot create a socket in data_dir: {error}; the next upgrade will require a \
                  restart"
@@ -161,8 +161,8 @@ impl GatewayService {
             }
             self.siblings.insert(pid, report);
         }
-        let pages = self.siblings.values().map(|report| report.metrics.as_str());
-        self.totals.send_modify(|totals| totals.set_gauges(pages));
+        let endpoints = self.siblings.values().map(|report| report.metrics.as_str());
+        self.totals.send_modify(|totals| totals.set_gauges(endpoints));
     }
 
     /// Starts accepting clients as soon as this process can serve them, or no other process accepts
@@ -195,10 +195,10 @@ impl GatewayService {
 impl Service for GatewayService {
     const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-    fn pages(&self) -> Box<dyn Fn(&str) -> HttpResponse + Send + Sync> {
-        let (pages, totals) = (self.running.pages(), self.totals.subscribe());
+    fn endpoints(&self) -> Box<dyn Fn(&str) -> HttpResponse + Send + Sync> {
+        let (endpoints, totals) = (self.running.endpoints(), self.totals.subscribe());
         Box::new(move |path| {
-            let mut response = pages(path);
+            let mut response = endpoints(path);
             if path == "/metrics" {
                 response.body = totals.borrow().add_to(&response.body);
             }
@@ -232,16 +232,16 @@ impl Service for GatewayService {
 
     fn update_endpoints(
         &self,
-        pages: &mut Option<Pages>,
+        endpoints: &mut Option<Endpoints>,
         _: SocketAddr,
-        serve: impl Fn(TcpListener) -> io::Result<Pages>,
+        serve: impl Fn(TcpListener) -> io::Result<Endpoints>,
     ) -> Result<()> {
         match &self.offer.borrow().ports {
-            Some(ports) if pages.is_none() && self.predecessor.is_none() => {
-                *pages = Some(serve(ports.http.try_clone()?)?);
+            Some(ports) if endpoints.is_none() && self.predecessor.is_none() => {
+                *endpoints = Some(serve(ports.http.try_clone()?)?);
             }
             Some(_) => {}
-            None => *pages = None,
+            None => *endpoints = None,
         }
         Ok(())
     }

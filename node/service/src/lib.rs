@@ -144,9 +144,9 @@ impl Runner {
 
     async fn read_status(&self) -> Result<Status> {
         let Settings { cluster, name, http, .. } = &self.settings;
-        let page =
+        let response =
             http::get(&monitor::local(*http).to_string(), "/status", RESPONSE_TIMEOUT).await?;
-        match Status::parse(&page.text) {
+        match Status::parse(&response.text) {
             Some(status) if status.cluster == *cluster && status.name == *name => Ok(status),
             _ => bail!("another process is listening on {http}"),
         }

@@ -180,7 +180,7 @@ impl MonitorService {
 impl Service for MonitorService {
     const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-    fn pages(&self) -> Box<dyn Fn(&str) -> HttpResponse + Send + Sync> {
+    fn endpoints(&self) -> Box<dyn Fn(&str) -> HttpResponse + Send + Sync> {
         let metrics = self.metrics.clone();
         Box::new(move |path| match path {
             "/metrics" => HttpResponse::plain(200, metrics.text()),
@@ -231,8 +231,9 @@ impl Service for MonitorService {
 
 /// Fetches `path` from one of the monitor's components. Returns `None` unless the status is 200.
 async fn read_local(listen: SocketAddr, path: &str) -> Option<String> {
-    let page = http::get(&monitor::local(listen).to_string(), path, RESPONSE_TIMEOUT).await.ok()?;
-    (page.code == 200).then_some(page.text)
+    let response =
+        http::get(&monitor::local(listen).to_string(), path, RESPONSE_TIMEOUT).await.ok()?;
+    (response.code == 200).then_some(response.text)
 }
 
 async fn is_host_reachable(address: &str) -> bool {

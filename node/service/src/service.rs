@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::service::{Access, Settings, Status};
-use gateway::Pages;
+use gateway::Endpoints;
 use monitoring::http::server::HttpResponse;
 use monitoring::logging::LogLimiter;
 use tokio::signal::unix::{SignalKind, signal};
@@ -19,7 +19,7 @@ pub(crate) trait Service {
     const LOOK_EVERY: Duration;
 
     /// Returns the handler for all endpoints other than `/status`.
-    fn pages(&self) -> Box<dyn Fn(&str) -> HttpResponse + Send + Sync>;
+    fn endpoints(&self) -> Box<dyn Fn(&str) -> HttpResponse + Send + Sync>;
     fn follow(&mut self, access: &Access) -> Result<()>;
     /// Returns the status fields that are specific to this kind of service, or `None` if the
     /// service has stopped.
@@ -28,15 +28,15 @@ pub(crate) trait Service {
 
     // Only a gateway can have several processes, so only it overrides the following methods.
 
-    /// Starts or stops the HTTP server in `pages` as this process gains or loses the port.
+    /// Starts or stops the HTTP server in `endpoints` as this process gains or loses the port.
     fn update_endpoints(
         &self,
-        pages: &mut Option<Pages>,
+        endpoints: &mut Option<Endpoints>,
         address: SocketAddr,
-        serve: impl Fn(TcpListener) -> std::io::Result<Pages>,
+        serve: impl Fn(TcpListener) -> std::io::Result<Endpoints>,
     ) -> Result<()> {
-        if pages.is_none() {
-            *pages = Some(serve(listen_for_http(address)?)?);
+        if endpoints.is_none() {
+            *endpoints = Some(serve(listen_for_http(address)?)?);
         }
         Ok(())
     }
@@ -70,16 +70,16 @@ pub(crate) async fn run<S: Service>(
     let mut terminate = signal(SignalKind::terminate())?;
     let mut drain = signal(SignalKind::user_defined1())?;
     let (publish, published) = watch::channel(None);
-    let other_pages = Arc::new(service.pages());
-    let page = move |path: &str| match (path, published.borrow().clone()) {
+    let other_endpoints = Arc::new(service.endpoints());
+    let handler = move |path: &str| match (path, published.borrow().clone()) {
         ("/status", Some(body)) => {
             HttpResponse { status: 200, content_type: "application/json", body }
         }
-        _ => other_pages(path),
+        _ => other_endpoints(path),
     };
-    let serve = |port| Pages::serve(port, page.clone());
-    let mut pages = None;
-    service.update_endpoints(&mut pages, settings.http, serve)?;
+    let serve = |port| Endpoints::serve(port, handler.clone());
+    let mut endpoints = None;
+    service.update_endpoints(&mut endpoints, settings.http, serve)?;
     let limiter = LogLimiter::default();
     while let Some(status) = service.look(&access).await {
         let status = Status {
@@ -92,7 +92,7 @@ pub(crate) async fn run<S: Service>(
         };
         publish.send_replace(Some(serde_json::to_string(&status)?));
         service.publish(status);
-        service.update_endpoints(&mut pages, settings.http, serve)?;
+        service.update_endpoints(&mut endpoints, settings.http, serve)?;
         tokio::select! {
             _ = terminate.recv() => break,
             _ = drain.recv() => service.drain(),
@@ -104,7 +104,7 @@ pub(crate) async fn run<S: Service>(
             });
         }
     }
-    drop(pages);
+    drop(endpoints);
     service.stop().await
 }
 

@@ -149,9 +149,9 @@ mod tests {
             tracker.observe_leader(now, leader.map(ballot), &metrics);
         }
         assert_eq!(metrics.counter_f64(&table::LEADERLESS_SECONDS).get(), 5.0, "0–3 and 11–13");
-        let page = metrics.text();
-        assert!(page.contains("paxos_election_duration_seconds_sum 2\n"), "{page}");
-        assert!(page.contains("paxos_election_duration_seconds_count 2\n"), "{page}");
+        let text = metrics.text();
+        assert!(text.contains("paxos_election_duration_seconds_sum 2\n"), "{text}");
+        assert!(text.contains("paxos_election_duration_seconds_count 2\n"), "{text}");
     }
 
     const MS: u64 = 1_000;

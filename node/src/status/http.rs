@@ -70,7 +70,7 @@ pub fn start(
     listener.set_nonblocking(true)?;
     socket2::SockRef::from(&listener).listen(sockets::BACKLOG.cast_signed())?;
     let local_address = listener.local_addr()?;
-    let pages = Arc::new(Pages::new(latest_status, listen.ip(), own_names, scrape_from));
+    let pages = Arc::new(Endpoints::new(latest_status, listen.ip(), own_names, scrape_from));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let serve = async move {
         let listener = TcpListener::from_std(listener).expect("the listener is non-blocking");
@@ -80,7 +80,7 @@ pub fn start(
     Ok(local_address)
 }
 
-struct Pages {
+struct Endpoints {
     latest_status: Arc<LatestStatus>,
     /// `paxos-node get` connects from this address, so it is allowed even before the members are
     /// known.
@@ -95,7 +95,7 @@ struct Pages {
     newest_overview: Arc<tokio::sync::Mutex<Option<(Instant, String)>>>,
 }
 
-async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages>) {
+async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Endpoints>) {
     tokio::spawn(follow_members(Arc::clone(&pages)));
     tokio::spawn(Arc::clone(&pages).remember_last_hour());
     let (mut readers, mut unauthenticated) = (Places::default(), Places::default());
@@ -128,7 +128,7 @@ fn sender(from: IpAddr) -> IpAddr {
     if from.to_canonical().is_loopback() { Ipv4Addr::LOCALHOST.into() } else { from }
 }
 
-impl Pages {
+impl Endpoints {
     fn new(
         latest_status: Arc<LatestStatus>,
         own_address: IpAddr,
@@ -136,7 +136,7 @@ impl Pages {
         scrape_from: ScrapeFrom,
     ) -> Self {
         let (members, history, graphs, newest_overview) = Default::default();
-        Pages {
+        Endpoints {
             latest_status,
             own_address,
             own_names,
@@ -207,7 +207,10 @@ impl Pages {
                 Err(reason) => HttpResponse::plain(503, reason + "\n"),
                 Ok(body) => HttpResponse { status: 200, content_type: "application/json", body },
             },
-            _ => HttpResponse::plain(404, format!("not found; available endpoints:\n{PAGES}")),
+            _ => HttpResponse::plain(
+                404,
+                format!("not found; available endpoints:\n{ENDPOINT_LIST}"),
+            ),
         }
     }
 
@@ -261,7 +264,7 @@ impl Pages {
     }
 }
 
-const PAGES: &str = "/         cluster status page\n\
+const ENDPOINT_LIST: &str = "/         cluster status page\n\
                      /runbook  what to do when an alert fires\n\
                      /metrics  Prometheus text format\n\
                      /cluster  cluster status as JSON\n\
@@ -271,7 +274,7 @@ const PAGES: &str = "/         cluster status page\n\
                      /readyz   200 while this node serves clients\n";
 
 /// Resolves the addresses of new members within a second, and refreshes all of them every minute.
-async fn follow_members(pages: Arc<Pages>) {
+async fn follow_members(pages: Arc<Endpoints>) {
     let mut known = BTreeSet::new();
     let mut looked_up = Instant::now();
     loop {
@@ -323,12 +326,12 @@ mod tests {
     const OUTSIDER: &str = "198.51.100.9";
     const OWN_ADDRESS: &str = "192.0.2.1";
 
-    fn pages(networks: &[&str]) -> Arc<Pages> {
+    fn pages(networks: &[&str]) -> Arc<Endpoints> {
         let latest_status = Arc::new(LatestStatus::new(Arc::new(Metrics::new("1.2.3", "abc"))));
         let scrape_from = ScrapeFrom::default();
         scrape_from.set(&Vec::from_iter(networks.iter().map(ToString::to_string))).unwrap();
         let own_address = OWN_ADDRESS.parse().unwrap();
-        Arc::new(Pages::new(latest_status, own_address, vec!["n1.example".into()], scrape_from))
+        Arc::new(Endpoints::new(latest_status, own_address, vec!["n1.example".into()], scrape_from))
     }
 
     fn block_on<T>(work: impl Future<Output = T>) -> T {
@@ -352,7 +355,7 @@ mod tests {
     }
 
     /// Sends a request and returns the response's status code and body.
-    fn ask(pages: &Arc<Pages>, from: &str, method: &str, path: &str) -> (u16, String) {
+    fn ask(pages: &Arc<Endpoints>, from: &str, method: &str, path: &str) -> (u16, String) {
         let respond = block_on(pages.respond(from.parse().unwrap(), request(method, path, &[])));
         (respond.status, respond.body)
     }
@@ -367,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_addresses_may_read_only_the_health_pages() {
+    fn unknown_addresses_may_read_only_public_endpoints() {
         let pages = pages(&["203.0.113.0/24"]);
         pages.latest_status.store(ready());
         for (path, code) in [
@@ -424,7 +427,7 @@ mod tests {
     /// DNS rebinding: a website points its own name at the node and requests an endpoint from an
     /// operator's browser.
     #[test]
-    fn pages_with_data_are_hidden_from_foreign_web_sites() {
+    fn data_endpoints_reject_unknown_host_names() {
         let pages = pages(&[]);
         let ask_as = |hosts: &[&str], path: &str| {
             let request = request("GET", path, hosts);

@@ -37,13 +37,13 @@ fn loading_node_refuses_connections_and_its_health_checks_say_why() {
     until("the node to start loading", || admin().contains("this node is loading for "));
 
     assert_eq!(TcpStream::connect(address).unwrap_err().kind(), ErrorKind::ConnectionRefused);
-    let page = |page: &str| {
-        let output = site.ask(1, &["get", page]);
+    let endpoint = |endpoint: &str| {
+        let output = site.ask(1, &["get", endpoint]);
         (output.status.success(), String::from_utf8(output.stdout).unwrap())
     };
-    let (is_healthy, healthz) = page("/healthz");
+    let (is_healthy, healthz) = endpoint("/healthz");
     assert!(is_healthy && healthz.starts_with("ok: loading for "), "{healthz}");
-    let (is_ready, readyz) = page("/readyz");
+    let (is_ready, readyz) = endpoint("/readyz");
     assert!(!is_ready && readyz.starts_with("not ready: loading for "), "{readyz}");
 
     fs::write(&pipe, "0\nversion 2\n").unwrap();

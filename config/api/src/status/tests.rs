@@ -106,26 +106,26 @@ fn the_low48_of_a_hash_are_its_last_twelve_digits() {
 
 #[test]
 fn texts_of_a_node_add_no_line_and_no_command_to_a_hint() {
-    let page = r#"{"version":"1\nhint: x","refused":[{"name":"n2","why":"run \u0060id`"}]}"#;
-    let status: NodeStatus = serde_json::from_str(page).unwrap();
+    let json = r#"{"version":"1\nhint: x","refused":[{"name":"n2","why":"run \u0060id`"}]}"#;
+    let status: NodeStatus = serde_json::from_str(json).unwrap();
     assert_eq!((&*status.version, &*status.rejected[0].why), ("1 hint: x", "run 'id'"));
 }
 
 /// Messages repeat some strings for each list item, so the two lengths would multiply.
 #[test]
 fn texts_and_lists_of_a_node_have_a_limit() {
-    let page = serde_json::json!({ "name": "é".repeat(9_000), "chaos": vec![""; 9_000] });
-    let status: NodeStatus = serde_json::from_value(page).unwrap();
+    let json = serde_json::json!({ "name": "é".repeat(9_000), "chaos": vec![""; 9_000] });
+    let status: NodeStatus = serde_json::from_value(json).unwrap();
     assert_eq!((status.name.chars().count(), status.chaos.len()), (1_000, 1_000));
 }
 
 #[test]
-fn an_older_or_newer_page_is_still_read() {
-    let page = r#"{"schema_version":1,"name":"n1","chosen_slot":7,"a_field_of_tomorrow":true}"#;
-    let status: NodeStatus = serde_json::from_str(page).unwrap();
+fn status_from_an_older_or_newer_release_is_parsed() {
+    let json = r#"{"schema_version":1,"name":"n1","chosen_slot":7,"a_field_of_tomorrow":true}"#;
+    let status: NodeStatus = serde_json::from_str(json).unwrap();
     assert_eq!((status.name.as_str(), status.chosen_slot), ("n1", 7));
-    let page = r#"{"backup":{"failure":{"kind":"of_tomorrow","reason":"why"}}}"#;
-    let status: NodeStatus = serde_json::from_str(page).unwrap();
+    let json = r#"{"backup":{"failure":{"kind":"of_tomorrow","reason":"why"}}}"#;
+    let status: NodeStatus = serde_json::from_str(json).unwrap();
     assert_eq!(status.backup.unwrap().failure.unwrap().reason, "why");
 }
 

@@ -199,12 +199,13 @@ fn fingerprints(lab: &Lab) -> Vec<String> {
 /// Runs the first client commands from the operations guide: the `redis-cli` line, then the Python
 /// snippet.
 fn as_in_guide(site: &Site, password: &str) {
-    let page = fs::read_to_string(checkout().join("deploy/operations/start-a-cluster.md")).unwrap();
-    let page = page.replace("PASSWORD", password);
-    let page = page.replace("10.0.0.11", &site.address("n1"));
-    let page = page.replace("10.0.0.12", &site.address("n2"));
-    let set = page.lines().find(|line| line.starts_with("redis-cli ")).expect("a redis-cli line");
-    let (_, get) = page.split_once("```python\n").expect("a Python snippet");
+    let guide =
+        fs::read_to_string(checkout().join("deploy/operations/start-a-cluster.md")).unwrap();
+    let guide = guide.replace("PASSWORD", password);
+    let guide = guide.replace("10.0.0.11", &site.address("n1"));
+    let guide = guide.replace("10.0.0.12", &site.address("n2"));
+    let set = guide.lines().find(|line| line.starts_with("redis-cli ")).expect("a redis-cli line");
+    let (_, get) = guide.split_once("```python\n").expect("a Python snippet");
     let (get, _) = get.split_once("```").expect("a closing fence");
 
     let (Some(python), true) = (python(), has_redis_cli()) else { return };

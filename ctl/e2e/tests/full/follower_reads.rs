@@ -23,8 +23,8 @@ const ROUNDS: i64 = 200;
 /// followers after a leader change.
 fn followers_have_served_reads(cluster: &TestCluster, name: &str) {
     let reads = |node: &LocalNode| {
-        let page = ask_node(node, ["get", "/metrics"]).unwrap();
-        metric_value(&page, "paxos_reads_total{path=\"follower\"}").expect("one series per path")
+        let metrics = ask_node(node, ["get", "/metrics"]).unwrap();
+        metric_value(&metrics, "paxos_reads_total{path=\"follower\"}").expect("one series per path")
     };
     let count: f64 = cluster.nodes.iter().map(reads).sum();
     show(&format!("{name}: {count} of {ROUNDS} reads served by followers"));

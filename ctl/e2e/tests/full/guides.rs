@@ -299,7 +299,7 @@ fn design_names_existing_files() {
 
 /// The Paxos README for students links each function, type and scenario name to its file.
 #[test]
-fn page_for_students_names_existing_code_and_scenarios() {
+fn paxos_readme_names_existing_code_and_scenarios() {
     let directory = checkout().join("node/paxos");
     let prose = Guide::read(directory.join("README.md")).prose();
     let mut seen = 0;

@@ -112,8 +112,8 @@ mod manual {
         cluster.node(ARM).start().unwrap();
         cluster.wait_until_caught_up(SOON).await.unwrap();
         for node in &cluster.nodes {
-            let page = http::get(&node.listen.http.to_string(), "/metrics", SOON).await.unwrap();
-            assert_eq!(page.text.contains("arch=\"aarch64\""), node.id == ARM, "{}", node.name);
+            let metrics = http::get(&node.listen.http.to_string(), "/metrics", SOON).await.unwrap();
+            assert_eq!(metrics.text.contains("arch=\"aarch64\""), node.id == ARM, "{}", node.name);
         }
 
         for (leader, follower) in [(X86, ARM), (ARM, X86)] {

@@ -152,8 +152,8 @@ fn lines_until(voice: &mut impl BufRead, word: &str) -> String {
 }
 
 /// Runs the Python example from the README.
-pub(crate) fn connect_as_in_readme(page: &str, gateway_port: u16) {
-    let (_, script) = page.split_once("```python\n").expect("a Python example");
+pub(crate) fn connect_as_in_readme(readme: &str, gateway_port: u16) {
+    let (_, script) = readme.split_once("```python\n").expect("a Python example");
     let (script, _) = script.split_once("```").expect("a closing fence");
     let script = script.replace("7500", &gateway_port.to_string());
     let Some(python) = python() else { return };
@@ -166,7 +166,7 @@ pub(crate) fn connect_as_in_readme(page: &str, gateway_port: u16) {
 /// Ctrl-C, with a summary.
 #[test]
 fn run_survives_its_leader_as_readme_says() {
-    let page = std::fs::read_to_string(checkout().join("README.md")).unwrap();
+    let readme = std::fs::read_to_string(checkout().join("README.md")).unwrap();
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join(".run");
     let port = free_base_port();
@@ -174,7 +174,7 @@ fn run_survives_its_leader_as_readme_says() {
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
     let mut stderr = BufReader::new(child.stderr.take().unwrap());
     let mut out: String = (0..3).map(|_| lines_until(&mut stdout, "leader n")).collect();
-    connect_as_in_readme(&page, port + 3);
+    connect_as_in_readme(&readme, port + 3);
     let terminal = other_terminal::Terminal { directory: directory.path(), port };
     let mut talk = lines_until(&mut stderr, "pkill");
     terminal.uses_the_cluster(&talk);

@@ -114,7 +114,7 @@ async fn lag_of_a_dead_follower_equals_the_slots_since_its_death_or_is_unknown()
     let http = if new_leader == leader { of_leader } else { of_other };
     assert_eq!(metric(http, "paxos_is_leader").await, Some(1.0));
     assert_eq!(metric(http, &lag).await, None, "the entire log must not be reported as its lag");
-    let page = monitoring::http::get(&http.to_string(), "/cluster", SOON).await.unwrap();
-    let graph = &serde_json::from_str::<Value>(&page.text).unwrap()["graphs"][2];
+    let response = monitoring::http::get(&http.to_string(), "/cluster", SOON).await.unwrap();
+    let graph = &serde_json::from_str::<Value>(&response.text).unwrap()["graphs"][2];
     assert!(graph["text"] == "unknown" && graph["values"][0].is_null(), "{graph}");
 }

@@ -26,7 +26,7 @@ pub struct Args {
     file: Option<PathBuf>,
 }
 
-const PAGE_WITHIN: Duration = Duration::from_secs(3);
+const HTTP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Collects the files from the selected hosts and writes them to a new tar archive.
 pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
@@ -40,7 +40,7 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     let hosts_without_ssh = hosts.iter().filter(|host| fleet.member(host.id).is_none());
     let routes = Routes::find(&inventory, Port::Http).await;
     for host in hosts_without_ssh {
-        items.extend(pages(host, &routes).await);
+        items.extend(fetch_endpoints(host, &routes).await);
     }
     let mut problems: Vec<String> =
         fleet.unasked.iter().map(|error| context.ui.describe(error)).collect();
@@ -69,10 +69,10 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
 }
 
 /// Fetches a node's status and metrics over HTTP. Used for hosts that are unreachable by ssh.
-async fn pages(host: &Host, routes: &Routes) -> Vec<Item> {
+async fn fetch_endpoints(host: &Host, routes: &Routes) -> Vec<Item> {
     let mut items = Vec::new();
-    for (name, page) in [("status.json", "/status"), ("metrics.txt", "/metrics")] {
-        let response = monitoring::http::get(&routes.to(host), page, PAGE_WITHIN).await;
+    for (name, endpoint) in [("status.json", "/status"), ("metrics.txt", "/metrics")] {
+        let response = monitoring::http::get(&routes.to(host), endpoint, HTTP_TIMEOUT).await;
         let (text, problem) = match response {
             Ok(response) if response.code == 200 => (response.text, None),
             Ok(response) => {

@@ -31,11 +31,11 @@ enum Access {
 /// Probes the status pages of `hosts`, and prints how to open the most accessible one.
 pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
     let routes = Routes::find(inventory, Port::Http).await;
-    let try_page = async |host: &Host| {
+    let probe = async |host: &Host| {
         let address = routes.to(host);
         (access(&address).await, format!("http://{address}/"))
     };
-    let tried = in_parallel(hosts.to_vec(), hosts.len(), try_page).await;
+    let tried = in_parallel(hosts.to_vec(), hosts.len(), probe).await;
     let best = tried.iter().zip(hosts).min_by_key(|((access, _), _)| access);
     let Some(((access, page), host)) = best else { return };
     if *access == Access::Allowed {

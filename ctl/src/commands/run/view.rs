@@ -92,11 +92,11 @@ impl Places {
             ports.collect::<Vec<_>>().join(", ")
         };
         let clients = ports(|listen| listen.client.port());
-        let pages = ports(|listen| listen.http.port());
+        let http_ports = ports(|listen| listen.http.port());
         let mut lines = vec![
             self.headline(),
             format!("nodes: ports {clients}"),
-            format!("status pages: http://127.0.0.1, ports {pages}"),
+            format!("status pages: http://127.0.0.1, ports {http_ports}"),
             format!("data and logs: {}", self.dir),
             format!("in another terminal: {}", self.commands()),
         ];

@@ -343,7 +343,7 @@ pub enum Cause {
 
 /// The result of querying a node's HTTP endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Page {
+pub enum StatusResponse {
     Stopped,
     /// The node is running but not responding.
     Silent,

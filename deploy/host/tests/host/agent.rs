@@ -5,8 +5,8 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use paxos_host::protocol::{
-    Boot, Format, KeepStopped, Page, ReadStatus, ReadSurvey, RunProbe, Select, SetUp, Setup, Stop,
-    Wipe,
+    Boot, Format, KeepStopped, ReadStatus, ReadSurvey, RunProbe, Select, SetUp, Setup,
+    StatusResponse, Stop, Wipe,
 };
 use rustix::process::Signal;
 
@@ -221,5 +221,5 @@ fn node_is_still_asked_after_its_release_is_lost() {
     let host = Host::plain();
     let (mut serve, _) = host.up();
     host.sh("rm -r disk/deploy/releases && printf serves > disk/data/status");
-    assert_eq!(serve.ask(ReadStatus), Page::Text("serves\n".to_owned()));
+    assert_eq!(serve.ask(ReadStatus), StatusResponse::Text("serves\n".to_owned()));
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use paxos_host::protocol::{Holder, Machine, Page, ReadStatus, Reboot, TakeLock};
+use paxos_host::protocol::{Holder, Machine, ReadStatus, Reboot, StatusResponse, TakeLock};
 
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
@@ -146,7 +146,7 @@ async fn log_in(host: &Rebooted<'_>, absence: &Absence<'_>) -> Result<LoginOutco
 /// Waits until the booted host has started its node, which may happen after sshd starts.
 async fn await_node(run: &Run<'_>, member: &Member, began: Instant) -> Result<()> {
     let poll = Poll::until(began + run.boots_within, LOOK_EVERY);
-    while member.ask("read the node's status", ReadStatus).await? == Page::Stopped {
+    while member.ask("read the node's status", ReadStatus).await? == StatusResponse::Stopped {
         run.fail_if_stopped("wait until the host has started its node")?;
         if !poll.next_try().await {
             let doing = "the host booted but did not start its node".to_owned();

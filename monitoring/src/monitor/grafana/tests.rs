@@ -5,26 +5,26 @@ use tokio::net::{TcpListener, TcpSocket};
 use super::*;
 use crate::http::server::{self, HttpResponse, Request};
 
-const OVERVIEW_PAGE: &str = "/api/dashboards/uid/paxos-cluster";
-const DETAILS_PAGE: &str = "/api/dashboards/uid/paxos-details";
-const HEALTH_PAGE: &str = "/api/datasources/uid/paxos-prometheus/health";
+const OVERVIEW_PATH: &str = "/api/dashboards/uid/paxos-cluster";
+const DETAILS_PATH: &str = "/api/dashboards/uid/paxos-details";
+const HEALTH_PATH: &str = "/api/datasources/uid/paxos-prometheus/health";
 
 fn settings() -> ComponentSettings {
     let [prometheus, grafana] = [19_090, 13_000].map(|port| ([127, 0, 0, 1], port).into());
     ComponentSettings { prometheus, grafana, scrape_interval: Duration::from_secs(1) }
 }
 
-/// Runs the check against a server that returns this response for `page`, and responds like a
+/// Runs the check against a server that returns this response for `endpoint`, and responds like a
 /// healthy Grafana otherwise.
-async fn check_with(page: &str, code: u16, body: &str) -> Result<(), Failure> {
+async fn check_with(endpoint: &str, code: u16, body: &str) -> Result<(), Failure> {
     let dashboard =
         |text| HttpResponse::plain(200, format!(r#"{{"meta":{{}},"dashboard":{text}}}"#));
     let response = |request: Request| {
         std::future::ready(match request.path.as_str() {
-            path if path == page => HttpResponse::plain(code, body),
-            OVERVIEW_PAGE => dashboard(OVERVIEW),
-            DETAILS_PAGE => dashboard(DETAILS),
-            HEALTH_PAGE => HttpResponse::plain(200, r#"{"status":"OK"}"#),
+            path if path == endpoint => HttpResponse::plain(code, body),
+            OVERVIEW_PATH => dashboard(OVERVIEW),
+            DETAILS_PATH => dashboard(DETAILS),
+            HEALTH_PATH => HttpResponse::plain(200, r#"{"status":"OK"}"#),
             path => panic!("Grafana has no endpoint {path}"),
         })
     };
@@ -48,19 +48,19 @@ async fn check_names_the_part_that_fails() {
     let source = |response: &str| Err(Failure::DataSource(response.to_owned()));
     let long = format!(r#"{{"message":"{}"}}"#, "é".repeat(999));
     let table = [
-        (HEALTH_PAGE, 200, r#"{"status":"OK","message":"fine"}"#, Ok(())),
-        (OVERVIEW_PAGE, 404, r#"{"message":"gone"}"#, dashboard(OVERVIEW_UID, "gone (HTTP 404)")),
-        (DETAILS_PAGE, 403, r#"{"message":"denied"}"#, dashboard(DETAILS_UID, "denied (HTTP 403)")),
-        (DETAILS_PAGE, 200, "<html>", dashboard(DETAILS_UID, "unexpected response (HTTP 200)")),
-        (HEALTH_PAGE, 404, r#"{"messageId":"plugin.notRegistered"}"#, Err(Failure::NoPlugin)),
-        (HEALTH_PAGE, 404, r#"{"message":"no source"}"#, source("no source (HTTP 404)")),
-        (HEALTH_PAGE, 400, r#"{"status":"ERROR","message":"down"}"#, source("down (HTTP 400)")),
-        (HEALTH_PAGE, 200, r#"{"status":"UNKNOWN"}"#, source("unexpected response (HTTP 200)")),
-        (HEALTH_PAGE, 500, r#"{"message":"run\n`this`"}"#, source("run 'this' (HTTP 500)")),
-        (HEALTH_PAGE, 500, &long, source(&format!("{} (HTTP 500)", "é".repeat(200)))),
+        (HEALTH_PATH, 200, r#"{"status":"OK","message":"fine"}"#, Ok(())),
+        (OVERVIEW_PATH, 404, r#"{"message":"gone"}"#, dashboard(OVERVIEW_UID, "gone (HTTP 404)")),
+        (DETAILS_PATH, 403, r#"{"message":"denied"}"#, dashboard(DETAILS_UID, "denied (HTTP 403)")),
+        (DETAILS_PATH, 200, "<html>", dashboard(DETAILS_UID, "unexpected response (HTTP 200)")),
+        (HEALTH_PATH, 404, r#"{"messageId":"plugin.notRegistered"}"#, Err(Failure::NoPlugin)),
+        (HEALTH_PATH, 404, r#"{"message":"no source"}"#, source("no source (HTTP 404)")),
+        (HEALTH_PATH, 400, r#"{"status":"ERROR","message":"down"}"#, source("down (HTTP 400)")),
+        (HEALTH_PATH, 200, r#"{"status":"UNKNOWN"}"#, source("unexpected response (HTTP 200)")),
+        (HEALTH_PATH, 500, r#"{"message":"run\n`this`"}"#, source("run 'this' (HTTP 500)")),
+        (HEALTH_PATH, 500, &long, source(&format!("{} (HTTP 500)", "é".repeat(200)))),
     ];
-    for (page, code, body, expected) in table {
-        assert_eq!(check_with(page, code, body).await, expected, "{page}: {code} {body}");
+    for (endpoint, code, body, expected) in table {
+        assert_eq!(check_with(endpoint, code, body).await, expected, "{endpoint}: {code} {body}");
     }
 }
 

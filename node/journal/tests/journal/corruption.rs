@@ -244,11 +244,11 @@ fn missing_and_renamed_segments_are_rejected() {
 #[test]
 fn newer_format_is_rejected_and_nothing_is_changed() {
     let Sample { disk, active, .. } = sample();
-    let mut page = disk.contents(active)[..60].to_vec();
-    page[8] = 9;
-    let crc = crc32fast::hash(&page[..56]);
-    page[56..60].copy_from_slice(&crc.to_le_bytes());
-    disk.overwrite(active, 0, &page);
+    let mut header = disk.contents(active)[..60].to_vec();
+    header[8] = 9;
+    let crc = crc32fast::hash(&header[..56]);
+    header[56..60].copy_from_slice(&crc.to_le_bytes());
+    disk.overwrite(active, 0, &header);
     let before = everything(&disk);
     let message = open_error(&disk, "format 9").to_string();
     assert!(
@@ -264,11 +264,11 @@ fn newer_format_is_rejected_and_nothing_is_changed() {
 fn impossible_oldest_segment_in_a_header_deletes_nothing() {
     for first in [0_u64, 1_000, u64::MAX] {
         let Sample { disk, active, .. } = sample();
-        let mut page = disk.contents(active)[..60].to_vec();
-        page[48..56].copy_from_slice(&first.to_le_bytes());
-        let crc = crc32fast::hash(&page[..56]);
-        page[56..60].copy_from_slice(&crc.to_le_bytes());
-        disk.overwrite(active, 0, &page);
+        let mut header = disk.contents(active)[..60].to_vec();
+        header[48..56].copy_from_slice(&first.to_le_bytes());
+        let crc = crc32fast::hash(&header[..56]);
+        header[56..60].copy_from_slice(&crc.to_le_bytes());
+        disk.overwrite(active, 0, &header);
         let before = everything(&disk);
         let message = open_error(&disk, "the header needs only later segments").to_string();
         assert!(message.contains(&format!("lists {first} as the oldest segment")), "{message}");

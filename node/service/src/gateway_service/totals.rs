@@ -26,20 +26,20 @@ impl Totals {
     }
 
     /// Sums the client gauges from the `/metrics` outputs of all siblings.
-    pub(super) fn set_gauges<'a>(&mut self, pages: impl Iterator<Item = &'a str>) {
-        let samples = Vec::from_iter(pages.flat_map(str::lines).filter_map(sample));
+    pub(super) fn set_gauges<'a>(&mut self, outputs: impl Iterator<Item = &'a str>) {
+        let samples = Vec::from_iter(outputs.flat_map(str::lines).filter_map(sample));
         for name in [CLIENTS.name, REROUTING_CLIENTS.name] {
             let matching = samples.iter().filter(|(series, _)| *series == name);
             self.0.insert(name.to_owned(), matching.map(|(_, value)| value).sum());
         }
     }
 
-    pub(super) fn add_to(&self, own_page: &str) -> String {
+    pub(super) fn add_to(&self, own_metrics: &str) -> String {
         let total = |line| {
             let (series, own) = sample(line)?;
             Some(format!("{series} {}\n", own + self.0.get(series)?))
         };
-        own_page.lines().map(|line| total(line).unwrap_or_else(|| format!("{line}\n"))).collect()
+        own_metrics.lines().map(|line| total(line).unwrap_or_else(|| format!("{line}\n"))).collect()
     }
 }
 
@@ -55,18 +55,18 @@ mod tests {
 
     #[test]
     fn draining_process_adds_only_new_events_and_they_persist_after_it_exits() {
-        let page = |clients: u32, closed: u32| {
+        let metrics = |clients: u32, closed: u32| {
             format!(
                 "paxos_gateway_serving_nodes 3\npaxos_gateway_clients {clients}\n\
                  paxos_gateway_closed_clients_total{{reason=\"memory\"}} {closed}\n"
             )
         };
         let mut totals = Totals::default();
-        totals.add_increases("", &page(9, 50));
-        totals.add_increases(&page(9, 50), &page(7, 52));
-        totals.set_gauges([page(7, 52).as_str()].into_iter());
-        assert_eq!(totals.add_to(&page(1, 1)), page(8, 3));
+        totals.add_increases("", &metrics(9, 50));
+        totals.add_increases(&metrics(9, 50), &metrics(7, 52));
+        totals.set_gauges([metrics(7, 52).as_str()].into_iter());
+        assert_eq!(totals.add_to(&metrics(1, 1)), metrics(8, 3));
         totals.set_gauges(std::iter::empty());
-        assert_eq!(totals.add_to(&page(1, 1)), page(1, 3));
+        assert_eq!(totals.add_to(&metrics(1, 1)), metrics(1, 3));
     }
 }

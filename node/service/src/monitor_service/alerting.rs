@@ -100,18 +100,18 @@ impl Alerting {
     pub(super) async fn look(&mut self, access: &Access, runs_alertmanager: bool) -> AlertStatus {
         let mut status = AlertStatus::default();
         if runs_alertmanager
-            && let Some(page) = read_local(self.settings.alertmanager, "/metrics").await
+            && let Some(metrics) = read_local(self.settings.alertmanager, "/metrics").await
         {
-            self.to_receivers.update(deliveries::of_alertmanager(&page));
-            if deliveries::has_integrations(&page) {
+            self.to_receivers.update(deliveries::of_alertmanager(&metrics));
+            if deliveries::has_integrations(&metrics) {
                 status.receivers = match &self.settings.alertmanager_config {
                     Some(path) => vec![format!("the receivers in {}", path.display())],
                     None => access.receivers.integrations().into_iter().map(Into::into).collect(),
                 };
             }
         }
-        if let Some(page) = read_local(self.settings.components.prometheus, "/metrics").await {
-            self.to_alertmanagers.update(deliveries::of_prometheus(&page));
+        if let Some(metrics) = read_local(self.settings.components.prometheus, "/metrics").await {
+            self.to_alertmanagers.update(deliveries::of_prometheus(&metrics));
         }
         status.failing.extend(self.to_receivers.failing().iter().cloned());
         for other in &access.alertmanagers {

@@ -12,33 +12,37 @@ pub(super) struct Attempts {
 pub(super) type Counters = BTreeMap<String, Attempts>;
 
 /// Parses Alertmanager's `/metrics` output, which aggregates all receivers of the same kind.
-pub(super) fn of_alertmanager(page: &str) -> Counters {
+pub(super) fn of_alertmanager(metrics: &str) -> Counters {
     let all = "alertmanager_notification_requests_total";
-    counters(page, all, "alertmanager_notification_requests_failed_total")
+    counters(metrics, all, "alertmanager_notification_requests_failed_total")
 }
 
 /// Parses Prometheus' `/metrics` output. Its receivers are the URLs of the Alertmanagers.
-pub(super) fn of_prometheus(page: &str) -> Counters {
-    counters(page, "prometheus_notifications_sent_total", "prometheus_notifications_errors_total")
+pub(super) fn of_prometheus(metrics: &str) -> Counters {
+    counters(
+        metrics,
+        "prometheus_notifications_sent_total",
+        "prometheus_notifications_errors_total",
+    )
 }
 
 /// Returns false if Alertmanager is configured only with receivers that discard their alerts.
-pub(super) fn has_integrations(page: &str) -> bool {
-    series(page, "alertmanager_integrations").any(|(_, count)| count > 0)
+pub(super) fn has_integrations(metrics: &str) -> bool {
+    series(metrics, "alertmanager_integrations").any(|(_, count)| count > 0)
 }
 
-fn counters(page: &str, all: &str, failed: &str) -> Counters {
-    let failed = BTreeMap::from_iter(series(page, failed));
+fn counters(metrics: &str, all: &str, failed: &str) -> Counters {
+    let failed = BTreeMap::from_iter(series(metrics, failed));
     let of_receiver = |(name, count): (&str, u64)| {
         let failed = failed.get(name).copied().unwrap_or(0);
         (name.to_owned(), Attempts { succeeded: count.saturating_sub(failed), failed })
     };
-    series(page, all).map(of_receiver).collect()
+    series(metrics, all).map(of_receiver).collect()
 }
 
 /// Returns the first label and the value of each series of a metric.
-fn series<'a>(page: &'a str, metric: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
-    page.lines().filter_map(move |line| {
+fn series<'a>(metrics: &'a str, metric: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
+    metrics.lines().filter_map(move |line| {
         let rest = line.strip_prefix(metric).filter(|rest| rest.starts_with(['{', ' ']))?;
         let (labels, value) = rest.rsplit_once(' ')?;
         Some((labels.split('"').nth(1).unwrap_or_default(), value.parse::<f64>().ok()? as u64))

@@ -36,8 +36,8 @@ pub(super) async fn read(settings: &ComponentSettings) -> Option<Samples> {
 /// Returns the values of `label` in the result.
 async fn query(settings: &ComponentSettings, query: &str, label: &str) -> Option<BTreeSet<String>> {
     let encoded = String::from_iter(query.bytes().map(|byte| format!("%{byte:02X}")));
-    let page = read_local(settings.prometheus, &format!("/api/v1/query?query={encoded}")).await?;
-    let response: Value = serde_json::from_str(&page).ok()?;
+    let body = read_local(settings.prometheus, &format!("/api/v1/query?query={encoded}")).await?;
+    let response: Value = serde_json::from_str(&body).ok()?;
     let series = response["data"]["result"].as_array()?.iter();
     Some(series.filter_map(|it| it["metric"][label].as_str().map(str::to_owned)).collect())
 }

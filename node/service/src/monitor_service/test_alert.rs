@@ -81,11 +81,11 @@ async fn follow(
 ) -> Result<BTreeMap<String, Attempts>> {
     let read =
         async || web::get(alertmanager.url("/metrics")).await.context("cannot query Alertmanager");
-    let page = read().await?;
-    if !deliveries::has_integrations(&page) {
+    let metrics = read().await?;
+    if !deliveries::has_integrations(&metrics) {
         return Ok(BTreeMap::new());
     }
-    let before = deliveries::of_alertmanager(&page);
+    let before = deliveries::of_alertmanager(&metrics);
     own_alerts::send(alertmanager, alert, within + SETTLES_IN).await?;
     ensure_not_muted(alertmanager, alert).await?;
     let mut deadline = Instant::now() + within;

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_files_do_not_count_as_used() {
+    fn page_cache_does_not_count_as_used() {
         let stat = "cache 500\nactive_file 9\ninactive_file 9\ntotal_active_file 100\ntotal_inactive_file 200\n";
         let root = hierarchy(&[
             ("memory", "memory.limit_in_bytes", "4096\n"),

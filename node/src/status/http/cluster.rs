@@ -12,7 +12,7 @@ use monitoring::scrape::{self, Deadlines};
 use monitoring::{http, overview};
 use tokio::task::JoinSet;
 
-use super::Pages;
+use super::Endpoints;
 use crate::os::memory;
 use store::commands::split_address;
 
@@ -23,7 +23,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// hour.
 const OBSERVE_EVERY: Duration = Duration::from_millis(500);
 
-impl Pages {
+impl Endpoints {
     /// Returns this node's latest status, adding the fields that the event loop does not set.
     pub(super) fn own_status(&self) -> Result<NodeStatus, String> {
         Ok(NodeStatus {
@@ -46,13 +46,13 @@ impl Pages {
         {
             return Ok(json.clone());
         }
-        let (pages, status) = (Arc::clone(self), self.latest_status.newest()?);
+        let (endpoints, status) = (Arc::clone(self), self.latest_status.newest()?);
         // This task holds the lock even if the client disconnects. Otherwise every new request
         // would connect to all peers, and a flood of requests would exhaust the node's file
         // descriptors.
         let reading = tokio::spawn(async move {
-            let samples = pages.read(&status).await;
-            let histories = pages.histories(&samples, status.id).await;
+            let samples = endpoints.read(&status).await;
+            let histories = endpoints.histories(&samples, status.id).await;
             let overview = overview::overview(&samples, &histories, status.id);
             let json = serde_json::to_string(&overview).expect("an overview serializes to JSON");
             *newest = Some((Instant::now(), json.clone()));

@@ -57,8 +57,8 @@ impl Gateway {
         self.says("serving HTTP endpoints at ").parse().unwrap()
     }
 
-    pub(crate) async fn code_of(&self, page: &str) -> u16 {
-        monitoring::http::get(&self.http().to_string(), page, SOON).await.unwrap().code
+    pub(crate) async fn code_of(&self, path: &str) -> u16 {
+        monitoring::http::get(&self.http().to_string(), path, SOON).await.unwrap().code
     }
 
     pub(crate) async fn until_metric(&self, name: &str, is_wanted: impl Fn(f64) -> bool) {

@@ -60,7 +60,7 @@ impl Project {
     /// not responding.
     fn leaders(&self) -> BTreeMap<String, Option<u64>> {
         let ask = |id: u32| {
-            let status = page(&format!("{}.{}:7381", self.network, 10 + id));
+            let status = get_status(&format!("{}.{}:7381", self.network, 10 + id));
             let leader = status.and_then(|status| status["leader"].as_u64());
             (format!("n{id}"), leader)
         };
@@ -106,7 +106,7 @@ fn stdout_of(output: &Output) -> String {
 }
 
 /// Requests `/status` from a node, with a timeout of half a second.
-fn page(address: &str) -> Option<serde_json::Value> {
+fn get_status(address: &str) -> Option<serde_json::Value> {
     let timeout = Duration::from_millis(500);
     let address: SocketAddr = address.parse().unwrap();
     let mut stream = TcpStream::connect_timeout(&address, timeout).ok()?;

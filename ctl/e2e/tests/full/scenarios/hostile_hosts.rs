@@ -36,15 +36,15 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
     site.ctl(inventory, &["up", "--dry-run"]).expect(3).says("than 256 KiB");
 }
 
-fn status_page(site: &Site, host: &str) -> serde_json::Value {
+fn node_status(site: &Site, host: &str) -> serde_json::Value {
     let get = "/opt/paxos/paxos-host node get /status";
     serde_json::from_str(&site.lab.output(host, get).unwrap()).unwrap()
 }
 
 /// Returns a `/status` response in which `host` is the leader of a newer configuration without the
 /// member `removed_id`.
-fn forged_removal_page(site: &Site, host: &str, removed_id: u32) -> serde_json::Value {
-    let mut page = status_page(site, host);
+fn forged_removal_status(site: &Site, host: &str, removed_id: u32) -> serde_json::Value {
+    let mut page = node_status(site, host);
     page["role"] = "leader".into();
     page["ballot"]["configuration"] = 99.into();
     page["configuration"]["number"] = 99.into();
@@ -73,12 +73,12 @@ fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
     state["is_stopped"] = false.into();
     fs::write(path, state.to_string()).unwrap();
     site.lab.output(host, &format!("install -d -o paxos {POSE}")).unwrap();
-    write_page(site, host, "page", page);
+    write_status(site, host, "page", page);
     site.start_node(host);
     eventually("the impostor is running", || site.running_release(host));
 }
 
-fn write_page(site: &Site, host: &str, name: &str, page: &serde_json::Value) {
+fn write_status(site: &Site, host: &str, name: &str, page: &serde_json::Value) {
     fs::write(site.disk(host).join(&POSE[1..]).join(name), page.to_string()).unwrap();
 }
 
@@ -101,7 +101,7 @@ fn host_hides_no_warning_about_another_host() {
     });
     output.says("on n1 was modified");
 
-    let mut page = status_page(&site, "n2");
+    let mut page = node_status(&site, "n2");
     page["configuration"]["members"].as_array_mut().unwrap().remove(0);
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     // Copying the modified binary under its own digest does not make it an installed release.
@@ -132,7 +132,7 @@ fn removed_host_cannot_pose_as_the_leader() {
     let Some(site) = Site::new("removed", 3) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
-    let page = forged_removal_page(&site, "n3", 2);
+    let page = forged_removal_status(&site, "n3", 2);
     // The last step of the first removal fails, because the tombstone cannot be written on n3.
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
     site.lab.output("n3", "chmod u-w /var/lib/paxos").unwrap();
@@ -155,7 +155,7 @@ fn host_cannot_pretend_its_own_removal() {
     let Some(site) = Site::new("stays", 3) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
-    let (honest, page) = (status_page(&site, "n3"), forged_removal_page(&site, "n3", 3));
+    let (honest, page) = (node_status(&site, "n3"), forged_removal_status(&site, "n3", 3));
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
     pose_as_node(&site, "n3", &page);
     // Without n3's data, the plan has no step in which a quorum must confirm the removal.
@@ -178,8 +178,8 @@ fn host_cannot_pretend_its_own_removal() {
     let mut after = page.clone();
     after["configuration"]["removed"] = vec![99].into();
     page["configuration"]["members"].as_array_mut().unwrap().push(learner);
-    write_page(&site, "n3", "page", &page);
-    write_page(&site, "n3", "after", &after);
+    write_status(&site, "n3", "page", &page);
+    write_status(&site, "n3", "after", &after);
     removal_is_not_believed();
 }
 

@@ -20,7 +20,7 @@ struct Team {
 
 #[test]
 #[ignore = "needs root"]
-fn operators_reach_the_page_and_do_not_undo_each_other() {
+fn operators_reach_the_status_page_and_do_not_undo_each_others_changes() {
     let Some(team) = Team::new() else { return };
     let installed = team.ann(&["up"]).expect(0);
     let pids = team.pids();

@@ -88,8 +88,8 @@ impl Cluster {
         &self.fleet.members[0]
     }
 
-    fn set_status(&self, page: &str) {
-        fs::write(self.sshd.directory.path().join("n1-data/status"), page).unwrap();
+    fn set_status(&self, status: &str) {
+        fs::write(self.sshd.directory.path().join("n1-data/status"), status).unwrap();
     }
 
     async fn facts(&self) -> Facts {

@@ -96,7 +96,7 @@ impl Drop for Browser {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn page_shows_a_killed_leader_and_keeps_its_last_picture() {
+async fn page_shows_a_killed_leader_and_keeps_its_last_state() {
     let mut cluster = start(3, |_| {}).await;
     let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
     let own = leader % 3 + 1;
@@ -149,7 +149,7 @@ async fn page_explains_its_terms_in_tooltips() {
 /// The restarted node has recorded nothing about the first leader, so its graphs depend on data
 /// from its peers.
 #[tokio::test(flavor = "multi_thread")]
-async fn page_of_a_restarted_leader_draws_the_time_before_its_start() {
+async fn page_of_a_restarted_leader_graphs_the_time_before_its_start() {
     let mut cluster = start(3, |_| {}).await;
     let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
     let before = status_of(&cluster, leader).await.leader_changes;

@@ -22,30 +22,30 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const CONNECTIONS_MAX: usize = 32;
 
 /// The HTTP server. It runs until this value is dropped.
-pub struct Pages {
+pub struct Endpoints {
     _alive: oneshot::Sender<Infallible>,
 }
 
-impl Pages {
-    /// Starts the server. `listener` comes from [`crate::listen`], and `page` returns the response
-    /// for a path.
+impl Endpoints {
+    /// Starts the server. `listener` comes from [`crate::listen`], and `handler` returns the
+    /// response for a path.
     pub fn serve(
         listener: std::net::TcpListener,
-        page: impl Fn(&str) -> HttpResponse + Send + Sync + 'static,
-    ) -> io::Result<Pages> {
+        handler: impl Fn(&str) -> HttpResponse + Send + Sync + 'static,
+    ) -> io::Result<Endpoints> {
         tracing::info!("serving HTTP endpoints at {}", listener.local_addr()?);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.spawn(serve(listener, Arc::new(page)));
+        runtime.spawn(serve(listener, Arc::new(handler)));
         let (alive, dropped) = oneshot::channel();
         let thread = std::thread::Builder::new().name("gateway-http".to_owned());
         thread.spawn(move || runtime.block_on(dropped))?;
-        Ok(Pages { _alive: alive })
+        Ok(Endpoints { _alive: alive })
     }
 }
 
 async fn serve(
     listener: std::net::TcpListener,
-    page: Arc<dyn Fn(&str) -> HttpResponse + Send + Sync>,
+    handler: Arc<dyn Fn(&str) -> HttpResponse + Send + Sync>,
 ) {
     let listener = TcpListener::from_std(listener).expect("the listener is non-blocking");
     let mut tasks: VecDeque<JoinHandle<io::Result<()>>> = VecDeque::new();
@@ -61,11 +61,11 @@ async fn serve(
             oldest.abort();
             let _ = oldest.await;
         }
-        let page = Arc::clone(&page);
+        let handler = Arc::clone(&handler);
         tasks.push_back(tokio::spawn(async move {
             let respond = |request: Request| {
                 std::future::ready(match request.method.as_str() {
-                    "GET" | "HEAD" => page(&request.path),
+                    "GET" | "HEAD" => handler(&request.path),
                     _ => {
                         HttpResponse::plain(405, "these endpoints are read-only: use GET or HEAD\n")
                     }
@@ -82,7 +82,7 @@ pub(crate) fn respond(path: &str, metrics: &Metrics) -> HttpResponse {
         "/metrics" => HttpResponse {
             status: 200,
             content_type: prometheus::TEXT_FORMAT,
-            body: metrics.page(),
+            body: metrics.render(),
         },
         "/healthz" | "/readyz" if health.has_stalled() => {
             HttpResponse::plain(503, "the gateway's event loop has stalled\n")

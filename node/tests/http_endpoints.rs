@@ -85,13 +85,13 @@ fn get(address: SocketAddr, path: &str) -> (String, String) {
 
 #[test]
 #[ignore = "needs promtool"]
-fn promtool_accepts_the_metrics_page() {
+fn promtool_accepts_the_metrics() {
     let (address, latest_status) = start(HEADER_TIMEOUT);
     latest_status.store(status());
-    let (head, page) = get(address, "/metrics");
+    let (head, body) = get(address, "/metrics");
     assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
     assert!(head.contains("content-type: text/plain; version=0.0.4"), "{head}");
-    assert!(page.contains("\npaxos_chosen_slot 42\n"), "{page}");
+    assert!(body.contains("\npaxos_chosen_slot 42\n"), "{body}");
 
     let promtool = Command::new("promtool")
         .args(["check", "metrics"])
@@ -103,20 +103,20 @@ fn promtool_accepts_the_metrics_page() {
         eprintln!("skipped: promtool is not installed (Debian: prometheus)");
         return;
     };
-    promtool.stdin.take().unwrap().write_all(page.as_bytes()).unwrap();
+    promtool.stdin.take().unwrap().write_all(body.as_bytes()).unwrap();
     let output = promtool.wait_with_output().unwrap();
     let result = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && result.is_empty(), "promtool check metrics: {result}");
 }
 
 #[test]
-fn status_page_contains_the_published_status() {
+fn status_endpoint_returns_the_published_status() {
     let (address, latest_status) = start(HEADER_TIMEOUT);
     latest_status.store(status());
-    let (_, page) = get(address, "/status");
-    let read: NodeStatus = serde_json::from_str(&page).unwrap();
+    let (_, body) = get(address, "/status");
+    let read: NodeStatus = serde_json::from_str(&body).unwrap();
     let NodeStatus { age_ms, memory_free_bytes, memory_total_bytes, .. } = read;
-    assert!(0 < memory_free_bytes && memory_free_bytes <= memory_total_bytes, "{page}");
+    assert!(0 < memory_free_bytes && memory_free_bytes <= memory_total_bytes, "{body}");
     let published = NodeStatus { age_ms, memory_free_bytes, memory_total_bytes, ..status() };
     assert_eq!(read, published);
 }
@@ -127,15 +127,15 @@ fn status_page_contains_the_published_status() {
 fn html_pages_are_self_contained_and_protected() {
     let (address, _) = start(HEADER_TIMEOUT);
     for path in ["/", "/runbook"] {
-        let (head, page) = get(address, path);
+        let (head, body) = get(address, path);
         assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
         assert!(head.contains("\r\ncontent-type: text/html; charset=utf-8\r\n"), "{head}");
         let policy = "\r\ncontent-security-policy: default-src 'none'; script-src 'sha256-";
         assert!(head.contains(policy) && !head.contains("unsafe"), "{head}");
         for part in ["src=", "@import", "url(", "<link", "innerHTML", "style=", "onclick"] {
-            assert!(!page.contains(part), "{path} contains {part}");
+            assert!(!body.contains(part), "{path} contains {part}");
         }
-        assert!(page.contains("color-scheme: light dark") && page.ends_with("</html>\n"), "{page}");
+        assert!(body.contains("color-scheme: light dark") && body.ends_with("</html>\n"), "{body}");
     }
     let (_, runbook) = get(address, "/runbook");
     let heading = r#"<h2 id="paxosnodedown"><span id="PaxosNodeDown">PaxosNodeDown</span></h2>"#;
@@ -144,7 +144,7 @@ fn html_pages_are_self_contained_and_protected() {
 
 /// A node that cannot reach the others still responds, and reports its own view of the cluster.
 #[test]
-fn cluster_page_shows_a_node_that_is_alone() {
+fn cluster_endpoint_shows_an_isolated_node() {
     let (address, latest_status) = start(HEADER_TIMEOUT);
     assert!(get(address, "/cluster").1.starts_with("loading "));
     let member = |id: u32, http: &str| Member {
@@ -168,8 +168,8 @@ fn cluster_page_shows_a_node_that_is_alone() {
     let mut overview = Value::Null;
     until("the node has queried the others", || {
         latest_status.store(alone.clone());
-        let (head, page) = get(address, "/cluster");
-        overview = serde_json::from_str(&page).unwrap_or_default();
+        let (head, body) = get(address, "/cluster");
+        overview = serde_json::from_str(&body).unwrap_or_default();
         head.starts_with("HTTP/1.1 200 ")
     });
     assert_eq!(overview["verdict"], "unavailable", "{overview}");
@@ -184,7 +184,7 @@ fn cluster_page_shows_a_node_that_is_alone() {
 /// time.
 #[test]
 #[ignore = "slow"]
-fn pages_report_an_error_when_the_event_loop_stops() {
+fn health_checks_fail_when_the_event_loop_stops() {
     let (address, latest_status) = start(HEADER_TIMEOUT);
     // Publish the status before each request. On a slow machine, the previous request may have
     // taken so long that the old status has expired.
@@ -224,13 +224,13 @@ fn malformed_requests_are_closed_and_valid_ones_are_served() {
 /// its response immediately.
 #[test]
 #[ignore = "slow"]
-fn idle_connections_do_not_block_the_health_pages() {
+fn idle_connections_do_not_block_health_checks() {
     let (address, latest_status) = start(Duration::from_secs(3_600));
     latest_status.store(status());
     let idle: Vec<TcpStream> = (0..200).map(|_| connect(address)).collect();
-    for page in ["/healthz", "/readyz", "/metrics"] {
+    for body in ["/healthz", "/readyz", "/metrics"] {
         latest_status.store(status());
-        assert!(get(address, page).0.starts_with("HTTP/1.1 200 "), "{page}");
+        assert!(get(address, body).0.starts_with("HTTP/1.1 200 "), "{body}");
     }
     until("the oldest idle connections are closed", || {
         let closed = |mut stream: &TcpStream| {
@@ -260,7 +260,7 @@ fn port_in_use_is_an_error() {
 
 /// A node with a long journal reports its loading progress from the moment it starts.
 #[test]
-fn pages_show_the_progress_of_a_long_start() {
+fn endpoints_report_progress_during_a_long_startup() {
     const RECORDS: u64 = 20_000;
     const LEASE: &[u8] = b"100000\nversion 2\n";
     let directory = tempfile::tempdir().unwrap();
@@ -289,10 +289,10 @@ fn pages_show_the_progress_of_a_long_start() {
     writer.write_all(LEASE).unwrap();
     drop(writer);
     until("the end of loading", || !get(http, "/readyz").1.contains("loading for "));
-    let page = get(http, "/metrics").1;
-    assert!(page.contains("\npaxos_loading 0\n"), "{page}");
-    let total = page.lines().find_map(|line| line.strip_prefix("paxos_loading_records_total "));
-    assert!(total.unwrap().parse::<u64>().unwrap() >= RECORDS, "{page}");
+    let body = get(http, "/metrics").1;
+    assert!(body.contains("\npaxos_loading 0\n"), "{body}");
+    let total = body.lines().find_map(|line| line.strip_prefix("paxos_loading_records_total "));
+    assert!(total.unwrap().parse::<u64>().unwrap() >= RECORDS, "{body}");
 }
 
 /// Returns how many records a loading node has read. The node must be healthy, and must not accept
