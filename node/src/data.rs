@@ -14,7 +14,7 @@
 //!   the client gets an error, which guarantees that the request was not executed
 //!   (`held_requests.rs`).
 //! - A blocking command such as `BLPOP` sleeps until a log entry changes its key (`blocking.rs`).
-//! - Subscribers receive the Pub/Sub messages published by each log entry (`messages.rs`).
+//! - Subscribers receive the Pub/Sub messages published by each log entry (`pubsub.rs`).
 //! - Clients that cache replies are notified when their keys change (`tracking.rs`).
 //! - A gateway's write and the commands that follow it form one numbered log command, a *chunk*
 //!   (`chunk_plan.rs`).
@@ -40,9 +40,9 @@ mod dispatch;
 mod gateway;
 mod held_requests;
 mod hold;
-mod messages;
 mod monitors;
 mod name_index;
+mod pubsub;
 mod reads;
 mod reply_cache;
 mod requests;
@@ -68,9 +68,9 @@ use self::blocking::Blocking;
 use self::clients::{Client, ClientId, Clients, Stage};
 pub use self::gateway::Profile;
 pub use self::hold::Hold;
-pub use self::messages::MessageCounts;
-use self::messages::Messages;
 use self::monitors::Monitors;
+pub use self::pubsub::MessageCounts;
+use self::pubsub::PubSub;
 use self::reads::{PendingReads, ReadPath, Wait};
 use self::reply_cache::ReplyCache;
 pub use self::tasks::{BackgroundTask, FinishedTask};
@@ -156,7 +156,7 @@ pub struct Data {
     monitors: Monitors,
     write_logging: WriteLogging,
     blocking: Blocking,
-    messages: Messages,
+    pubsub: PubSub,
     /// See [`Effects::sent_away`].
     sent_away: BTreeSet<ClientId>,
     trackers: Trackers,
@@ -201,7 +201,7 @@ impl Data {
             monitors: Monitors::default(),
             write_logging: WriteLogging::default(),
             blocking: Blocking::default(),
-            messages: Messages::new(memory::ring_bytes_max(&behaviour) as usize),
+            pubsub: PubSub::new(memory::ring_bytes_max(&behaviour) as usize),
             sent_away: BTreeSet::new(),
             trackers: Trackers::default(),
             background: Background::default(),
@@ -236,13 +236,13 @@ impl Data {
         self.background.cancel(|ticket| ticket.id.client_id == id);
         self.trackers.update(&mut self.clients.table, id);
         if client.subscribed_bytes > 0 && !self.batches.has_update_of(id) {
-            self.messages.unsubscribe_all(&mut self.clients.table, id);
+            self.pubsub.unsubscribe_all(&mut self.clients.table, id);
         }
     }
 
     /// Whether any client is waiting for writes made through other nodes.
     fn has_listeners(&self) -> bool {
-        self.blocking.has_queues() || self.messages.has_subscribers() || !self.trackers.is_empty()
+        self.blocking.has_queues() || self.pubsub.has_subscribers() || !self.trackers.is_empty()
     }
 
     pub fn first_unapplied(&self) -> Slot {
@@ -278,16 +278,16 @@ impl Data {
 
     /// Returns the number of subscribers, and the number of subscribed names per topic.
     pub fn subscriber_counts(&self) -> (usize, [usize; 3]) {
-        self.messages.subscriber_counts()
+        self.pubsub.subscriber_counts()
     }
 
     pub fn message_counts(&self) -> MessageCounts {
-        self.messages.counts()
+        self.pubsub.counts()
     }
 
     /// Sends `+switch-master` to Sentinel clients.
     pub fn announce_master(&mut self, text: &str) {
-        self.messages.announce_master(&mut self.clients.table, text);
+        self.pubsub.announce_master(&mut self.clients.table, text);
     }
 
     pub fn tracking_stats(&self) -> TrackingStats {
@@ -327,7 +327,7 @@ impl Data {
         self.cancel_needless_scripts();
         self.wake_waiters();
         if self.consensus_status.service.serves() {
-            self.messages.log_own_update(&self.clients.table, &mut self.batches);
+            self.pubsub.log_own_update(&self.clients.table, &mut self.batches);
         }
         self.retry_held();
         let mut reply_bytes_left = confirmed_reads::ITERATION_BYTES;
@@ -401,7 +401,7 @@ impl Data {
         self.batches.check_invariants(self.behaviour.window_batches);
         self.reads.check_invariants();
         self.blocking.check_invariants(&self.clients.table);
-        self.messages.check_invariants();
+        self.pubsub.check_invariants();
         self.trackers.check_invariants(&self.clients.table);
 
         // Each pending request is stored in exactly one place, determined by its stage.
@@ -444,14 +444,14 @@ impl Data {
         crash::note_applied(below.previous().0);
         self.to_consensus.states.push((below.previous(), self.store.state_hash()));
         rule!(SnapshotClosesSubscribers, self.close_listeners(SNAPSHOT));
-        self.messages.skip_to(below);
+        self.pubsub.skip_to(below);
         rule!(SnapshotReplacesUsers, self.adopt_users());
         self.blocking.look_at_all_keys();
     }
 
     /// Closes subscribers and tracking clients. Call this if the node may miss writes.
     fn close_listeners(&mut self, because: &str) {
-        self.messages.close_subscribers(&mut self.clients.table, because);
+        self.pubsub.close_subscribers(&mut self.clients.table, because);
         rule!(
             TrackerThatMissesWritesIsClosed,
             self.trackers.close_all(&mut self.clients.table, because)
@@ -483,8 +483,8 @@ impl Data {
         if self.consensus_status.service.serves() {
             self.reply_cache.tick(now.mono_us, &mut self.clients.table.memory);
         }
-        rule!(IdlePositionAdvances, self.messages.announce_position(&mut self.clients.table));
-        let has_waiting = self.has_listeners() || self.messages.has_unauthenticated();
+        rule!(IdlePositionAdvances, self.pubsub.announce_position(&mut self.clients.table));
+        let has_waiting = self.has_listeners() || self.pubsub.has_unauthenticated();
         if has_waiting && now.mono_us > self.served_us + self.listener_timeout_us() {
             self.close_sleepers();
             self.close_listeners("this node has lost contact with the cluster");

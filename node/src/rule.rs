@@ -70,7 +70,7 @@ rules::names! {
     NewPopYieldsToOlderWaiters,
     LeftElementWakesNextWaiter,
     SubscriptionBeginsAtApply,
-    RingKeepsUnheardMessages,
+    RingKeepsMessagesWithoutSubscribers,
     SubscriptionHasPosition,
     IdlePositionAdvances,
     ClosingUpstreamGetsNoPosition,

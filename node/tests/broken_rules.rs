@@ -120,8 +120,10 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     LeftElementWakesNextWaiter:
         waiting::element_goes_to_the_next_client_if_the_woken_one_takes_another,
     SubscriptionBeginsAtApply: delivery::subscription_is_confirmed_when_publish_counts_it,
-    RingKeepsUnheardMessages: resuming::subscriber_gets_the_messages_for_which_nobody_was_counted,
-    SubscriptionHasPosition: resuming::subscriber_gets_the_messages_for_which_nobody_was_counted,
+    RingKeepsMessagesWithoutSubscribers:
+        resuming::resumed_subscriber_gets_messages_published_to_zero_subscribers,
+    SubscriptionHasPosition:
+        resuming::resumed_subscriber_gets_messages_published_to_zero_subscribers,
     IdlePositionAdvances: resuming::idle_subscriber_outlives_the_messages_of_other_channels,
     ClosingUpstreamGetsNoPosition: resuming::subscriber_of_a_stopping_node_keeps_its_position,
     SeenFramesAreNotRepeated: resuming::upstream_may_break_after_any_frame_of_a_message,

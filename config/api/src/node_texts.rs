@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_of_release_0_3_are_classified() {
+    fn release_0_3_messages_are_classified() {
         let recorded = [
             (
                 "error: cannot open /d/identity   caused by: Permission denied (os error 13)",

@@ -101,7 +101,7 @@ impl Data {
             self.count_expired_keys();
             self.limit_reply_cache();
         }
-        self.messages.end_slot(&mut self.clients.table, &mut self.store, slot);
+        self.pubsub.end_slot(&mut self.clients.table, &mut self.store, slot);
         crash::note_applied(slot.0);
         self.first_unapplied = slot.next();
         self.reads.confirmed.retry(Wait::TimeMark);
@@ -257,7 +257,7 @@ impl Data {
             Applied::Users(outcome) => self.finish_users_request(outcome, current.request.take()),
             Applied::Subscribers { has_effect } => {
                 let (clients, request) = (&mut self.clients, current.request.take());
-                self.messages.finish_update(clients, &mut self.store, has_effect, request);
+                self.pubsub.finish_update(clients, &mut self.store, has_effect, request);
             }
             Applied::SessionOpened(Ok(())) => self.clients.complete_with_end(id),
             Applied::SessionOpened(Err(error)) => self.reject_session(current, error),

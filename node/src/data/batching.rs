@@ -53,7 +53,7 @@ pub(super) enum RequestKind {
     Users(UsersReply),
 }
 
-/// A change to this node's subscriber counts (`messages.rs`).
+/// A change to this node's subscriber counts (`pubsub.rs`).
 #[derive(Debug)]
 pub(super) struct Update {
     pub(super) epoch: u64,

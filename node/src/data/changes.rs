@@ -13,7 +13,7 @@ impl Data {
     /// Call this after each write in a log entry, once its reply is queued.
     pub(super) fn pass_on_changes(&mut self, client: Option<ClientId>) {
         self.note_changed_keys(client);
-        self.messages.deliver(&mut self.clients.table, &mut self.store);
+        self.pubsub.deliver(&mut self.clients.table, &mut self.store);
     }
 
     /// Returns the call log for executing a request. If the client may cache the reply, the log

@@ -166,9 +166,9 @@ impl Data {
                 self.reads.add(id, call);
             }
             Route::Subscription(call, change) => {
-                self.messages.request(clients, batches, id, call, change, bytes_max);
+                self.pubsub.request(clients, batches, id, call, change, bytes_max);
             }
-            Route::Resume(resume) => self.messages.request_resume(clients, batches, id, resume),
+            Route::Resume(resume) => self.pubsub.request_resume(clients, batches, id, resume),
             Route::Sleep => self.blocking.sleep(clients, &self.store, id),
             Route::LocalExec(exec) => {
                 let reply = match exec.has_failed_watch() {

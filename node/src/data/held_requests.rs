@@ -126,7 +126,7 @@ impl Data {
              users again";
         match kind {
             RequestKind::Update(update) => {
-                self.messages.abandon_update(&mut self.clients.table, &update)
+                self.pubsub.abandon_update(&mut self.clients.table, &update)
             }
             RequestKind::Users(responder) => {
                 responder.send(Err(UsersError::TryAgain(UNKNOWN.into())))

@@ -6,7 +6,7 @@ use rules::rule;
 
 use super::Data;
 use super::clients::{Call, Client, ClientId, ClientRequest, request_bytes};
-use super::messages::change_of;
+use super::pubsub::change_of;
 use super::users::Deferred;
 use crate::status::metrics::Op;
 use store::commands::{self, BlockingCall, ConnectionEffect, Handler, Spec, TransactionStep};
@@ -148,7 +148,7 @@ impl Data {
         }
         match spec.connection_effect {
             ConnectionEffect::Resets => {
-                self.messages.unsubscribe_all(&mut self.clients.table, id);
+                self.pubsub.unsubscribe_all(&mut self.clients.table, id);
                 self.discard(id, reply);
             }
             ConnectionEffect::Closes => self.clients.reply_immediately(id, Op::Local, &reply),

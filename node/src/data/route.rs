@@ -16,7 +16,7 @@ use super::blocking::Attempt;
 use super::chunk_plan::{ChunkPlan, First};
 use super::clients::{Call, Client, ClientRequest, Exec, Growth, RequestId, Resume};
 use super::hold::Hold;
-use super::messages::change_of;
+use super::pubsub::change_of;
 
 pub(super) enum Route<'a> {
     /// The write joins the open batch. For `may_grow`, see [`Data::admit`].

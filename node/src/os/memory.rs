@@ -102,7 +102,7 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
     log - ring_bytes_max(behaviour).min(log / 2)
 }
 
-/// Returns the memory for recent Pub/Sub messages (`data/messages/ring.rs`). It comes out of the
+/// Returns the memory for recent Pub/Sub messages (`data/pubsub/ring.rs`). It comes out of the
 /// log's share.
 pub fn ring_bytes_max(behaviour: &Behaviour) -> u64 {
     const BYTES_MAX: u64 = 64 << 20;

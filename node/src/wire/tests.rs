@@ -241,7 +241,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn messages_survive_the_stream(messages in prop::collection::vec(messages(), 1..5), piece in 1..5000_usize) {
+    fn messages_round_trip_through_a_stream(messages in prop::collection::vec(messages(), 1..5), piece in 1..5000_usize) {
         let mut bytes = BytesMut::new();
         for message in &messages {
             bytes.extend(encode(&Frame::Paxos(message.clone())));

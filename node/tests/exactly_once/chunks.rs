@@ -223,7 +223,7 @@ pub(crate) fn write_outside_a_chunk_closes_the_upstream_after_the_earlier_replie
 }
 
 #[test]
-fn messages_and_invalidations_have_the_same_order_as_for_a_direct_client() {
+fn pubsub_messages_and_invalidations_arrive_in_the_same_order_as_for_a_direct_client() {
     let (mut cluster, leader, upstream) = linked();
     let setup = "HELLO 3; CLIENT TRACKING ON; SUBSCRIBE c";
     let lines =

@@ -49,7 +49,7 @@ const WAITS: &[Line] = &[
     Other("XADD s 2-0 f b; XADD s 3-0 f c"),
 ];
 
-const MESSAGES: &[Line] = &[
+const PUBSUB: &[Line] = &[
     Own("SUBSCRIBE a b; PSUBSCRIBE a* *"),
     Other("PUBLISH a 1; PUBLISH b 2"),
     Own("PUNSUBSCRIBE *; UNSUBSCRIBE b; SSUBSCRIBE b"),
@@ -138,7 +138,7 @@ fn waiter_gets_the_same_bytes_wherever_its_upstream_breaks() {
 #[test]
 #[ignore = "slow"]
 fn subscriber_gets_the_same_bytes_wherever_its_upstream_breaks() {
-    break_after_every_byte(MESSAGES);
+    break_after_every_byte(PUBSUB);
 }
 
 #[test]

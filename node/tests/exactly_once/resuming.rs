@@ -99,7 +99,7 @@ fn fill_small_rings(cluster: &mut Cluster) {
 
 #[test]
 #[ignore = "slow"]
-pub(crate) fn subscriber_gets_the_messages_for_which_nobody_was_counted() {
+pub(crate) fn resumed_subscriber_gets_messages_published_to_zero_subscribers() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     tell(&mut cluster, leader, "PUBLISH news 0; CONFIG SET notify-keyspace-events K$");
     let mut subscriber = Subscriber::new(&mut cluster, leader, ["news", "__key*", "shard"]);

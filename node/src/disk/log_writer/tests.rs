@@ -114,7 +114,7 @@ fn takes_in(state: &SyncState, message: &Message) -> bool {
 /// A node with a nearly full disk processes messages whose values free space, and ignores messages
 /// whose values add data.
 #[test]
-fn full_disk_takes_only_messages_that_add_no_data() {
+fn full_disk_admits_only_messages_that_add_no_data() {
     let accept = |command: &[&[u8]]| {
         let value = write(1, command);
         Message::Accept { ballot: Ballot::ZERO, slot: Slot::FIRST, value, chosen_below: Slot::ZERO }

@@ -303,7 +303,7 @@ async fn sudo_gets_the_password_once_and_its_rejection_is_explained() {
 
 #[test]
 #[ignore = "needs sudo and other shells"]
-fn messages_of_sudo_rs_are_understood() {
+fn sudo_rs_messages_are_recognized() {
     assert_eq!(
         SudoFailure::of("sudo: interactive authentication is required"),
         SudoFailure::NeedsPassword

@@ -41,7 +41,7 @@ const LEASE_ENDED: &str = "the cluster has not heard from this node for too long
 const UPDATE_BYTES_MAX: usize = crate::wire::VALUE_BYTES_MAX / 2;
 
 #[derive(Debug, Default)]
-pub(super) struct Messages {
+pub(super) struct PubSub {
     subscribers: Subscribers,
     /// Unauthenticated subscribers (`sentinel.rs`).
     unauthenticated: Subscribers,
@@ -76,9 +76,9 @@ pub(super) fn change_of(spec: &Spec) -> Option<SubscriptionChange> {
     }
 }
 
-impl Messages {
-    pub(super) fn new(ring_bytes_max: usize) -> Messages {
-        Messages { ring: Ring::new(ring_bytes_max), ..Messages::default() }
+impl PubSub {
+    pub(super) fn new(ring_bytes_max: usize) -> PubSub {
+        PubSub { ring: Ring::new(ring_bytes_max), ..PubSub::default() }
     }
 
     pub(super) fn counts(&self) -> MessageCounts {
@@ -296,7 +296,7 @@ impl Messages {
     }
 
     fn count_subscriptions(&mut self, clients: &mut ClientTable, id: ClientId) {
-        let Messages { subscribers, unauthenticated, .. } = &*self;
+        let PubSub { subscribers, unauthenticated, .. } = &*self;
         let subscribers =
             if clients.is_unauthenticated(id) { unauthenticated } else { subscribers };
         clients.update(id, |client| {
@@ -330,9 +330,8 @@ impl Messages {
         let has_stale_numbers = previous.has_stale_numbers
             || previous.has_subscribers()
             || !previous.departed.is_empty();
-        let Messages { subscribers, unauthenticated, epoch, counts, ring, .. } = previous;
-        *self =
-            Messages { counts, ring, epoch: epoch + 1, has_stale_numbers, ..Messages::default() };
+        let PubSub { subscribers, unauthenticated, epoch, counts, ring, .. } = previous;
+        *self = PubSub { counts, ring, epoch: epoch + 1, has_stale_numbers, ..PubSub::default() };
         let closed = subscribers.clients();
         let count = closed.len();
         self.counts.subscribers_closed += count as u64;
@@ -379,7 +378,7 @@ impl Messages {
                 let position = Some(self.ring.end());
                 self.counts.delivered += self.subscribers.deliver(&message, position, clients);
             }
-            if rule!(RingKeepsUnheardMessages, true, instead_of = message.is_heard) {
+            if rule!(RingKeepsMessagesWithoutSubscribers, true, instead_of = message.is_heard) {
                 self.ring.push(message);
             }
         }

@@ -10,7 +10,7 @@ use store::Users;
 use store::commands::SubscriberUpdate;
 use store::resp::gateway::{Frame, Position};
 
-use super::{Messages, change_of, check_size, missed};
+use super::{PubSub, change_of, check_size, missed};
 use crate::data::batching::{Batches, UpdateCause};
 use crate::data::clients::{ClientId, ClientTable, Clients, RequestId, Resume, Stage};
 
@@ -31,7 +31,7 @@ pub(super) struct Announcement {
     quarter_count: usize,
 }
 
-impl Messages {
+impl PubSub {
     /// Adds the update for a resuming subscriber to the open batch.
     pub(in crate::data) fn request_resume(
         &mut self,
@@ -62,7 +62,7 @@ impl Messages {
         batches.add_steps(missed_count / MESSAGES_PER_STEP);
     }
 
-    /// Call this when the update from [`Messages::request_resume`] is applied.
+    /// Call this when the update from [`PubSub::request_resume`] is applied.
     pub(super) fn resume(
         &mut self,
         clients: &mut Clients,
