@@ -348,8 +348,8 @@ pub fn show_times(what: &str, mut times: Vec<Duration>) -> (Duration, Duration) 
 /// Checks that no acknowledged write of the finished test workload is lost, and that the results of
 /// its commands are linearizable.
 pub async fn assert_no_lost_writes(mut finished: Finished, target: &Target) {
-    let proof = finished.verify(target, SOON, Limits::default()).await;
-    assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
+    let verification = finished.verify(target, SOON, Limits::default()).await;
+    assert_eq!(verification.verdict, Verdict::Holds, "{:#?}", verification.audit.findings);
 }
 
 /// Returns the value of a key as a number, or 0 if the key does not exist.

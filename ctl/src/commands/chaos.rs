@@ -29,7 +29,7 @@ use proof::load::{Load, Spec};
 use proof::mixed_load::Clients;
 use proof::routes::Routes;
 use proof::stats::Stats;
-use proof::verify::Proof;
+use proof::verify::Verification;
 use redis_client::Target;
 use serde_json::json;
 use tokio::runtime::Handle;
@@ -147,12 +147,12 @@ pub async fn run(
     let ((mixed_results, history), mut finished) = tokio::join!(mixed_clients.stop(), load.stop());
     finished.history = history;
     let read_timeout = if run.problems.is_empty() { READ_WITHIN } else { READ_FROM_BROKEN_WITHIN };
-    let proof = finished.verify(&target, read_timeout, Limits::default()).await;
+    let verification = finished.verify(&target, read_timeout, Limits::default()).await;
     let (delivery, delivery_record) = actors.finish(read_timeout).await;
     run.compare_nodes().await;
     let Run { routes, strikes, problems: node_problems, gave_up, .. } = run;
     // Data errors come first, because they show the impact on users.
-    let mut problems = story::errors_in_data(&proof, &finished);
+    let mut problems = story::errors_in_data(&verification, &finished);
     problems.extend(story::impossible_replies(&mixed_results.strange()));
     problems.extend(story::wrong_delivery(&delivery));
     problems.extend(node_problems);
@@ -165,7 +165,7 @@ pub async fn run(
     let verdict = violation
         .into_iter()
         .chain(unknown)
-        .fold(proof.verdict.clone(), Verdict::and)
+        .fold(verification.verdict.clone(), Verdict::and)
         .and(delivery)
         .and(routes.verdict());
     if let Verdict::Unknown(reason) = &verdict {
@@ -185,7 +185,7 @@ pub async fn run(
         varied: mixed_results.varied(),
         elements: delivery_record.taken_count() as u64,
         messages: delivery_record.message_count() as u64,
-        numbers: main_numbers(&proof, mixed_results.writes_ok()),
+        numbers: main_numbers(&verification, mixed_results.writes_ok()),
         comparison: comparison::rows(&routes, &delivery_record),
         problems,
         samples,
@@ -469,13 +469,16 @@ fn in_one_sentence(verdict: &Verdict) -> &'static str {
 }
 
 /// Returns the headline numbers of the report, each as (value, label, whether the value is good).
-fn main_numbers(proof: &Proof, writes_of_mixed_clients: u64) -> Vec<(String, &'static str, bool)> {
-    let audit = &proof.audit;
+fn main_numbers(
+    verification: &Verification,
+    writes_of_mixed_clients: u64,
+) -> Vec<(String, &'static str, bool)> {
+    let audit = &verification.audit;
     let count = |count: u64| match count {
         0 => "0".to_owned(),
         count => format!("at least {}", grouped(count)),
     };
-    let linearizable = match proof.linearizability {
+    let linearizable = match verification.linearizability {
         Verdict::Holds => "yes",
         Verdict::Violated(_) => "no",
         Verdict::Unknown(_) => "unknown",
@@ -484,6 +487,6 @@ fn main_numbers(proof: &Proof, writes_of_mixed_clients: u64) -> Vec<(String, &'s
         (grouped(audit.writes_acknowledged + writes_of_mixed_clients), "acknowledged writes", true),
         (count(audit.lost), "lost", audit.lost == 0),
         (count(audit.doubled), "applied twice", audit.doubled == 0),
-        (linearizable.to_owned(), "linearizable", proof.linearizability == Verdict::Holds),
+        (linearizable.to_owned(), "linearizable", verification.linearizability == Verdict::Holds),
     ]
 }

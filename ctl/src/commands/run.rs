@@ -11,7 +11,7 @@ use api::status::{self, Ballot, NodeStatus};
 use clap::builder::ArgPredicate::IsPresent;
 use proof::check::{Limits, Verdict};
 use proof::stats::{Counts, Stats};
-use proof::verify::Proof;
+use proof::verify::Verification;
 use serde_json::{Value, json};
 
 use crate::cli::duration;
@@ -186,11 +186,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let target = cluster.target();
     let mut finished = load.stop().await;
     let run_time = started.elapsed();
-    let proof = finished.verify(&target, READ_BACK_WITHIN, Limits::default()).await;
+    let verification = finished.verify(&target, READ_BACK_WITHIN, Limits::default()).await;
     observer.read(&mut cluster).await;
     stop(gateway, &mut cluster, context).await;
-    observer.summarize(&args, run_time, &proof);
-    match &proof.verdict {
+    observer.summarize(&args, run_time, &verification);
+    match &verification.verdict {
         Verdict::Holds if args.steady && observer.elections > 0 => {
             let logs = cluster.spec.dir.join("n*").join("stderr.log");
             let doing = format!(
@@ -377,7 +377,7 @@ impl<'a> Observer<'a> {
 
     /// Prints the result of the run: counts, latencies, leader changes, and the verdict of the
     /// consistency check.
-    fn summarize(&self, args: &Args, run_time: Duration, proof: &Proof) {
+    fn summarize(&self, args: &Args, run_time: Duration, verification: &Verification) {
         let counts = self.stats.total();
         let latency = |percent| counts.latencies.percentile(percent);
         let json = json!({
@@ -391,9 +391,9 @@ impl<'a> Observer<'a> {
             "p50_us": latency(50.0).as_micros() as u64,
             "p99_us": latency(99.0).as_micros() as u64,
             "leader_changes": self.leader_changes.to_string(),
-            "keys_read_back": proof.audit.keys_checked.to_string(),
-            "operations_checked": proof.recorded.to_string(),
-            "verdict": proof.verdict.to_string(),
+            "keys_read_back": verification.audit.keys_checked.to_string(),
+            "operations_checked": verification.recorded.to_string(),
+            "verdict": verification.verdict.to_string(),
         });
         let seconds = run_time.as_secs_f64();
         let error_counts: Vec<String> =
@@ -405,18 +405,18 @@ impl<'a> Observer<'a> {
         };
         let [p50, p99, worst] =
             [50.0, 99.0, 100.0].map(|p| format!("{:.2} ms", latency(p).as_secs_f64() * 1e3));
-        let (style, verdict) = match &proof.verdict {
+        let (style, verdict) = match &verification.verdict {
             Verdict::Holds => {
                 let [keys, operations] =
-                    [proof.audit.keys_checked, proof.recorded as u64].map(grouped);
+                    [verification.audit.keys_checked, verification.recorded as u64].map(grouped);
                 let text = format!(
                     "passed: {keys} keys were checked, and every acknowledged write was executed \
                      exactly once; {operations} recorded operations are linearizable"
                 );
                 (Style::Good, text)
             }
-            Verdict::Violated(_) => (Style::Bad, proof.verdict.to_string()),
-            Verdict::Unknown(_) => (Style::Warn, proof.verdict.to_string()),
+            Verdict::Violated(_) => (Style::Bad, verification.verdict.to_string()),
+            Verdict::Unknown(_) => (Style::Warn, verification.verdict.to_string()),
         };
         let Args { servers, clients, config, .. } = args;
         let speed = (counts.writes_ok as f64 / seconds) as u64;
@@ -441,7 +441,7 @@ impl<'a> Observer<'a> {
         view.text("latency ", format!("p50 {p50}, p99 {p99}, worst {worst}"));
         view.text("leader  ", format!("{leader}, changes after the first election: {changes}"));
         view.text("check   ", Cell::new(verdict, style));
-        for finding in &proof.audit.findings {
+        for finding in &verification.audit.findings {
             view.text("        ", finding);
         }
         self.context.print(json, self.context.ui.fit(&view));

@@ -38,7 +38,7 @@ use paxos::{NodeId, Rule, break_rules};
 
 /// For each mutant, the first test that detected it in an earlier search. Each line has the name of
 /// the mutant and the test: `script NAME`, `seed NUMBER` or `model`.
-const PROOFS: &str = include_str!("mutants.txt");
+const KNOWN_CATCHES: &str = include_str!("mutants.txt");
 /// Simulator seeds that detected a mutant in earlier runs. The test tries them before the models,
 /// because the models take longer.
 const SEEDS_FIRST: [u64; 18] =
@@ -100,14 +100,14 @@ impl Catch {
     }
 
     /// Returns this mutant's line for `mutants.txt`, which names the fastest test that catches it.
-    fn proof(&self) -> Option<String> {
-        let proof = match (self.scripts.harmed.first(), &self.seed) {
+    fn known_catch(&self) -> Option<String> {
+        let known_catch = match (self.scripts.harmed.first(), &self.seed) {
             (Some(script), _) => format!("script {script}"),
             (None, Some((seed, _))) => format!("seed {seed}"),
             (None, None) if self.is_harm() => "model".to_owned(),
             (None, None) => return None,
         };
-        Some(format!("{} {proof}\n", self.name))
+        Some(format!("{} {known_catch}\n", self.name))
     }
 }
 
@@ -191,9 +191,9 @@ fn every_mutant_is_caught() {
     assert!(missed.is_empty(), "the models of these rules found no violation: {missed:?}");
     assert_eq!(catches.len(), mutants.len());
     if updates_known_catches() && only.is_empty() {
-        let proofs: String = catches.iter().filter_map(Catch::proof).collect();
+        let known_catches: String = catches.iter().filter_map(Catch::known_catch).collect();
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mutants.txt");
-        std::fs::write(path, proofs).expect("write mutants.txt");
+        std::fs::write(path, known_catches).expect("write mutants.txt");
     }
 }
 
@@ -271,14 +271,14 @@ fn invariants_detect_a_lease_that_outlives_its_ballot() {
 #[ignore = "slow"]
 fn models_report_no_violation_without_a_mutant() {
     break_rules(&[]);
-    let states_max = if wants_all_proofs() { STATES_MAX / 4 } else { STATES_MAX / 40 };
+    let states_max = if wants_all_catches() { STATES_MAX / 4 } else { STATES_MAX / 40 };
     for bounds in models() {
         let violation = search(bounds, states_max).violation;
         assert!(violation.is_none(), "{}:\n{}", bounds.name, violation.unwrap_or_default());
     }
 }
 
-fn wants_all_proofs() -> bool {
+fn wants_all_catches() -> bool {
     std::env::var_os("ALL_PROOFS").is_some()
 }
 
@@ -308,12 +308,13 @@ fn hunt_broken(broken: Broken) -> Catch {
         let last_line = |text: String| text.lines().last().unwrap_or_default().to_owned();
         ModelResult { name: bounds.name, violation: violation.map(last_line) }
     };
-    let wants_all = wants_all_proofs();
+    let wants_all = wants_all_catches();
     let mut catch = Catch { name, scripts: Scripts::default(), seed: None, model: None };
     if !wants_all && !updates_known_catches() {
-        let known =
-            PROOFS.lines().find_map(|line| line.strip_prefix(&*catch.name)?.strip_prefix(' '));
-        match known.map(|proof| proof.split_once(' ').unwrap_or((proof, ""))) {
+        let known = KNOWN_CATCHES
+            .lines()
+            .find_map(|line| line.strip_prefix(&*catch.name)?.strip_prefix(' '));
+        match known.map(|known_catch| known_catch.split_once(' ').unwrap_or((known_catch, ""))) {
             Some(("script", script)) => {
                 catch.scripts = play_scripts(bug, true, |name| name == script);
             }

@@ -20,7 +20,7 @@ pub const READER: u32 = u32::MAX;
 const PIPELINE: usize = 64;
 
 #[derive(Clone, Debug)]
-pub struct Proof {
+pub struct Verification {
     pub audit: Audit,
     /// Number of operations in the recorded history.
     pub recorded: usize,
@@ -32,7 +32,12 @@ pub struct Proof {
 impl Finished {
     /// Runs all checks. Reads the keys from the cluster for at most `timeout`. If some keys cannot
     /// be read, the verdict is *unknown*.
-    pub async fn verify(&mut self, target: &Target, timeout: Duration, limits: Limits) -> Proof {
+    pub async fn verify(
+        &mut self,
+        target: &Target,
+        timeout: Duration,
+        limits: Limits,
+    ) -> Verification {
         let keys = self.ledger.keys().cloned().collect();
         let now_ns = || self.stats.now_ns();
         let (values, unreadable) =
@@ -46,7 +51,7 @@ impl Finished {
         self.history = history;
         let audit = self.ledger.audit(&values);
         let verdict = judge(&audit, unreadable, limits).and(linearizability.clone());
-        Proof { recorded, audit, linearizability, verdict }
+        Verification { recorded, audit, linearizability, verdict }
     }
 }
 

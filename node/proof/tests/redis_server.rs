@@ -20,7 +20,7 @@ use proof::load::{Load, Mix, Spec};
 use proof::routes::Routes;
 use proof::stats::Stats;
 use proof::transactions;
-use proof::verify::{Proof, read_back};
+use proof::verify::{Verification, read_back};
 use redis_client::resp::Reply;
 use redis_client::{Client, CommandResult, Target};
 
@@ -65,7 +65,7 @@ async fn redis_server() -> Option<Redis> {
 
 /// Runs a workload until enough writes succeed, then runs the commands in `meddle`, which may
 /// change the data. Returns the checkers' results.
-async fn prove(redis: &Redis, pipeline: usize, meddle: &[&[&[u8]]]) -> Proof {
+async fn prove(redis: &Redis, pipeline: usize, meddle: &[&[&[u8]]]) -> Verification {
     let mut spec = Spec::new(redis.target.clone(), 4);
     spec.mix = Mix { append: 20, ..Mix::default() };
     spec.pipeline = pipeline;
@@ -89,10 +89,15 @@ async fn prove(redis: &Redis, pipeline: usize, meddle: &[&[&[u8]]]) -> Proof {
 async fn an_honest_server_passes() {
     let Some(redis) = redis_server().await else { return };
     for pipeline in [1, 16] {
-        let proof = prove(&redis, pipeline, &[&[b"PING"]]).await;
-        assert_eq!(proof.verdict, Verdict::Holds, "pipeline {pipeline}: {:?}", proof.audit);
-        assert!(proof.audit.writes_acknowledged >= 2_000);
-        assert!(proof.recorded > 500, "{}", proof.recorded);
+        let verification = prove(&redis, pipeline, &[&[b"PING"]]).await;
+        assert_eq!(
+            verification.verdict,
+            Verdict::Holds,
+            "pipeline {pipeline}: {:?}",
+            verification.audit
+        );
+        assert!(verification.audit.writes_acknowledged >= 2_000);
+        assert!(verification.recorded > 500, "{}", verification.recorded);
         Client::new(redis.target.clone(), 0).call(&[b"FLUSHALL"]).await;
     }
 }
@@ -112,9 +117,13 @@ async fn every_lie_is_found() {
     ];
     let Some(redis) = redis_server().await else { return };
     for lie in lies {
-        let proof = prove(&redis, 1, &[lie]).await;
+        let verification = prove(&redis, 1, &[lie]).await;
         let told = String::from_utf8_lossy(&lie.join(&b' ')).into_owned();
-        assert!(matches!(proof.verdict, Verdict::Violated(_)), "{told}: {}", proof.verdict);
+        assert!(
+            matches!(verification.verdict, Verdict::Violated(_)),
+            "{told}: {}",
+            verification.verdict
+        );
         Client::new(redis.target.clone(), 0).call(&[b"FLUSHALL"]).await;
     }
 }
@@ -138,8 +147,9 @@ async fn a_server_that_dies_leaves_unknown_fates() {
     let counts = finished.stats.total();
     assert!(counts.words.contains_key("CONNECT"), "{:?}", counts.words);
     assert!(counts.unknown <= 4, "each client loses at most one operation: {:?}", counts.words);
-    let proof = finished.verify(&redis.target, Duration::from_millis(200), Limits::default()).await;
-    assert!(matches!(proof.verdict, Verdict::Unknown(_)), "{}", proof.verdict);
+    let verification =
+        finished.verify(&redis.target, Duration::from_millis(200), Limits::default()).await;
+    assert!(matches!(verification.verdict, Verdict::Unknown(_)), "{}", verification.verdict);
 }
 
 /// Each encoding must behave like a counter or a register. The checker must detect a write that is

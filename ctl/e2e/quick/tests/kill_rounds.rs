@@ -74,7 +74,7 @@ async fn twenty_kills_lose_no_write_and_repeat_none() {
     let target = cluster.target();
     let mut finished = load.stop().await;
     cluster.wait_until_caught_up(SOON).await.unwrap();
-    let proof = finished.verify(&target, SOON, Limits::default()).await;
+    let verification = finished.verify(&target, SOON, Limits::default()).await;
     let counts = finished.stats.total();
     show(&format!(
         "{ROUNDS} kills ({leaders_killed} of the leader): {} writes acknowledged, {} rejected, {} \
@@ -85,11 +85,11 @@ async fn twenty_kills_lose_no_write_and_repeat_none() {
         counts.unknown,
         counts.words,
         finished.stats.longest_gap(),
-        proof.audit.keys_checked,
-        proof.recorded,
-        proof.verdict
+        verification.audit.keys_checked,
+        verification.recorded,
+        verification.verdict
     ));
-    assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
+    assert_eq!(verification.verdict, Verdict::Holds, "{:#?}", verification.audit.findings);
     assert!(leaders_killed >= ROUNDS / 3, "too few of the kills hit the leader");
     let mut compared = Err("no node was queried".to_owned());
     until("a slot for which all three nodes publish a state hash", async || {

@@ -145,8 +145,8 @@ async fn snapshots_a_join_and_restarts_of_a_large_store() {
 
     let target = cluster.target();
     let mut finished = load.stop().await;
-    let proof = finished.verify(&target, LONG, Limits::default()).await;
-    assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
+    let verification = finished.verify(&target, LONG, Limits::default()).await;
+    assert_eq!(verification.verdict, Verdict::Holds, "{:#?}", verification.audit.findings);
 
     restart(&mut cluster, "a snapshot and the journal after it").await;
     let size = count(&cluster).await;

@@ -166,8 +166,8 @@ impl Experiment {
             cluster.node(id).start().unwrap();
         }
         cluster.wait_until_caught_up(SOON).await.unwrap();
-        let proof = finished.verify(&cluster.target(), SOON, Limits::default()).await;
-        assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
+        let verification = finished.verify(&cluster.target(), SOON, Limits::default()).await;
+        assert_eq!(verification.verdict, Verdict::Holds, "{:#?}", verification.audit.findings);
         crate::show(&format!("during {} writes: {counts:#?}", total.writes_ok));
     }
 }

@@ -4,25 +4,25 @@ use api::format::grouped;
 use proof::check::{self, Verdict};
 use proof::history::{Action, Operation, Outcome, Response};
 use proof::load::Finished;
-use proof::verify::{Proof, READER};
+use proof::verify::{READER, Verification};
 
 use super::report::Problem;
 
 /// Describes what the final check found: contradictory replies, and the first few wrong values.
-pub fn errors_in_data(proof: &Proof, finished: &Finished) -> Vec<Problem> {
+pub fn errors_in_data(verification: &Verification, finished: &Finished) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let contradicting = match proof.verdict {
+    let contradicting = match verification.verdict {
         Verdict::Violated(_) => check::contradiction(&finished.history),
         _ => Vec::new(),
     };
     if !contradicting.is_empty() {
         problems.push(contradiction(&contradicting));
     }
-    if !proof.audit.findings.is_empty() {
+    if !verification.audit.findings.is_empty() {
         let finding = |finding: &String| (String::new(), finding.clone());
         problems.push(Problem {
-            title: format!("Wrong final values: {}", grouped(proof.audit.findings_count)),
-            story: proof.audit.findings.iter().take(5).map(finding).collect(),
+            title: format!("Wrong final values: {}", grouped(verification.audit.findings_count)),
+            story: verification.audit.findings.iter().take(5).map(finding).collect(),
             conclusion: "Each line shows a key, its final value, and the writes that the database \
                          had acknowledged."
                 .to_owned(),

@@ -110,8 +110,8 @@ async fn prove(mut finished: Finished, target: &Target, also: &[&str]) {
     assert_eq!(total.unknown, 0, "{:?}", total.words);
     let allowed = |word: &str| word == "TRYAGAIN" || also.contains(&word);
     assert!(total.words.keys().all(|word| allowed(word)), "{:?}", total.words);
-    let proof = finished.verify(target, SOON, Limits::default()).await;
-    assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
+    let verification = finished.verify(target, SOON, Limits::default()).await;
+    assert_eq!(verification.verdict, Verdict::Holds, "{:#?}", verification.audit.findings);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
