@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn any_span_of_a_hostile_text_is_shown_in_short_harmless_lines() {
+    fn any_span_of_hostile_input_renders_as_short_sanitized_lines() {
         let text = format!("é\x1b[2J\t字\r\n\n{}\nx", "y".repeat(LINE_BYTES_MAX + 1));
         for start in 0..text.len() + 3 {
             for length in [0, 1, 2, 1_000] {

@@ -5,5 +5,5 @@ pub mod admin;
 pub mod backup;
 pub mod bundle;
 pub mod lost_members;
-pub mod survivors;
+pub mod surviving_disks;
 pub mod users;

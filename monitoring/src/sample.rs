@@ -36,7 +36,7 @@ pub struct Reading {
 /// Why a node's status could not be read. If ssh was tried after HTTP, the message contains both
 /// errors. It may quote untrusted output from the host.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}", api::format::harmless_text(.0))]
+#[error("{}", api::format::sanitize_text(.0))]
 pub enum Failure {
     /// The request timed out or the connection was lost. The node may still be running.
     Silent(String),

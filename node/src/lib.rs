@@ -17,11 +17,11 @@ pub mod mailboxes;
 
 // Node startup, and reading the files of a stopped node.
 pub mod diagnosis;
+pub mod disaster_recovery;
 pub mod loading;
 pub mod scrub;
 pub mod settings;
 pub mod startup;
-pub mod survivor;
 
 // The backup job, a separate process that runs alongside the node.
 pub mod backup_job;

@@ -18,7 +18,7 @@ use node::disk::identity::{self, Identity, Unformatted};
 use node::disk::lockout::LockoutError::{Diverged, Removed};
 use node::disk::{DataDirError, MEMBERS_COPY, lockout, skipped};
 use node::snapshot::backup;
-use node::{diagnosis, skipping, startup, survivor};
+use node::{diagnosis, disaster_recovery, skipping, startup};
 use paxos::Slot;
 use service::Runner;
 use tracing_appender::non_blocking::WorkerGuard;
@@ -306,15 +306,17 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
             return backup::stream(&facts, facts.bytes, file, &mut out);
         }
         BackupVerb::Job => return node::backup_job::run(config, path),
-        BackupVerb::Log { slot } => return survivor::send_log(config, Slot(slot), &mut out),
+        BackupVerb::Log { slot } => {
+            return disaster_recovery::send_log(config, Slot(slot), &mut out);
+        }
         BackupVerb::Survey { even_if_outvoted } => {
             if !even_if_outvoted {
                 lockout::ensure_not_removed_or_diverged(&config.data_dir, &config.name)?;
             }
-            serde_json::to_string(&survivor::survey(config, path)?)?
+            serde_json::to_string(&disaster_recovery::survey(config, path)?)?
         }
         BackupVerb::Merge { into, logs } => {
-            serde_json::to_string(&survivor::merge(config, path, &logs, &into)?)?
+            serde_json::to_string(&disaster_recovery::merge(config, path, &logs, &into)?)?
         }
     };
     Ok(writeln!(out, "{json}")?)

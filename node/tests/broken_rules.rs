@@ -13,14 +13,14 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(debug_assertions)]
 use crate::exactly_once::{
-    self, blocks, chunks, delivery, dry_runs, forwarding, full, held, long_requests, neighbours,
-    order, pace, reroutes, resuming, sessions, settings, shared_blocks, sick_paths, time, tracking,
+    self, blocks, chunks, delivery, dry_runs, forwarding, full, held, long_requests, lossy_paths,
+    neighbours, order, pace, reroutes, resuming, sessions, settings, shared_blocks, time, tracking,
     upstreams, users, waiting,
 };
 #[cfg(debug_assertions)]
 use crate::{
     follower_reads, peers::fencing, rules, rules::last_copy, rules::owners, rules::repair,
-    rules::replay, rules::shared_tables, survivors,
+    rules::replay, rules::shared_tables, surviving_disks,
 };
 #[cfg(debug_assertions)]
 use gateway_core::Rule as GatewayRule;
@@ -175,7 +175,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     AllWitnessesAreAsked: fencing::node_waits_for_the_last_member_until_its_deadline,
     OneWitnessFences: fencing::one_accusation_outweighs_all_welcomes,
     OnlyOlderCopyFences: fencing::restart_and_peer_with_a_wrong_memory_fence_nobody,
-    HistoriesAreNotMixed: survivors::disks_with_different_chosen_values_are_not_combined,
+    HistoriesAreNotMixed: surviving_disks::disks_with_different_chosen_values_are_not_combined,
     WelcomeIsFinal: fencing::restart_and_peer_with_a_wrong_memory_fence_nobody,
     OnlyMembersFence: fencing::removed_member_and_key_of_another_member_fence_nobody,
     OnlyActiveProcessIsRemembered:
@@ -268,10 +268,12 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     HangUpVoidsPostponedChunk: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     PauseIsNoTimeout: neighbours::bulk_load_behind_a_long_script_survives_its_half_close,
     HangUpInStallIsInDoubt:
-        sick_paths::write_is_in_doubt_if_its_client_has_closed_while_the_gateway_stalled,
-    LossyPathIsLeft: sick_paths::all_kinds_of_clients_leave_a_lossy_path_to_the_leader,
-    WaitingClientLeavesLossyPath: sick_paths::all_kinds_of_clients_leave_a_lossy_path_to_the_leader,
-    LossOnAllPathsCausesNoReroute: sick_paths::client_stays_at_the_leader_if_all_paths_lose_packets,
+        lossy_paths::write_is_in_doubt_if_its_client_has_closed_while_the_gateway_stalled,
+    LossyPathIsLeft: lossy_paths::all_kinds_of_clients_leave_a_lossy_path_to_the_leader,
+    WaitingClientLeavesLossyPath:
+        lossy_paths::all_kinds_of_clients_leave_a_lossy_path_to_the_leader,
+    LossOnAllPathsCausesNoReroute:
+        lossy_paths::client_stays_at_the_leader_if_all_paths_lose_packets,
     LateInputHidesNoHangUp: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     PostponedClientIsRead: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     SettledSessionIsNotUsedAgain:

@@ -5,8 +5,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use api::crash::{Cause, CrashReport};
+use node::disaster_recovery;
 use node::snapshot::load_newest;
-use node::survivor;
 use store::resp::CommandBuf;
 use store::resp::gateway::{Chunk, ChunkId, Request, SessionId, UpstreamKind, VERSION, kind};
 use test_support::wait::blocking::{eventually, until};
@@ -62,7 +62,7 @@ fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
 
     let path = site.configs[0].data_dir.with_file_name("node.toml");
     let into = path.with_file_name("recovered");
-    survivor::merge(&site.configs[0], &path, &[], &into).unwrap();
+    disaster_recovery::merge(&site.configs[0], &path, &[], &into).unwrap();
     let recovered = load_newest(&journal::RealDisk::open(into).unwrap()).unwrap().newest.unwrap();
     assert_eq!(recovered.store.len(), 2, "`recover` must save all keys except `bad`");
 

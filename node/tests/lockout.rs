@@ -132,7 +132,7 @@ mod alone_on_machine {
         assert_eq!(nodes.map(|node| node.ended().0), [Some(0); 3]);
         for config in &site.configs {
             let path = config.data_dir.with_file_name("node.toml");
-            assert!(node::survivor::survey(config, &path).unwrap().confirmed_slot > 1);
+            assert!(node::disaster_recovery::survey(config, &path).unwrap().confirmed_slot > 1);
             skip_first_write(config, NodeId(1));
             expect_rejected_replay(&site, config.id);
         }

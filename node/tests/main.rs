@@ -26,4 +26,4 @@ mod repeat;
 mod rules;
 mod snapshot_driver;
 mod sockets;
-mod survivors;
+mod surviving_disks;

@@ -42,7 +42,7 @@ pub fn mebibytes(bytes: u64) -> String {
 /// Replaces shell metacharacters. Hints contain commands built from values that hosts report, and
 /// users paste these commands into a shell, so a compromised host must not be able to inject
 /// anything.
-pub fn harmless(word: &str) -> String {
+pub fn sanitize_word(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@%+,".contains(c);
     // A leading `-` would turn the word into an option.
     let replace = |(at, c)| if is_plain(c) && (at, c) != (0, '-') { c } else { '_' };
@@ -51,17 +51,17 @@ pub fn harmless(word: &str) -> String {
 
 /// Deserializes and sanitizes a name in a host's response.
 pub(crate) fn read_name<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
-    String::deserialize(from).map(|name| harmless(&name))
+    String::deserialize(from).map(|name| sanitize_word(&name))
 }
 
 pub(crate) fn read_names<'a, D: Deserializer<'a>>(from: D) -> Result<Vec<String>, D::Error> {
-    Ok(Vec::<String>::deserialize(from)?.iter().map(|name| harmless(name)).collect())
+    Ok(Vec::<String>::deserialize(from)?.iter().map(|name| sanitize_word(name)).collect())
 }
 
 /// Replaces characters that a host could use to forge a line of output or a suggested command
 /// (`paxosctl` puts its own suggestions in backticks). The only non-ASCII characters kept are
 /// letters, because several others look like a backtick.
-pub fn harmless_text(text: &str) -> String {
+pub fn sanitize_text(text: &str) -> String {
     const ACCENTS: std::ops::RangeInclusive<char> = '\u{2b0}'..='\u{37a}';
     let replace = |c: char| match c {
         '`' => '\'',
@@ -72,13 +72,13 @@ pub fn harmless_text(text: &str) -> String {
     text.chars().map(replace).collect()
 }
 
-/// Deserializes a host's response and passes every string through [`harmless_text`]. Also truncates
+/// Deserializes a host's response and passes every string through [`sanitize_text`]. Also truncates
 /// long strings and lists, because messages repeat some strings for each list item.
-pub(crate) fn read_harmless_json<'a, D: Deserializer<'a>>(from: D) -> Result<Value, D::Error> {
+pub(crate) fn read_sanitized_json<'a, D: Deserializer<'a>>(from: D) -> Result<Value, D::Error> {
     const LENGTH_MAX: usize = 1_000;
     fn clean(value: &mut Value) {
         match value {
-            Value::String(text) => *text = harmless_text(text).chars().take(LENGTH_MAX).collect(),
+            Value::String(text) => *text = sanitize_text(text).chars().take(LENGTH_MAX).collect(),
             Value::Array(items) => {
                 items.truncate(LENGTH_MAX);
                 items.iter_mut().for_each(clean);
@@ -92,10 +92,10 @@ pub(crate) fn read_harmless_json<'a, D: Deserializer<'a>>(from: D) -> Result<Val
     Ok(value)
 }
 
-/// Parses JSON from a host. Sanitizes its strings with [`harmless_text`], and truncates long
+/// Parses JSON from a host. Sanitizes its strings with [`sanitize_text`], and truncates long
 /// strings and lists.
-pub fn parse_harmless<T: DeserializeOwned>(json: &str) -> serde_json::Result<T> {
-    T::deserialize(read_harmless_json(serde_json::from_str::<Value>(json)?)?)
+pub fn parse_sanitized<T: DeserializeOwned>(json: &str) -> serde_json::Result<T> {
+    T::deserialize(read_sanitized_json(serde_json::from_str::<Value>(json)?)?)
 }
 
 /// Returns the first few of `count` names, such as `a, b, c and 7 more`.
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn text_of_a_host_has_nothing_that_looks_like_a_backquote() {
-        assert_eq!(harmless_text("`\u{1fef}\u{2cb}\u{ff40}\u{300}\nrenée"), "'???? renée");
+        assert_eq!(sanitize_text("`\u{1fef}\u{2cb}\u{ff40}\u{300}\nrenée"), "'???? renée");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::alertmanager::Alertmanager;
-use crate::format::parse_harmless;
+use crate::format::parse_sanitized;
 use crate::receivers::Receivers;
 
 /// The only component that a monitor cannot work without.
@@ -199,6 +199,6 @@ impl Status {
 
     /// Parses and sanitizes the `/status` response of a host, which may be compromised.
     pub fn parse(json: &str) -> Option<Status> {
-        parse_harmless(json).ok()
+        parse_sanitized(json).ok()
     }
 }

@@ -12,7 +12,7 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::format::{grouped, millis, read_harmless_json, read_name};
+use crate::format::{grouped, millis, read_name, read_sanitized_json};
 
 /// Version of the `/status` format. Incremented when a field is removed or changes meaning.
 pub const SCHEMA_VERSION: u32 = 1;
@@ -464,7 +464,7 @@ const SMALL_WRITE_BYTES: u64 = 4_096;
 impl<'a> Deserialize<'a> for NodeStatus {
     fn deserialize<D: Deserializer<'a>>(from: D) -> Result<NodeStatus, D::Error> {
         // With `remote = "Self"`, serde derives an inherent function, and this calls it.
-        NodeStatus::deserialize(read_harmless_json(from)?).map_err(serde::de::Error::custom)
+        NodeStatus::deserialize(read_sanitized_json(from)?).map_err(serde::de::Error::custom)
     }
 }
 

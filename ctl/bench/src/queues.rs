@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of clients in the idle-worker and Pub/Sub scenarios.
-const CROWD: usize = 1_000;
+const CLIENT_COUNT: usize = 1_000;
 const WORKERS_PER_NODE: usize = 4;
 /// A measurement runs past its duration until it has this many samples.
 const SAMPLES_MIN: u64 = 10;
@@ -153,7 +153,7 @@ async fn idle_workers(nodes: &Nodes, key: &str, lasts: Duration) -> Result<Measu
     sleep(Duration::from_millis(500)).await;
     let before = log_length(&mut leader).await?;
     let mut workers = Receivers::new();
-    for index in 0..CROWD {
+    for index in 0..CLIENT_COUNT {
         workers.add_worker(nodes, index % nodes.len(), key).await?;
     }
     sleep(lasts).await;
@@ -166,7 +166,7 @@ async fn idle_workers(nodes: &Nodes, key: &str, lasts: Duration) -> Result<Measu
 
 async fn message(nodes: &Nodes, channel: &str, lasts: Duration) -> Result<Measured> {
     let mut subscribers = Receivers::new();
-    for index in 0..CROWD {
+    for index in 0..CLIENT_COUNT {
         subscribers.add_subscriber(nodes, index % nodes.len(), channel).await?;
     }
     let mut leader = Connection::open(&nodes[0], TIMEOUT).await?;
@@ -178,7 +178,7 @@ async fn message(nodes: &Nodes, channel: &str, lasts: Duration) -> Result<Measur
         let sent = Instant::now();
         succeeded(publisher.call(&[b"PUBLISH", channel.as_bytes(), PAYLOAD]).await?)?;
         let mut last = sent;
-        for _ in 0..CROWD {
+        for _ in 0..CLIENT_COUNT {
             last = subscribers.next().await?.at;
         }
         latencies.record(last - sent, 1);

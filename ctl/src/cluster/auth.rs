@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::format::harmless_text;
+use api::format::sanitize_text;
 use deploy::artifacts::certificates::{Trust, explain_io};
 use deploy::reach::route::{Port, Routes};
 use deploy::reach::ssh::{quote, quote_path};
@@ -102,7 +102,7 @@ pub fn gateway_hint(inventory: &Inventory) -> String {
 
 /// Returns a human-readable reason for a connection failure.
 pub fn explain(lost: &Lost) -> String {
-    harmless_text(&match lost {
+    sanitize_text(&match lost {
         Lost::Handshake(error) => format!("the TLS handshake failed: {}", explain_io(error)),
         Lost::Broken(error) => explain_io(error),
         other => other.to_string(),

@@ -1,7 +1,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use api::format::{grouped, harmless_text, mebibytes};
+use api::format::{grouped, mebibytes, sanitize_text};
 use proof::speed::{self, Length, Measured, Server, Workload};
 use redis_client::resp::Reply;
 use redis_client::{Client, Command, CommandResult, Target, find_redirect};
@@ -218,7 +218,7 @@ async fn measure(
     });
     tokio::select! {
         measured = &mut clients => measured.expect("the measurement does not panic").map_err(|cause| {
-            let cause = cause.downcast_ref().map_or_else(|| harmless_text(&cause.to_string()), explain);
+            let cause = cause.downcast_ref().map_or_else(|| sanitize_text(&cause.to_string()), explain);
             let hint = match cause.starts_with("MOVED") {
                 true => "with the `redirect` setting, only the leader serves clients: omit --node and \
                      --label",

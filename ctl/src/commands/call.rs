@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use api::format::harmless_text;
+use api::format::sanitize_text;
 use redis_client::resp::Reply;
 use redis_client::{Connection, Lost, REDIRECTS_MAX, Target, find_redirect, is_cut_off, word_of};
 
@@ -194,8 +194,8 @@ async fn ask(
     // An error reply such as `CLUSTERDOWN` means that the node did not execute the request. Another
     // node may be able to.
     let fail_if_cut_off = |reply: Reply| match (&reply, word_of(&reply).is_some_and(is_cut_off)) {
-        (Reply::Error(error_text), true) => Err(unavailable(harmless_text(error_text))),
-        (Reply::Error(error_text), false) => Ok(Reply::Error(harmless_text(error_text))),
+        (Reply::Error(error_text), true) => Err(unavailable(sanitize_text(error_text))),
+        (Reply::Error(error_text), false) => Ok(Reply::Error(sanitize_text(error_text))),
         _ => Ok(reply),
     };
     if let Some((user, password)) = login {

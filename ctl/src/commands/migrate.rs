@@ -12,7 +12,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use crate::migration::{self, Endpoint, Existing, Finding, Level, Plan, Side, Summary};
-use api::format::{counted, harmless_text};
+use api::format::{counted, sanitize_text};
 use serde_json::json;
 
 use self::operator::Terminal;
@@ -187,7 +187,7 @@ fn show_findings(findings: &[Finding], context: &Context) -> Result<()> {
         };
         items.push(json!({ "level": level, "topic": topic, "text": text }));
         let level = context.ui.on_stdout(&format!("{level:8}"), style);
-        lines += &format!("{level} {topic}: {}\n", harmless_text(text));
+        lines += &format!("{level} {topic}: {}\n", sanitize_text(text));
     }
     context.ui.finish_progress();
     if !context.print_json(json!({ "findings": items })) {
@@ -205,7 +205,7 @@ fn show_findings(findings: &[Finding], context: &Context) -> Result<()> {
 fn show_summary(verb: &str, summary: &Summary, context: &Context) -> Result<()> {
     let Summary { keys, expiring, kept, libraries, skipped, late_write, .. } = summary;
     for line in skipped.lines() {
-        context.ui.warn(format!("skipped {}", harmless_text(&line)));
+        context.ui.warn(format!("skipped {}", sanitize_text(&line)));
     }
     let seconds = context.began.elapsed().as_secs_f64();
     let mut text = format!("{verb}ed and compared {} in {seconds:.1} s", counted(*keys, "key"));
@@ -235,7 +235,7 @@ fn show_summary(verb: &str, summary: &Summary, context: &Context) -> Result<()> 
     Err(Error::new(Kind::Partly, "a client wrote to the source after the cutover")
         .because(format!(
             "it changed {}, and this change is missing from the target",
-            harmless_text(key)
+            sanitize_text(key)
         ))
         .hint("run `CLIENT LIST` on the source to find the client, and point it at the target"))
 }

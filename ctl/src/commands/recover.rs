@@ -11,7 +11,7 @@ use deploy::learn::facts::{AllFacts, Facts, survey, survey_all};
 use deploy::local_file;
 use deploy::manage::backup::Copied;
 use deploy::manage::lost_members::{self, LostMember, PreviousCluster, ensure_not_running};
-use deploy::manage::survivors;
+use deploy::manage::surviving_disks;
 use deploy::plan::{self, DesiredState, Plan, Risk};
 use deploy::progress::Progress;
 use deploy::reach::fleet::{Fleet, Member};
@@ -261,7 +261,7 @@ impl Recover<'_> {
             let (found, report) = self.survey(fleet, &current_plan, &host_facts).await?;
             let directory = local_file::parent_dir(path);
             let (Copied { facts, .. }, merged) =
-                survivors::merge(&found, directory, &mut file, &self.progress).await?;
+                surviving_disks::merge(&found, directory, &mut file, &self.progress).await?;
             backup_file::finish(partial, file, path, &facts, self.desired.releases).await?;
             let place = format!("{} ({} keys)", path.display(), facts.keys);
             let report = Report { merged, ..report };
@@ -305,7 +305,7 @@ impl Recover<'_> {
             }
         }
         let mut surveys = Vec::new();
-        for (member, outcome) in survivors::survey(fleet, &chosen_ids, &trusted_ids).await {
+        for (member, outcome) in surviving_disks::survey(fleet, &chosen_ids, &trusted_ids).await {
             let name = &member.host.name;
             let survey = outcome.map_err(|error| {
                 if has_other_state(&facts[&member.host.id]) {
@@ -328,7 +328,7 @@ impl Recover<'_> {
             surveys.push((member, survey));
         }
         let disks = Vec::from_iter(surveys.iter().map(|(member, disk)| (member.host.id, disk)));
-        report.lost = survivors::lost(&disks, &unstartable_ids)?;
+        report.lost = surviving_disks::lost(&disks, &unstartable_ids)?;
         report.unknown = self.ensure_stopped(fleet, &report.lost).await?;
         Ok((surveys, report))
     }

@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use api::backup::CheckedBackup;
-use api::format::harmless_text;
+use api::format::sanitize_text;
 use api::messages::{Command, Verb};
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::execute::run::Run;
@@ -130,7 +130,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 /// Describes a backup, including its members, because the file may come from a different cluster
 /// than the user expects.
 fn describe(backup: &CheckedBackup) -> String {
-    let members = Vec::from_iter(backup.members.iter().map(|member| harmless_text(&member.client)));
+    let members = Vec::from_iter(backup.members.iter().map(|member| sanitize_text(&member.client)));
     format!("{}, from {}", backup_file::describe(&backup.facts), members.join(", "))
 }
 

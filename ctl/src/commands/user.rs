@@ -3,7 +3,7 @@ mod local;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::format::harmless_text;
+use api::format::sanitize_text;
 use api::messages::message;
 use api::users::{ALL_PERMISSIONS, NONE_YET, User};
 use clap::Subcommand;
@@ -249,7 +249,7 @@ fn print_users(users: &[User], connections: &Connections, context: &Context) {
             user.name.clone().into(),
             password_count.to_string().into(),
             describe_connections(&connections_by_password, is_count_complete).into(),
-            harmless_text(&user.rules).into(),
+            sanitize_text(&user.rules).into(),
         ]);
     }
     let uncounted_nodes = Vec::from_iter(connections.uncounted.keys());
@@ -318,7 +318,7 @@ fn success_message(Change { name, edit, before }: &Change) -> String {
             let previous = before.as_ref().map_or("", |user| &user.rules);
             format!(
                 "user {name} now has the rules {rules}. To undo this, run `paxosctl user rules {name} {}`",
-                quote(&harmless_text(previous))
+                quote(&sanitize_text(previous))
             )
         }
         Edit::AddPassword { .. } => format!(

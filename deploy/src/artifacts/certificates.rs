@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use api::format::harmless;
+use api::format::sanitize_word;
 use api::status::CERTIFICATE_WARNING_DAYS;
 use certificate::{Chain, Invalid, Key};
 use config::ClientTls;
@@ -177,7 +177,7 @@ pub(crate) fn lost_names(host: &Host, old: &ClientTls, new: &ClientTls) -> Vec<S
         |tls: &ClientTls| Chain::parse(&tls.certificate).map(|chain| trust::names_in(&chain));
     match (names(old), names(new)) {
         (Ok(old), Ok(new)) if old.contains(&host.advertise) => {
-            old.iter().filter(|name| !new.contains(name)).map(|name| harmless(name)).collect()
+            old.iter().filter(|name| !new.contains(name)).map(|name| sanitize_word(name)).collect()
         }
         _ => Vec::new(),
     }

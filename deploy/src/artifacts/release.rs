@@ -8,7 +8,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use api::format::harmless;
+use api::format::sanitize_word;
 use config::StoreVersions;
 use paxos_host::layout;
 use paxos_host::protocol::Machine;
@@ -126,7 +126,7 @@ pub(crate) fn host_binary(binary: &hosts::Binary, arch: &str) -> Result<Arc<Host
     let is_for_arch =
         |bytes: &Vec<u8>| bytes.first_chunk().is_some_and(|head| elf_machine(head) == Ok(arch));
     let Some(bytes) = carried.into_iter().chain(beside).find(is_for_arch) else {
-        let arch = harmless(&format!("{arch:.20}"));
+        let arch = sanitize_word(&format!("{arch:.20}"));
         return Err(Error::usage("no paxos-host binary is available for this host")
             .because(format!("the host's architecture is {arch}"))
             .because("this `paxosctl` was built without binaries for it")

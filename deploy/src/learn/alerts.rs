@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use api::admin::Request;
-use api::format::{harmless_text, parse_harmless};
+use api::format::{parse_sanitized, sanitize_text};
 use api::receivers::hide_secrets_of_urls;
 use api::service::Delivery;
 use hosts::Alerts;
@@ -74,7 +74,7 @@ pub async fn check_own_config(member: &Member, facts: &Facts) -> Result<()> {
     }
     let details = if output.stdout.is_empty() { output.stderr } else { output.stdout };
     Err(Error::new(Kind::Guard, format!("Alertmanager cannot start with {path}"))
-        .because(format!("{:.400}", hide_secrets_of_urls(&harmless_text(details.trim()))))
+        .because(format!("{:.400}", hide_secrets_of_urls(&sanitize_text(details.trim()))))
         .hint("fix this file, or `alertmanager_config` in the inventory"))
 }
 
@@ -88,7 +88,7 @@ pub async fn send_test(member: &Member, within: Duration) -> Result<Vec<Delivery
     let seconds = within.as_secs();
     let arguments = Request::TestAlert { seconds }.arguments();
     let output = member.ask(doing, AskNode { arguments, seconds: seconds + 60 }).await?;
-    parse_harmless(&output.stdout).map_err(|_| {
-        member.session.error(Kind::Remote, doing).because(harmless_text(output.stderr.trim()))
+    parse_sanitized(&output.stdout).map_err(|_| {
+        member.session.error(Kind::Remote, doing).because(sanitize_text(output.stderr.trim()))
     })
 }

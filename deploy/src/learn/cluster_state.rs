@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use api::format::harmless_text;
+use api::format::sanitize_text;
 use api::status::{self, Configuration, NodeStatus};
 use monitoring::sample::Failure;
 use paxos_host::protocol::{ReadStatus, StatusResponse};
@@ -95,7 +95,7 @@ pub async fn status_over_ssh(member: &Member) -> Result<String, Failure> {
         StatusResponse::Stopped => {
             Err(Failure::Stopped("no node is running on this host".to_owned()))
         }
-        StatusResponse::Loading(output) => Err(Failure::Loading(harmless_text(output.trim()))),
+        StatusResponse::Loading(output) => Err(Failure::Loading(sanitize_text(output.trim()))),
         StatusResponse::Silent => {
             Err(Failure::Frozen("the node is running but not responding".to_owned()))
         }

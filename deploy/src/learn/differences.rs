@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use api::format::harmless_text;
+use api::format::sanitize_text;
 use paxos_host::protocol::Deployment;
 use serde::{Deserialize, Serialize};
 
@@ -48,13 +48,13 @@ pub struct Difference {
 
 impl From<String> for Text {
     fn from(text: String) -> Text {
-        Text(harmless_text(&text))
+        Text(sanitize_text(&text))
     }
 }
 
 impl From<&str> for Text {
     fn from(text: &str) -> Text {
-        Text(harmless_text(text))
+        Text(sanitize_text(text))
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use api::crash::CrashReport;
-use api::format::{harmless, harmless_text, parse_harmless};
+use api::format::{parse_sanitized, sanitize_text, sanitize_word};
 use api::start_error::{Reason, StartError};
 use api::status::{self, NodeStatus};
 use api::{node_texts, service};
@@ -312,17 +312,17 @@ pub fn by_node(facts: &AllFacts) -> BTreeMap<u32, NodeReport> {
 /// Converts a host's untrusted response into facts. Strings from the survey end up in suggested
 /// commands, so they must not contain shell metacharacters.
 fn validate(survey: Survey) -> Result<Facts, String> {
-    let harmless_word = |text: String| harmless(&text);
-    let harmless_path = |path: &str| harmless(&format!("{path:.200}"));
+    let sanitized_word = |text: String| sanitize_word(&text);
+    let sanitize_path = |path: &str| sanitize_word(&format!("{path:.200}"));
     if let Some(name) = survey.releases.iter().find(|name| !digest::is_name(name)) {
-        return Err(format!("the host reported an invalid release name {:?}", harmless_text(name)));
+        return Err(format!("the host reported an invalid release name {:?}", sanitize_text(name)));
     }
     let mut facts = Facts {
-        arch: harmless_word(survey.arch),
+        arch: sanitized_word(survey.arch),
         machine: survey.machine,
-        user: harmless_word(survey.user),
-        init: harmless_word(survey.init),
-        offered_agent: harmless_word(survey.offered_agent),
+        user: sanitized_word(survey.user),
+        init: sanitized_word(survey.init),
+        offered_agent: sanitized_word(survey.offered_agent),
         has_invalid_settings: survey.rejects_settings,
         releases: survey.releases,
         current: survey.current,
@@ -333,30 +333,30 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         previous: survey.previous.map(|(deployment, text)| PreviousDeployment { deployment, text }),
         previous_store_versions: survey.previous_store_versions,
         stored_versions: survey.stored_versions,
-        data_left_in: survey.data.left_in.map(harmless_word),
+        data_left_in: survey.data.left_in.map(sanitized_word),
         process: survey.process,
         supervisor: survey.supervisor,
         data: match survey.data.content {
-            Data::NotNow { why } => Data::NotNow { why: harmless_text(&why) },
-            Data::Broken { output } => Data::Broken { output: harmless_text(&output) },
+            Data::NotNow { why } => Data::NotNow { why: sanitize_text(&why) },
+            Data::Broken { output } => Data::Broken { output: sanitize_text(&output) },
             other => other,
         },
         is_data_dir_missing: survey.data.is_missing,
-        nested_node: survey.data.nested_node.map(harmless_word),
+        nested_node: survey.data.nested_node.map(sanitized_word),
         data_volume: match survey.data_volume {
             Volume::NotMounted { mount_point } => {
-                Volume::NotMounted { mount_point: harmless_path(&mount_point) }
+                Volume::NotMounted { mount_point: sanitize_path(&mount_point) }
             }
             Volume::Other { recorded, present } => Volume::Other {
-                recorded: harmless_path(&recorded),
-                present: harmless_path(&present),
+                recorded: sanitize_path(&recorded),
+                present: sanitize_path(&present),
             },
             other => other,
         },
-        backup: survey.data.backup.map(harmless_word),
-        missing_backup: survey.data.missing_backup.map(harmless_word),
-        replaced_by: survey.data.replaced_by.into_iter().map(harmless_word).collect(),
-        old_data: survey.data.old_data.into_iter().map(harmless_word).collect(),
+        backup: survey.data.backup.map(sanitized_word),
+        missing_backup: survey.data.missing_backup.map(sanitized_word),
+        replaced_by: survey.data.replaced_by.into_iter().map(sanitized_word).collect(),
+        old_data: survey.data.old_data.into_iter().map(sanitized_word).collect(),
         is_removed: survey.data.has_tombstone,
         enrolled: survey.enrolled,
         data_disk: survey.data_disk,
@@ -367,11 +367,11 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         has_orphaned_boot_entry: survey.has_orphaned_boot_entry,
         previous_inventory: survey.inventory.unwrap_or_default(),
         status: survey.status.and_then(|page| serde_json::from_str(&page).ok()),
-        crashes: survey.crashes.and_then(|json| parse_harmless(&json).ok()),
+        crashes: survey.crashes.and_then(|json| parse_sanitized(&json).ok()),
         ..Facts::default()
     };
     facts.start_error = match survey.diagnosis {
-        Some(json) => parse_harmless(&json).unwrap_or_default(),
+        Some(json) => parse_sanitized(&json).unwrap_or_default(),
         None => start_error_without_diagnosis(&facts),
     };
     let texts = [(SETTINGS, &survey.settings), (layout::ACCESS, &survey.access)];

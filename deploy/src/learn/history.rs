@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::format::harmless_text;
+use api::format::sanitize_text;
 use serde::{Deserialize, Serialize};
 
 use crate::learn::differences::{Difference, Key, Text, Values};
@@ -46,7 +46,7 @@ impl History {
             format!("the file {FILE} in deploy_dir is corrupt ({why:.100}): delete it on this host")
         };
         let history: History = serde_json::from_str(json)
-            .map_err(|error| corrupt(&harmless_text(&error.to_string())))?;
+            .map_err(|error| corrupt(&sanitize_text(&error.to_string())))?;
         if history.has_too_many_changes() {
             return Err(corrupt("it is too long"));
         }

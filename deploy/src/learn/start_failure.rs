@@ -4,7 +4,7 @@
 //! so they report the same cause. The suggested repair never loses data: a command that replaces
 //! data is suggested only if [`StartFailure::data`] says that the data is already lost.
 
-use api::format::harmless;
+use api::format::sanitize_word;
 use api::messages::{Command, Message, Verb, message};
 use api::start_error::{Reason, StartError};
 use hosts::Host;
@@ -73,7 +73,7 @@ impl StartFailure {
         if let Some(name) = facts.values.setting("name").filter(|name| *name != host.name)
             && facts.identity().is_some_and(|identity| identity.id != host.id)
         {
-            return Some(StartFailure::OtherNode { name: harmless(name) });
+            return Some(StartFailure::OtherNode { name: sanitize_word(name) });
         }
         if let Some(previous) = &facts.data_left_in {
             return Some(StartFailure::DataDirChanged { previous: previous.clone() });

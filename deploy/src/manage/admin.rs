@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use api::admin::{MemberChange, Request};
-use api::format::harmless_text;
+use api::format::sanitize_text;
 use api::status::{Configuration, NodeStatus};
 use config::Members;
 use paxos_host::protocol::{AskNode, Output};
@@ -140,7 +140,7 @@ pub async fn members(leader: &Member) -> Result<Members> {
     let text = response["members_toml"].as_str().unwrap_or_default();
     // Sanitize the error, because it quotes parts of the response and the host may be compromised.
     let members = Members::parse_later(text, "members.toml");
-    members.map_err(|problems| error().because(harmless_text(&problems.to_string())))
+    members.map_err(|problems| error().because(sanitize_text(&problems.to_string())))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::admin::Request;
-use api::format::{counted, harmless_text};
+use api::format::{counted, sanitize_text};
 use api::users::{UserList, UsersAtNode};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use paxos_host::protocol::Output;
@@ -214,7 +214,7 @@ async fn request(node: &impl Node, request: Request) -> Result<Result<UsersAtNod
     }
     serde_json::from_str(&output.stdout).map(Ok).map_err(|cause| {
         // Sanitize serde's error, because it quotes text from the host.
-        let cause = harmless_text(&cause.to_string());
+        let cause = sanitize_text(&cause.to_string());
         Error::new(Kind::Remote, format!("the response is invalid: {cause:.200}"))
     })
 }

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use api::format::parse_harmless;
+use api::format::parse_sanitized;
 use monitoring::date::rfc3339;
 use paxos_host::protocol::{AppendAudit, ReadAudit};
 use serde::{Deserialize, Serialize};
@@ -81,7 +81,7 @@ pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
     let mut entries: Vec<Entry> = Vec::new();
     // A compromised host may send extra lines, which could make the search below take minutes.
     let lines = log.lines().take(2 * count).filter(|line| line.len() <= LINE_BYTES_MAX);
-    for entry in lines.filter_map(|line| parse_harmless::<Entry>(line).ok()) {
+    for entry in lines.filter_map(|line| parse_sanitized::<Entry>(line).ok()) {
         match entries.iter_mut().find(|known| known.id == entry.id) {
             Some(known) => *known = entry,
             None => entries.push(entry),

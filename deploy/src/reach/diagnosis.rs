@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use api::format::harmless;
+use api::format::sanitize_word;
 use api::messages::{Message, Verb, message};
 use hosts::Host;
 use paxos_host::protocol::{Cause, Directory, DirectoryProblem, NODE_ACCOUNT};
@@ -29,7 +29,7 @@ pub fn of(host: &Host, problem: &DirectoryProblem) -> Diagnosis {
 /// `path` is the directory as specified in the inventory.
 pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Diagnosis {
     let (directory, place) =
-        (path.display().to_string(), harmless(&format!("{:.200}", problem.place)));
+        (path.display().to_string(), sanitize_word(&format!("{:.200}", problem.place)));
     // A host must not be able to influence a command that root will run, so a suggested command
     // names only the configured directory or one of its ancestors.
     let mut above = path.ancestors().filter_map(Path::to_str);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::format::{harmless_text, parse_harmless};
+use api::format::{parse_sanitized, sanitize_text};
 use futures_util::future::join_all;
 use paxos_host::protocol::{AskNode, Output, Request, TextFile, WriteFile};
 use serde::de::DeserializeOwned;
@@ -48,8 +48,8 @@ impl Member {
 
     pub(crate) fn parse<T: DeserializeOwned>(&self, doing: &str, json: &str) -> Result<T> {
         // Sanitize serde's error, because it quotes text from the host in backticks.
-        let cause = |error: serde_json::Error| harmless_text(&error.to_string());
-        parse_harmless(json)
+        let cause = |error: serde_json::Error| sanitize_text(&error.to_string());
+        parse_sanitized(json)
             .map_err(|it| self.session.error(Kind::Remote, doing).because(cause(it)))
     }
 }

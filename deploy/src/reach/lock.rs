@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use api::format::harmless_text;
+use api::format::sanitize_text;
 use paxos_host::protocol::{
     BreakLock, ReleaseLock, RenewLock, SILENCE_MAX, STOP_BOUND, ShowLock, TakeLock, TestLock,
 };
@@ -127,7 +127,7 @@ pub async fn look(member: &Member) -> Result<Option<Held>> {
     let mut held = member.ask("read the operator lock", ShowLock).await?;
     if let Some(Held { holder: Holder { token, who, what, since }, .. }) = &mut held {
         for text in [token, who, what, since] {
-            *text = harmless_text(&format!("{text:.200}"));
+            *text = sanitize_text(&format!("{text:.200}"));
         }
     }
     Ok(held)

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::format::harmless_text;
+use api::format::sanitize_text;
 use api::service::ComponentSettings;
 use serde_json::Value;
 
@@ -201,7 +201,7 @@ async fn ask(address: SocketAddr, path: &str) -> Result<(u16, Value), Failure> {
 fn describe(code: u16, body: &Value) -> String {
     let message = body["message"].as_str().unwrap_or("unexpected response");
     let message: String = message.chars().take(MESSAGE_CHARS_MAX).collect();
-    format!("{} (HTTP {code})", harmless_text(&message))
+    format!("{} (HTTP {code})", sanitize_text(&message))
 }
 
 #[cfg(test)]

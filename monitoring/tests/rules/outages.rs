@@ -183,7 +183,7 @@ const OUTAGES: &[(&str, &str, Fault)] = &[
     ("the nodes reject the monitor", "PaxosMonitorBlind", |s| s.hide(NODES)),
 ];
 
-const HARMLESS: &[(&str, Fault)] = &[
+const BENIGN_EVENTS: &[(&str, Fault)] = &[
     ("a follower and a gateway are off", |s| s.switch_off(&["n3", "g1"])),
     ("a follower is in a crash loop", |s| s.crash(&["n3"])),
     ("rolling restart or upgrade", |s| {
@@ -307,10 +307,11 @@ fn each_outage_fires_one_critical_alert_until_its_repair() {
 
 #[test]
 #[ignore = "needs promtool"]
-fn harmless_events_fire_no_critical_alert() {
+fn benign_events_fire_no_critical_alert() {
     for interval in [5, 30] {
-        let cases =
-            HARMLESS.iter().map(|&(case, fault)| (fault, vec![expect(case, None, START, END)]));
+        let cases = BENIGN_EVENTS
+            .iter()
+            .map(|&(case, fault)| (fault, vec![expect(case, None, START, END)]));
         run(interval, cases.collect());
     }
 }

@@ -180,8 +180,8 @@ fn every_mutant_is_caught() {
     let mut catches = catches.into_inner().expect("the lock is not poisoned");
     catches.sort_by(|a, b| a.name.cmp(&b.name));
     catches.iter().for_each(|catch| eprintln!("{}", line(catch)));
-    let harmless = catches.iter().filter(|catch| !catch.is_harm() && !is_paired(&catch.name));
-    let alive: Vec<&Catch> = harmless.collect();
+    let uncaught = catches.iter().filter(|catch| !catch.is_harm() && !is_paired(&catch.name));
+    let alive: Vec<&Catch> = uncaught.collect();
     assert!(
         alive.is_empty(),
         "no test detects these mutants, or they only change the output of a script: {alive:?}"

@@ -24,7 +24,7 @@ fn simulate(write: impl Fn(&mut Chance, u64) -> String) {
 }
 
 /// Returns a command that makes `node` slow, but never silent for a full election timeout.
-fn sickness(chance: &mut Chance, node: u64) -> String {
+fn slowdown(chance: &mut Chance, node: u64) -> String {
     match chance.below(3) {
         0 => format!("slow {node} {}\n", chance.between(15, 30)),
         1 => format!("starve {node} {}\n", chance.between(85, 98)),
@@ -39,9 +39,9 @@ fn writes(seconds: usize) -> String {
 
 #[test]
 #[ignore = "slow"]
-fn sick_leader_is_left_within_ten_seconds_and_does_not_return() {
+fn slow_leader_is_replaced_within_ten_seconds_and_does_not_return() {
     simulate(|chance, _| {
-        sickness(chance, 1)
+        slowdown(chance, 1)
             + &writes(10)
             + "expect follower 1\nheal\nrun 8000ms\nexpect follower 1\nexpect ballots 2"
     });
@@ -49,8 +49,8 @@ fn sick_leader_is_left_within_ten_seconds_and_does_not_return() {
 
 #[test]
 #[ignore = "slow"]
-fn sick_follower_causes_no_change() {
-    simulate(|chance, _| sickness(chance, 2) + &writes(12) + "expect ballots 1");
+fn slow_follower_causes_no_leader_change() {
+    simulate(|chance, _| slowdown(chance, 2) + &writes(12) + "expect ballots 1");
 }
 
 #[test]
@@ -71,11 +71,11 @@ fn slowness_that_all_nodes_share_causes_no_change() {
 
 #[test]
 #[ignore = "slow"]
-fn nodes_that_are_sick_in_turn_lead_at_most_once() {
+fn nodes_that_are_slow_one_after_another_lead_at_most_once() {
     simulate(|chance, nodes| {
         let mut script = String::new();
         for turn in 0..2 * nodes {
-            script += &sickness(chance, 1 + turn % nodes);
+            script += &slowdown(chance, 1 + turn % nodes);
             script += "run 8000ms\nheal\n";
         }
         script + &format!("expect ballots {nodes}")

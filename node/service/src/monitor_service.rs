@@ -149,7 +149,7 @@ impl MonitorService {
         if self.saw_nodes_at.elapsed() > STARTS_WITHIN + 2 * self.own.components.scrape_interval {
             let problem =
                 status.problem.get_or_insert("prometheus is not storing samples".to_owned());
-            self.alerting.report_sick(access, problem);
+            self.alerting.report_blind(access, problem);
         }
         false
     }

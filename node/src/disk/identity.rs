@@ -45,9 +45,9 @@ pub(crate) const STARTS: &str = "starts";
 const IDENTITY_LEN_MAX: u64 = 4096;
 
 /// Names that `format` tolerates in a data directory, because they hold no node data.
-const HARMLESS_NAMES: [&str; 2] = ["trace", super::ADMIN_SOCKET];
-const HARMLESS_BEGINNINGS: [&str; 2] = [super::BACKUP_PREFIX, super::SET_ASIDE_PREFIX];
-const HARMLESS_ENDINGS: [&str; 4] = [".toml", ".log", ".pid", ".out"];
+const ALLOWED_NAMES: [&str; 2] = ["trace", super::ADMIN_SOCKET];
+const ALLOWED_PREFIXES: [&str; 2] = [super::BACKUP_PREFIX, super::SET_ASIDE_PREFIX];
+const ALLOWED_SUFFIXES: [&str; 4] = [".toml", ".log", ".pid", ".out"];
 
 /// The identity of one node, including its private key.
 #[derive(Debug)]
@@ -361,12 +361,12 @@ fn ensure_unused(dir: &Path) -> Result<()> {
     for entry in fs::read_dir(dir).with_context(cannot("list", dir))? {
         let name =
             entry.with_context(cannot("list", dir))?.file_name().to_string_lossy().into_owned();
-        let harmless = HARMLESS_NAMES.contains(&name.as_str())
+        let is_allowed = ALLOWED_NAMES.contains(&name.as_str())
             || config::is_name_of_disk(&name)
-            || HARMLESS_BEGINNINGS.iter().any(|beginning| name.starts_with(beginning))
-            || HARMLESS_ENDINGS.iter().any(|ending| name.ends_with(ending));
+            || ALLOWED_PREFIXES.iter().any(|beginning| name.starts_with(beginning))
+            || ALLOWED_SUFFIXES.iter().any(|ending| name.ends_with(ending));
         ensure!(
-            harmless,
+            is_allowed,
             "{dir} already contains `{name}`: a data directory can be formatted only once. If this \
              node lost its data, replace it under a new id; if it never ran, remove {dir} manually \
              and format the directory again",

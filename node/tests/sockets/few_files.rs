@@ -38,9 +38,9 @@ fn too_many_clients_are_rejected_and_the_others_are_served() {
             .concat();
     let (mut accepted, mut rejected) = (Vec::new(), 0);
     for _ in 0..ATTEMPTS / AT_ONCE {
-        let crowd: Vec<TcpStream> =
+        let new_clients: Vec<TcpStream> =
             (0..AT_ONCE).map(|at| connect(addresses[at % addresses.len()])).collect();
-        for mut client in crowd {
+        for mut client in new_clients {
             match exchange(&mut client, b"PING\r\n").as_str() {
                 "+PONG\r\n" => accepted.push(client),
                 error => {

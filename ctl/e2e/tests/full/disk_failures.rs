@@ -144,8 +144,8 @@ async fn reformatted_majority_forms_no_second_cluster_pitfall_75() {
     let mut cluster = start(3, |_| ()).await;
     let mut client = Client::new(cluster.target(), 0);
     call(&mut client, &[b"SET", b"precious", b"v"]).await;
-    let survivor = cluster.wait_until_caught_up(SOON).await.unwrap();
-    let wiped = [1, 2, 3].into_iter().filter(|id| *id != survivor);
+    let intact_node = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let wiped = [1, 2, 3].into_iter().filter(|id| *id != intact_node);
     (1..=3).for_each(|id| cluster.node(id).kill());
     for id in wiped.clone() {
         fs::remove_dir_all(cluster.node(id).data_dir()).unwrap();
@@ -158,8 +158,8 @@ async fn reformatted_majority_forms_no_second_cluster_pitfall_75() {
         assert!(output.contains("If the directory was reformatted"), "{output}");
     }
     // The third node still has its data. It keeps the data and waits for a quorum.
-    cluster.node(survivor).start().unwrap();
-    let status = status_of(&cluster, survivor).await;
+    cluster.node(intact_node).start().unwrap();
+    let status = status_of(&cluster, intact_node).await;
     assert!(status.leader.is_none() && status.chosen_slot > 0, "{status:?}");
 }
 

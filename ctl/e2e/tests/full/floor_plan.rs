@@ -184,7 +184,7 @@ fn apply_code_uses_nothing_that_differs_between_nodes() {
             }
         }
     }
-    let harmless = [
+    let allowed = [
         // Lua formats text into memory.
         ("crate::replies", "std::io"),
         // The error of a failed system call.
@@ -198,7 +198,7 @@ fn apply_code_uses_nothing_that_differs_between_nodes() {
         // A `Duration` specifies how long a connection blocks.
         ("crate::spec::context", "std::time"),
     ];
-    assert_eq!(found, BTreeSet::from(harmless));
+    assert_eq!(found, BTreeSet::from(allowed));
 }
 
 /// The consensus side treats commands as opaque bytes, and the data side knows nothing about

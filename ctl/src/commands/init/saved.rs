@@ -8,7 +8,7 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use api::format::{harmless, harmless_text};
+use api::format::{sanitize_text, sanitize_word};
 use deploy::LoginFailure;
 use deploy::protocol::{ReadFile, TextFile};
 use deploy::reach::ssh::{Destination, Privileges, Session, Ssh};
@@ -70,7 +70,7 @@ pub(super) async fn print(
     }
     context.ui.data(inventory.to_string());
     if !left_out.is_empty() {
-        let names = Vec::from_iter(left_out.iter().map(|name| harmless(name))).join(", ");
+        let names = Vec::from_iter(left_out.iter().map(|name| sanitize_word(name))).join(", ");
         context
             .ui
             .say(format!("omitted these settings, because a host must not control them: {names}"));
@@ -160,7 +160,7 @@ async fn fetch(host: &Destination) -> Result<Saved> {
         None => Err(format!("there is no file {}/inventory.toml", host.deploy_dir.display())),
     };
     cleaned.map_err(|cause| {
-        let cause = harmless_text(&cause);
+        let cause = sanitize_text(&cause);
         Error::new(Kind::Remote, format!("cannot {doing}")).on(&*host.name).because(cause)
     })
 }

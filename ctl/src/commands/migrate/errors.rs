@@ -1,7 +1,7 @@
 //! Error messages and hints for each way in which a migration can fail.
 
 use crate::migration::{Error as Failure, Plan, Side};
-use api::format::{counted, harmless_text};
+use api::format::{counted, sanitize_text};
 use deploy::artifacts::certificates::Obstacle;
 use redis_client::Lost;
 
@@ -28,10 +28,10 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
         }
         Failure::ErrorReply(side, reply) => rejection(name_of(side), side == cluster, &reply),
         Failure::Unfit(side, why) => {
-            Error::usage(format!("cannot use {}", name_of(side))).because(harmless_text(&why))
+            Error::usage(format!("cannot use {}", name_of(side))).because(sanitize_text(&why))
         }
         Failure::CannotFollow(reply) => Error::usage(format!("{source} does not report its changes"))
-            .because(harmless_text(&reply))
+            .because(sanitize_text(&reply))
             .hint(
                 "allow CLIENT TRACKING, or send it `CONFIG SET notify-keyspace-events KEA`. \
                  Otherwise, stop your applications first and omit --follow",
@@ -49,23 +49,23 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
         Failure::Unsupported(all) => {
             let error = Error::usage(format!("cannot copy everything from {source}"))
                 .hint("`--skip-unsupported` skips these");
-            all.lines().fold(error, |error, line| error.because(harmless_text(&line)))
+            all.lines().fold(error, |error, line| error.because(sanitize_text(&line)))
         }
         Failure::Differs { key, reason } => {
-            Error::new(Kind::Remote, format!("cannot copy {}", harmless_text(&key)))
-                .because(harmless_text(&reason))
+            Error::new(Kind::Remote, format!("cannot copy {}", sanitize_text(&key)))
+                .because(sanitize_text(&reason))
                 .hint("make sure that no client writes to the target, and that the target does not \
                      evict keys")
         }
         Failure::TargetIsBusy(key) => Error::new(Kind::Remote, "cannot make the target match the source")
-            .because(format!("{} changed on {target} after it was copied", harmless_text(&key)))
+            .because(format!("{} changed on {target} after it was copied", sanitize_text(&key)))
             .hint(
                 "stop the applications that are already using the target; `CLIENT LIST` shows \
                  them. The next run undoes their changes, so any job that they took from a queue \
                  there will run again",
             ),
         Failure::SourceIsBusy(key) => Error::new(Kind::Partly, "cannot make the target match the source")
-            .because(format!("clients are writing to {source}, for example to {}", harmless_text(&key)))
+            .because(format!("clients are writing to {source}, for example to {}", sanitize_text(&key)))
             .hint("this copy is good enough for a test. For a real migration, stop your applications \
                  or add --follow"),
         Failure::Declined => Error::usage("cannot wait for confirmation that your applications have stopped")
@@ -107,7 +107,7 @@ fn lost_connection(name: &str, is_cluster: bool, lost: &Lost) -> Error {
 /// hint.
 fn rejection(name: &str, is_cluster: bool, reply: &str) -> Error {
     let error = Error::new(Kind::Remote, format!("{name} rejected a command"))
-        .because(harmless_text(reply));
+        .because(sanitize_text(reply));
     error.clone().hint(match reply.split(' ').next().unwrap_or_default() {
         "NOPERM" => "authenticate as a user with all permissions",
         "OOM" => "the target needs more memory; `--dry-run` estimates how much",

@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
 use crate::migration::{Event, Operator};
-use api::format::{counted, harmless, harmless_text};
+use api::format::{counted, sanitize_text, sanitize_word};
 
 use crate::error::Error;
 use crate::job::Context;
@@ -123,7 +123,7 @@ impl Operator for Terminal<'_> {
             Event::Blocked { address, undo } => {
                 let hint = format!(
                     "{} now rejects writes; to undo this, send it `{undo}`",
-                    harmless(address)
+                    sanitize_word(address)
                 );
                 if !self.undo_hints.borrow().contains(&hint) {
                     ui.hint(&hint);
@@ -143,7 +143,7 @@ impl Operator for Terminal<'_> {
                 let seconds = self.watch.as_secs_f64();
                 ui.step(self.verb, &format!("watching the source for late writes for {seconds} s"));
             }
-            Event::Warning(text) => ui.warn(harmless_text(text)),
+            Event::Warning(text) => ui.warn(sanitize_text(text)),
         }
     }
 
@@ -159,7 +159,7 @@ impl Operator for Terminal<'_> {
         let (replaced, mut deleted) = (counted(replaced, "key"), counted(deleted, "key"));
         if !libraries.is_empty() {
             deleted +=
-                &format!(" and these function libraries: {}", harmless_text(&libraries.join(", ")));
+                &format!(" and these function libraries: {}", sanitize_text(&libraries.join(", ")));
         }
         let preface = if is_resumed { "This resumes an unfinished migration. " } else { "" };
         let question =

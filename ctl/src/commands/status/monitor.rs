@@ -1,6 +1,6 @@
 //! The details and hints that `paxosctl status` shows for a running monitor.
 
-use api::format::{counted, harmless, some_names};
+use api::format::{counted, sanitize_word, some_names};
 use api::messages::{Message, Verb, message};
 use api::service::Status;
 
@@ -75,7 +75,7 @@ pub(super) fn hints(name: &str, status: &Status) -> Vec<Message> {
         hints.push(Message::from(format!(
             "the critical alert {:.60} is firing; it clears about a minute after its cause is \
              fixed. `paxosctl monitor page` leads to the runbook",
-            harmless(alert)
+            sanitize_word(alert)
         )));
     }
     if !alerts.failing.is_empty() {

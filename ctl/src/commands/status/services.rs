@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::format::{counted, harmless};
+use api::format::{counted, sanitize_word};
 use api::messages::{Message, Verb, message};
 use api::service::{SiblingState, Status};
 use deploy::reach::fleet::in_parallel;
@@ -82,7 +82,7 @@ impl Services {
         }
         let monitor = self.0.iter().find(|it| it.host.monitor().is_some())?;
         let alert = monitor.status()?.alerts.as_ref()?.critical.first()?;
-        Some(format!("alert {:.60} is firing", harmless(alert)))
+        Some(format!("alert {:.60} is firing", sanitize_word(alert)))
     }
 
     /// Updates the verdict and the hints, which so far cover only the nodes.
@@ -145,7 +145,7 @@ impl Services {
 
 fn node_name(inventory: &Inventory, address: &str) -> String {
     let node = inventory.hosts.iter().find(|node| node.client_endpoint() == address);
-    node.map_or_else(|| harmless(address), |node| node.name.clone())
+    node.map_or_else(|| sanitize_word(address), |node| node.name.clone())
 }
 
 /// Returns the row of a group, followed by one row for each state and release of its other

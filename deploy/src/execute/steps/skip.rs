@@ -1,13 +1,13 @@
 //! Steps of `paxosctl skip`, which makes stopped nodes skip a request in their log.
 
 use api::crash::Position;
-use api::format::harmless;
+use api::format::sanitize_word;
 use paxos_host::protocol::SkipRequest;
 
 use crate::error::{Error, Result};
 use crate::execute::run::Run;
 use crate::learn::{crashes, facts};
-use crate::manage::survivors;
+use crate::manage::surviving_disks;
 use crate::plan::HostPlan;
 use crate::reach::fleet::Member;
 
@@ -28,12 +28,13 @@ pub(crate) async fn check(
     // A member may be missing from the inventory. With no node running, the membership is known
     // only from the disks.
     let ids = Vec::from_iter(hosts.iter().map(|host| host.id));
-    let disks = survivors::survey(run.fleet, &ids, &[]).await.into_iter().map(|(_, disk)| disk);
+    let disks =
+        surviving_disks::survey(run.fleet, &ids, &[]).await.into_iter().map(|(_, disk)| disk);
     let disks = disks.collect::<Result<Vec<_>>>().map_err(with_start_hint)?;
     crashes::ensure_not_confirmed(&disks, position).map_err(with_start_hint)?;
     let newest = disks.iter().max_by_key(|disk| disk.configuration).expect("a step has a host");
     for member in &newest.members {
-        let name = harmless(&member.name);
+        let name = sanitize_word(&member.name);
         if !run.takes_part(member.id) && !unchecked.contains(&name) {
             let why = "it is a member, but no host in the inventory has its data";
             return Err(with_start_hint(crashes::unknown(&name, why)));

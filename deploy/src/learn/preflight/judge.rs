@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use api::format::{harmless_text, mebibytes};
+use api::format::{mebibytes, sanitize_text};
 use api::messages::{Message, message};
 use hosts::Host;
 use paxos_host::protocol::{Boot, Directory, Disk, NODE_ACCOUNT, PortUse, Probe, Volatile};
@@ -265,7 +265,7 @@ pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
                 usable.push(format!("{port} is used by this {role}"));
                 continue;
             }
-            PortUse::Process { pid, name } => format!("{:.20} (pid {pid})", harmless_text(name)),
+            PortUse::Process { pid, name } => format!("{:.20} (pid {pid})", sanitize_text(name)),
             PortUse::Unknown => "another user's process".to_owned(),
         };
         failures.push(fail(format!(

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::format::harmless;
+use api::format::sanitize_word;
 use api::status::NodeStatus;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hosts::{Host, Inventory};
@@ -79,7 +79,7 @@ impl HostNode {
         match self.report().await? {
             NodeReport::Running(status) if status.cluster == self.cluster => Ok(status),
             NodeReport::Running(status) => {
-                let (found, wanted) = (harmless(&status.cluster), &self.cluster);
+                let (found, wanted) = (sanitize_word(&status.cluster), &self.cluster);
                 let problem = format!("the node belongs to cluster {found}, not to {wanted}");
                 Err(Error::new(Kind::Guard, problem))
             }

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::format::harmless_text;
+use api::format::sanitize_text;
 use openssh::Stdio;
 use paxos_host::protocol::{AnyRequest, BYTES_PER_SECOND_MIN, Failure, Frame, PIECE_BYTES};
 use serde::de::DeserializeOwned;
@@ -168,7 +168,7 @@ impl Channel {
         if !line.starts_with('{') {
             return Err(io::Error::other(format!(
                 "paxos-host exited on the host: {:.200}",
-                harmless_text(&line)
+                sanitize_text(&line)
             )));
         }
         let frame = if is_raw_output {
@@ -180,7 +180,7 @@ impl Channel {
         let invalid = |error: serde_json::Error| {
             io::Error::other(format!(
                 "the host's response is invalid: {:.200}",
-                harmless_text(&error.to_string())
+                sanitize_text(&error.to_string())
             ))
         };
         let frame = frame.map_err(invalid)?;

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use api::format::harmless;
+use api::format::sanitize_word;
 use paxos_host::protocol::{BYTES_PER_SECOND_MIN, GREETING, VERSION};
 use paxos_host::site::Privileges;
 use tokio::io::{AsyncBufRead, AsyncWrite, AsyncWriteExt};
@@ -252,7 +252,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
     }
 
     fn other_protocol(&self, version: &str) -> Error {
-        let version = harmless(version);
+        let version = sanitize_word(version);
         self.error(Kind::Usage)
             .because(format!(
                 "it speaks protocol {version}, but this paxosctl speaks protocol {VERSION}"

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::format::harmless_text;
+use api::format::sanitize_text;
 use api::messages::{Verb, message};
 use hosts::HostKeys;
 use paxos_host::protocol::{
@@ -271,7 +271,7 @@ fn locked(
     error: Error,
     Held { holder: Holder { who, what, since, .. }, is_ending }: Held,
 ) -> Error {
-    let [who, what, since] = [who, what, since].map(|text| harmless_text(&format!("{text:.200}")));
+    let [who, what, since] = [who, what, since].map(|text| sanitize_text(&format!("{text:.200}")));
     let error = error.because(match who.is_empty() {
         true => "another operator holds the lock".to_owned(),
         false => format!("{who} has held the lock for {what:?} since {since}"),

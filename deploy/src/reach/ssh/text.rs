@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use api::format::harmless_text;
+use api::format::sanitize_text;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
 /// Quotes `text` as a single POSIX shell word. The result is never parsed by the host's login
@@ -23,14 +23,14 @@ pub fn quote_path(path: &Path) -> String {
 /// Returns the first lines and the last `count` lines of a host's error output, sanitized for use
 /// in a message.
 pub(crate) fn excerpt(text: &str, count: usize) -> String {
-    Vec::from_iter(paxos_host::excerpt(text, count).lines().map(harmless_text)).join("\n")
+    Vec::from_iter(paxos_host::excerpt(text, count).lines().map(sanitize_text)).join("\n")
 }
 
 /// Returns the last `count` lines of a host's log, sanitized for use in a message.
 pub(crate) fn last_lines(text: &str, count: usize) -> String {
     let lines: Vec<&str> = text.trim().lines().collect();
     let last = lines[lines.len().saturating_sub(count)..].iter();
-    Vec::from_iter(last.map(|line| harmless_text(line))).join("\n")
+    Vec::from_iter(last.map(|line| sanitize_text(line))).join("\n")
 }
 
 /// Reads a line, including its newline. Returns `None` if the stream ends first. The limit

@@ -75,7 +75,7 @@ fn every_subset(sizes: &[usize], sealed: bool) {
     let (disk, appended) = journal_with_a_tail(512, sealed, sizes);
     let blocks = disk.unsynced().len();
     assert!((7..=10).contains(&blocks), "{:?}", disk.unsynced());
-    let mut survivors = [0; 4];
+    let mut surviving_group_counts = [0; 4];
     for subset in 0..1_u32 << blocks {
         let disk = disk.fork();
         let mut index = 0;
@@ -84,10 +84,10 @@ fn every_subset(sizes: &[usize], sealed: bool) {
             index += 1;
             Kept::Version((subset >> (index - 1)) as usize & 1)
         });
-        survivors[open(&disk.fork()).unwrap().1.next_id() as usize - 4] += 1;
+        surviving_group_counts[open(&disk.fork()).unwrap().1.next_id() as usize - 4] += 1;
         check_afterwards(&disk, sizes, appended);
     }
-    assert!(survivors.iter().all(|count| *count > 0), "{survivors:?}");
+    assert!(surviving_group_counts.iter().all(|count| *count > 0), "{surviving_group_counts:?}");
 }
 
 #[test]

@@ -263,13 +263,13 @@ impl Cluster {
         self.introduce(id);
     }
 
-    /// Simulates a power failure on a node. The first `survivors` unsynced record groups in its
+    /// Simulates a power failure on a node. The first `kept_groups` unsynced record groups in its
     /// journal are kept, and the rest are lost.
-    pub fn crash(&mut self, id: NodeId, survivors: usize) {
+    pub fn crash(&mut self, id: NodeId, kept_groups: usize) {
         let node = self.node(id);
         let Some(process) = node.process.take() else { return };
         let unsynced = node.disk.unsynced_count();
-        let written_out = node.disk.lose_power(survivors);
+        let written_out = node.disk.lose_power(kept_groups);
         self.checker.synced(id, &written_out);
         self.coverage.count(Rare::Restarted);
         if process.replica.leading().is_some() {
@@ -278,13 +278,13 @@ impl Cluster {
         if process.replica.preparing().is_some() {
             self.coverage.count(Rare::RestartWhilePreparing);
         }
-        if unsynced > 0 && survivors > 0 {
+        if unsynced > 0 && kept_groups > 0 {
             self.coverage.count(Rare::RecordsSurvived);
         }
-        if unsynced > survivors {
+        if unsynced > kept_groups {
             self.coverage.count(Rare::RecordsLost);
         }
-        let lost = unsynced.saturating_sub(survivors);
+        let lost = unsynced.saturating_sub(kept_groups);
         self.trace.line(|| {
             let lost =
                 if lost > 0 { format!(", {lost} unsynced groups lost") } else { String::new() };

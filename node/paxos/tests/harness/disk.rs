@@ -113,10 +113,10 @@ impl Disk {
         gone
     }
 
-    /// Simulates a power failure. Keeps the synced record groups and the first `survivors` unsynced
-    /// ones. Returns the records of these unsynced groups.
-    pub fn lose_power(&mut self, survivors: usize) -> Vec<Record> {
-        let kept = (self.synced_end + survivors).min(self.end());
+    /// Simulates a power failure. Keeps the synced record groups and the first `kept_groups`
+    /// unsynced ones. Returns the records of these unsynced groups.
+    pub fn lose_power(&mut self, kept_groups: usize) -> Vec<Record> {
+        let kept = (self.synced_end + kept_groups).min(self.end());
         let (records, _) = self.sync(kept);
         self.groups.truncate(kept - self.first_group);
         self.segments.retain(|start| *start < kept);

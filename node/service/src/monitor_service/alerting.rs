@@ -17,8 +17,8 @@ use super::periodic::Periodic;
 use super::{own_alerts, read_local, web};
 
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
-const REPORT_SICK_EVERY: Duration = Duration::from_secs(10);
-const SICK_ALERT_LASTS: Duration = Duration::from_secs(45);
+const BLIND_ALERT_INTERVAL: Duration = Duration::from_secs(10);
+const BLIND_ALERT_DURATION: Duration = Duration::from_secs(45);
 
 /// Resolves the receivers with the secrets file next to `access_file`. If that file is missing or
 /// corrupt, the error names an undefined variable.
@@ -44,7 +44,7 @@ pub(super) struct Alerting {
     to_receivers: Failures,
     to_alertmanagers: Failures,
     heartbeat: Periodic<Result<String>>,
-    sick_report: Periodic<()>,
+    blind_alert: Periodic<()>,
 }
 
 impl Alerting {
@@ -65,7 +65,7 @@ impl Alerting {
             to_receivers: Failures::default(),
             to_alertmanagers: Failures::default(),
             heartbeat: Periodic::new(HEARTBEAT_EVERY),
-            sick_report: Periodic::new(REPORT_SICK_EVERY),
+            blind_alert: Periodic::new(BLIND_ALERT_INTERVAL),
         }
     }
 
@@ -138,12 +138,12 @@ impl Alerting {
     }
 
     /// Keeps the PaxosMonitorBlind alert firing. It resolves automatically once the calls stop.
-    pub(super) fn report_sick(&mut self, access: &Access, problem: &str) {
-        let alert = own_alerts::monitor_sick(&self.cluster, problem);
+    pub(super) fn report_blind(&mut self, access: &Access, problem: &str) {
+        let alert = own_alerts::monitor_blind(&self.cluster, problem);
         let alertmanagers = self.alertmanagers(access);
-        self.sick_report.run(async move {
+        self.blind_alert.run(async move {
             let sends =
-                alertmanagers.iter().map(|to| own_alerts::send(to, &alert, SICK_ALERT_LASTS));
+                alertmanagers.iter().map(|to| own_alerts::send(to, &alert, BLIND_ALERT_DURATION));
             for error in join_all(sends).await.into_iter().filter_map(Result::err) {
                 tracing::warn!(
                     "cannot send the PaxosMonitorBlind alert to an Alertmanager: {error}"

@@ -14,7 +14,7 @@ pub(super) const PATH: &str = "/api/v2/alerts";
 
 /// Builds the PaxosMonitorBlind alert. It has the same labels as the Prometheus rule of that name,
 /// so Alertmanager sends a single notification if the rule fires too.
-pub(super) fn monitor_sick(cluster: &str, problem: &str) -> Value {
+pub(super) fn monitor_blind(cluster: &str, problem: &str) -> Value {
     json!({
         "labels": { "alertname": "PaxosMonitorBlind", "cluster": cluster, "severity": "critical" },
         "annotations": {

@@ -27,18 +27,18 @@ const UNAUTHENTICATED_BYTES: usize = 32 << 10;
 const SHORT_REPLY_BYTES: usize = 4 << 10;
 /// A subscriber, tracker or monitor with this many unread bytes is disconnected, as in Redis.
 const UNASKED_BYTES_MAX: usize = 32 << 20;
-/// Bounds of [`MemoryLimit::modest_bytes_max`].
-const MODEST_BYTES_MIN: usize = 8 << 10;
-const MODEST_BYTES_MAX: usize = 256 << 10;
+/// Bounds of [`MemoryLimit::floor_bytes`].
+const FLOOR_BYTES_MIN: usize = 8 << 10;
+const FLOOR_BYTES_MAX: usize = 256 << 10;
 /// At the limit, a client that uses more memory than this cannot pipeline: its next request is read
 /// only after the pending ones complete.
-const PIPELINE_BYTES_MAX: usize = MODEST_BYTES_MIN / 2;
+const PIPELINE_BYTES_MAX: usize = FLOOR_BYTES_MIN / 2;
 
 #[derive(Debug, Default)]
 pub struct MemoryLimit {
     bytes_max: usize,
     bytes: usize,
-    /// Number of clients that hold more than `MODEST_BYTES_MIN`.
+    /// Number of clients that hold more than `FLOOR_BYTES_MIN`.
     holder_count: usize,
     /// Memory used by all other clients.
     small_bytes: usize,
@@ -87,7 +87,7 @@ impl Client {
     }
 
     pub(super) fn sends_long_request(&self) -> bool {
-        self.incomplete_bytes() + self.memory.announced_bytes > MODEST_BYTES_MAX
+        self.incomplete_bytes() + self.memory.announced_bytes > FLOOR_BYTES_MAX
     }
 
     /// Memory that only the client can free, by reading replies or completing a command or
@@ -183,7 +183,7 @@ impl ClientTable {
         let Some(client) = self.get(id).filter(|client| client.has_room()) else { return false };
         let is_long_pipeline =
             client.has_pending() && client.memory.counted_bytes > PIPELINE_BYTES_MAX;
-        !self.limits_reading(id) || (self.is_modest(client) && !is_long_pipeline)
+        !self.limits_reading(id) || (self.is_below_memory_floor(client) && !is_long_pipeline)
     }
 
     /// Whether the node reads only short requests from this client.
@@ -200,23 +200,23 @@ impl ClientTable {
 
     /// Whether the client is below the memory floor. Announced bytes count too, so that a long
     /// request waits in its socket instead of using up a share.
-    pub(super) fn is_modest(&self, client: &Client) -> bool {
-        client.memory.counted_bytes + client.memory.announced_bytes < self.memory.modest_bytes_max()
+    pub(super) fn is_below_memory_floor(&self, client: &Client) -> bool {
+        client.memory.counted_bytes + client.memory.announced_bytes < self.memory.floor_bytes()
     }
 
-    fn modest_room_bytes(&self, id: ClientId) -> usize {
+    fn bytes_below_floor(&self, id: ClientId) -> usize {
         let bytes = self.get(id).map_or(usize::MAX, |client| client.memory.counted_bytes);
-        self.memory.modest_bytes_max().saturating_sub(bytes)
+        self.memory.floor_bytes().saturating_sub(bytes)
     }
 
     /// Returns the maximum length of this client's next reply while at the memory limit.
     pub(in crate::data) fn short_reply_bytes(&self, id: ClientId) -> usize {
-        self.modest_room_bytes(id).max(SHORT_REPLY_BYTES)
+        self.bytes_below_floor(id).max(SHORT_REPLY_BYTES)
     }
 
     /// Whether the memory limit allows this client a request with a short reply.
     pub fn has_memory_for_short_reply(&self, id: ClientId) -> bool {
-        !self.memory.is_reached || self.modest_room_bytes(id) > 0
+        !self.memory.is_reached || self.bytes_below_floor(id) > 0
     }
 
     /// Whether the memory limit allows this client's read or transaction to join a batch.
@@ -352,11 +352,11 @@ impl MemoryLimit {
     /// Returns the memory floor: a client that uses less is served even at the limit. Clients get
     /// equal shares of an extra quarter of the limit. The result is a power of two, because every
     /// increase wakes all connections.
-    pub(super) fn modest_bytes_max(&self) -> usize {
+    pub(super) fn floor_bytes(&self) -> usize {
         match (self.bytes_max / 4).saturating_sub(self.small_bytes) / self.holder_count.max(1) {
-            share @ MODEST_BYTES_MIN.. => 1 << share.min(MODEST_BYTES_MAX).ilog2(),
+            share @ FLOOR_BYTES_MIN.. => 1 << share.min(FLOOR_BYTES_MAX).ilog2(),
             _ if self.is_far_above() => 0,
-            _ => MODEST_BYTES_MIN,
+            _ => FLOOR_BYTES_MIN,
         }
     }
 
@@ -369,19 +369,19 @@ impl MemoryLimit {
     }
 
     pub(super) fn count(&mut self, before: usize, after: usize) {
-        let modest_before = self.is_reached.then(|| self.modest_bytes_max());
+        let floor_before = self.is_reached.then(|| self.floor_bytes());
         match before {
-            ..=MODEST_BYTES_MIN => self.small_bytes -= before,
+            ..=FLOOR_BYTES_MIN => self.small_bytes -= before,
             _ => self.holder_count -= 1,
         }
         match after {
-            ..=MODEST_BYTES_MIN => self.small_bytes += after,
+            ..=FLOOR_BYTES_MIN => self.small_bytes += after,
             _ => self.holder_count += 1,
         }
         let shared_bytes = self.shared_bytes.load(Relaxed).saturating_sub(self.borrowed_bytes);
         self.bytes = self.bytes - before - self.counted_shared_bytes + after + shared_bytes;
         self.counted_shared_bytes = shared_bytes;
-        self.relieved |= modest_before.is_some_and(|bytes| bytes < self.modest_bytes_max());
+        self.relieved |= floor_before.is_some_and(|bytes| bytes < self.floor_bytes());
         if self.bytes >= self.bytes_max {
             self.is_reached = true;
         } else if self.is_reached && self.bytes < self.bytes_max - self.bytes_max / 8 {

@@ -101,7 +101,8 @@ impl ClientTable {
         let most = held.filter(|(bytes, _)| *bytes >= EVICTED_BYTES_MIN).max();
         if self.relief.is_evicting && most.is_none() {
             // A client with long replies will soon either read them or be evicted.
-            let will_free = |client: &Client| client.has_unsent() && !self.is_modest(client);
+            let will_free =
+                |client: &Client| client.has_unsent() && !self.is_below_memory_floor(client);
             self.memory.allows_one_reply = !self.by_id.values().any(will_free);
         }
         let (_, id) = most?;
@@ -147,7 +148,9 @@ impl ClientTable {
             return;
         }
         let waits = |client: &Client| {
-            client.incomplete_bytes() > 0 && !self.is_modest(client) && client.has_room()
+            client.incomplete_bytes() > 0
+                && !self.is_below_memory_floor(client)
+                && client.has_room()
         };
         let waiting = self.iter().filter(|(_, client)| waits(client));
         let Some((id, client)) = waiting
@@ -165,10 +168,11 @@ impl ClientTable {
     /// Whether no client above the memory floor has made progress for too long, or the floor has
     /// dropped to zero.
     fn is_stuck(&self) -> bool {
-        let works =
-            |client: &Client| (client.is_at_work() || client.has_held()) && !self.is_modest(client);
+        let works = |client: &Client| {
+            (client.is_at_work() || client.has_held()) && !self.is_below_memory_floor(client)
+        };
         match self.relief.clock_us - self.relief.progress_us {
-            _ if self.memory.modest_bytes_max() == 0 => true,
+            _ if self.memory.floor_bytes() == 0 => true,
             ..NO_PROGRESS_US => false,
             NO_PROGRESS_AT_WORK_US.. => true,
             _ if self.relief.finisher.is_some_and(|finisher| finisher.has_progressed) => false,
@@ -179,7 +183,7 @@ impl ClientTable {
     fn is_overdue(&self, id: ClientId, client: &Client) -> bool {
         let Relief { clock_us, is_evicting, finisher, .. } = self.relief;
         let idle_us = clock_us - client.memory.active_us;
-        let is_large = client.evictable_bytes() > self.memory.modest_bytes_max();
+        let is_large = client.evictable_bytes() > self.memory.floor_bytes();
         let is_urgent =
             is_evicting || (is_large && client.has_unsent() && self.memory.is_far_above());
         let reads_nothing = is_large && client.has_unsent() && idle_us >= NO_PROGRESS_AT_WORK_US;

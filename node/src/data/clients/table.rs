@@ -104,7 +104,9 @@ impl ClientTable {
         id: ClientId,
         add: impl FnOnce(&mut Client) -> T,
     ) -> Option<T> {
-        if self.memory.is_reached() && self.get(id).is_some_and(|client| !self.is_modest(client)) {
+        if self.memory.is_reached()
+            && self.get(id).is_some_and(|client| !self.is_below_memory_floor(client))
+        {
             self.note_progress();
         }
         let clock_us = self.relief.clock_us();

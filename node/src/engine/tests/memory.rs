@@ -309,11 +309,11 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
 /// Greedy clients hold all client memory. A client below the memory floor is served without delay,
 /// and its progress does not prevent their eviction.
 #[test]
-fn modest_client_does_not_notice_greedy_ones() {
-    let (mut node, modest) = TestNode::single();
+fn client_below_the_memory_floor_is_unaffected_by_greedy_ones() {
+    let (mut node, small_client) = TestNode::single();
     node.engine.data.clients.table.memory.limit_bytes(32 * MIB as u64);
-    node.ask(modest, &[b"SET", b"long", &vec![b'v'; 500_000]]);
-    node.replies(modest);
+    node.ask(small_client, &[b"SET", b"long", &vec![b'v'; 500_000]]);
+    node.replies(small_client);
     for greedy in [(); 10].map(|()| node.connect()) {
         (0..50).for_each(|_| node.ask(greedy, &[b"GET", b"long"]));
     }
@@ -322,12 +322,12 @@ fn modest_client_does_not_notice_greedy_ones() {
         if let Some((gone, _)) = node.engine.data.clients.table.evict(node.now.mono_us) {
             node.engine.data.close(gone);
         }
-        assert!(node.engine.data.clients.table.has_room(modest));
-        node.ask(modest, &[b"INCR", b"n"]);
-        node.ask(modest, &[b"EXISTS", b"n"]);
-        assert_eq!(node.replies(modest), [format!(":{count}"), ":1".to_owned()]);
-        node.ask(modest, &[b"EXISTS", b"n"]);
-        assert_eq!(node.replies(modest), [":1"]);
+        assert!(node.engine.data.clients.table.has_room(small_client));
+        node.ask(small_client, &[b"INCR", b"n"]);
+        node.ask(small_client, &[b"EXISTS", b"n"]);
+        assert_eq!(node.replies(small_client), [format!(":{count}"), ":1".to_owned()]);
+        node.ask(small_client, &[b"EXISTS", b"n"]);
+        assert_eq!(node.replies(small_client), [":1"]);
     }
     assert!(node.engine.data.clients.table.memory.evictions() > 0);
 }

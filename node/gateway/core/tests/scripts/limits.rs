@@ -8,8 +8,8 @@ use crate::stage::{HOLD_TICKS, MEMORY_BYTES_MAX, OK, Stage};
 #[test]
 fn client_that_never_reads_is_closed_alone() {
     let mut stage = Stage::new(&["n1"]);
-    let (modest, greedy) = (stage.gateway.accept(), stage.gateway.accept());
-    stage.send(modest, "GET k");
+    let (normal, greedy) = (stage.gateway.accept(), stage.gateway.accept());
+    stage.send(normal, "GET k");
     stage.send(greedy, "GET large");
     stage.expect("link; GET large", &[Reply(&vec![b'x'; 2 << 20])]);
     let (upstream, _) = stage.upstream();
@@ -21,7 +21,7 @@ fn client_that_never_reads_is_closed_alone() {
     assert!(stage.is_closed(greedy));
     assert_eq!(stage.reasons(), [Reason::Memory]);
     stage.expect("link; GET k", &[Reply(OK)]);
-    assert_eq!(stage.replies(modest), "+OK\r\n");
+    assert_eq!(stage.replies(normal), "+OK\r\n");
     assert_eq!(stage.gateway.stats().memory_bytes, 0);
 }
 

@@ -12,29 +12,29 @@ const TRANSACTION: &str = "MULTI; INCR n; EXEC";
 
 /// Three clients with their own upstream connections, and a shared connection that can carry
 /// `command`.
-struct Crowd {
+struct ClientGroup {
     stage: Stage,
     clients: [Socket; 3],
     own: [Socket; 3],
     shared: Socket,
 }
 
-impl Crowd {
+impl ClientGroup {
     /// The nodes run release 0.2.
-    fn new(command: &str) -> Crowd {
-        Crowd::on(Stage::sharing(), command)
+    fn new(command: &str) -> ClientGroup {
+        ClientGroup::on(Stage::sharing(), command)
     }
 
-    fn with_blocks(command: &str) -> Crowd {
+    fn with_blocks(command: &str) -> ClientGroup {
         let mut stage = Stage::sharing();
         for status in stage.nodes.values_mut() {
             status.abilities = Abilities::BLOCKS;
         }
         stage.pass(1);
-        Crowd::on(stage, command)
+        ClientGroup::on(stage, command)
     }
 
-    fn on(mut stage: Stage, command: &str) -> Crowd {
+    fn on(mut stage: Stage, command: &str) -> ClientGroup {
         let clients = [(); 3].map(|()| stage.gateway.accept());
         let own = clients.map(|client| {
             stage.send(client, "AUTH app secret; SELECT 2");
@@ -57,15 +57,15 @@ impl Crowd {
             stage.reply(upstream, &[Reply(OK)]);
             stage.replies(client);
         }
-        Crowd { stage, clients, own, shared }
+        ClientGroup { stage, clients, own, shared }
     }
 
     /// Each client has one write in flight, in chunk 3.2.
-    fn writing() -> Crowd {
-        let mut crowd = Crowd::new("INCR n");
-        crowd.send_all("INCR n");
-        assert_eq!(crowd.sent_on_shared(), "chunk 3.2+2; INCR n");
-        crowd
+    fn writing() -> ClientGroup {
+        let mut group = ClientGroup::new("INCR n");
+        group.send_all("INCR n");
+        assert_eq!(group.sent_on_shared(), "chunk 3.2+2; INCR n");
+        group
     }
 
     fn send_all(&mut self, command: &str) {
@@ -89,110 +89,110 @@ impl Crowd {
 
 #[test]
 fn simultaneous_writes_share_a_chunk_and_a_lone_one_does_not() {
-    let mut crowd = Crowd::writing();
-    crowd.stage.reply(crowd.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
-    assert_eq!(crowd.replies(), ["a", "b", "c"]);
-    crowd.stage.send(crowd.clients[1], "INCR n");
-    assert_eq!(crowd.sent_on_own(), ["", "chunk 3.3+0; INCR n", ""]);
+    let mut group = ClientGroup::writing();
+    group.stage.reply(group.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
+    assert_eq!(group.replies(), ["a", "b", "c"]);
+    group.stage.send(group.clients[1], "INCR n");
+    assert_eq!(group.sent_on_own(), ["", "chunk 3.3+0; INCR n", ""]);
 }
 
 #[test]
 fn next_command_waits_for_the_shared_one() {
-    let mut crowd = Crowd::writing();
-    crowd.stage.send(crowd.clients[0], "GET n; GET m");
-    assert_eq!(crowd.sent_on_own(), ["", "", ""]);
-    crowd.stage.reply(crowd.shared, &[Executed(b"a")]);
-    assert_eq!(crowd.sent_on_own(), ["GET n; GET m", "", ""]);
+    let mut group = ClientGroup::writing();
+    group.stage.send(group.clients[0], "GET n; GET m");
+    assert_eq!(group.sent_on_own(), ["", "", ""]);
+    group.stage.reply(group.shared, &[Executed(b"a")]);
+    assert_eq!(group.sent_on_own(), ["GET n; GET m", "", ""]);
 }
 
 #[test]
 fn error_for_the_first_client_returns_the_others_to_their_own_upstreams() {
-    let mut crowd = Crowd::writing();
-    crowd.stage.reply(crowd.shared, &[Reply(b"-NOPERM\r\n")]);
-    assert_eq!(crowd.replies(), ["-NOPERM\r\n", "", ""]);
-    assert_eq!(crowd.sent_on_own(), ["", "chunk 2.2+0; INCR n", "chunk 1.2+0; INCR n"]);
+    let mut group = ClientGroup::writing();
+    group.stage.reply(group.shared, &[Reply(b"-NOPERM\r\n")]);
+    assert_eq!(group.replies(), ["-NOPERM\r\n", "", ""]);
+    assert_eq!(group.sent_on_own(), ["", "chunk 2.2+0; INCR n", "chunk 1.2+0; INCR n"]);
 }
 
 #[test]
 fn each_client_settles_a_broken_chunk_and_gets_only_its_own_reply() {
-    let mut crowd = Crowd::writing();
-    crowd.stage.reply(crowd.shared, &[Close]);
-    assert_eq!(crowd.sent_on_own(), ["settle 3.2"; 3]);
-    for upstream in crowd.own {
-        crowd.stage.reply(upstream, &[Executed(b"a"), Executed(b"b"), End]);
+    let mut group = ClientGroup::writing();
+    group.stage.reply(group.shared, &[Close]);
+    assert_eq!(group.sent_on_own(), ["settle 3.2"; 3]);
+    for upstream in group.own {
+        group.stage.reply(upstream, &[Executed(b"a"), Executed(b"b"), End]);
     }
-    assert_eq!(crowd.replies(), ["a", "b", ""]);
-    assert_eq!(crowd.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
+    assert_eq!(group.replies(), ["a", "b", ""]);
+    assert_eq!(group.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
 }
 
 #[test]
 fn unknown_outcome_closes_the_clients_of_the_chunk_that_have_no_reply() {
-    let mut crowd = Crowd::writing();
-    crowd.stage.reply(crowd.shared, &[Executed(b"a"), Executed(b"b")]);
-    crowd.stage.end(crowd.shared);
+    let mut group = ClientGroup::writing();
+    group.stage.reply(group.shared, &[Executed(b"a"), Executed(b"b")]);
+    group.stage.end(group.shared);
     for _ in ["n1", "n2", "n3"] {
-        let upstream = if crowd.stage.is_closed(crowd.own[2]) {
-            crowd.stage.upstream().0
+        let upstream = if group.stage.is_closed(group.own[2]) {
+            group.stage.upstream().0
         } else {
-            crowd.own[2]
+            group.own[2]
         };
-        if crowd.stage.sent_on(upstream).starts_with("link") {
-            crowd.stage.reply(upstream, &[Reply(OK)]);
+        if group.stage.sent_on(upstream).starts_with("link") {
+            group.stage.reply(upstream, &[Reply(OK)]);
         }
-        crowd.stage.reply(upstream, &[Unknown]);
+        group.stage.reply(upstream, &[Unknown]);
     }
-    assert_eq!(crowd.clients.map(|it| crowd.stage.is_closed(it)), [false, false, true]);
-    assert_eq!(crowd.stage.reasons(), [Reason::UnknownOutcome]);
+    assert_eq!(group.clients.map(|it| group.stage.is_closed(it)), [false, false, true]);
+    assert_eq!(group.stage.reasons(), [Reason::UnknownOutcome]);
 }
 
 #[test]
 fn postponed_write_keeps_the_upstream_and_the_others_continue_immediately() {
-    let mut crowd = Crowd::writing();
-    crowd.stage.reply(crowd.shared, &[Postponed]);
-    assert_eq!(crowd.sent_on_own(), ["", "chunk 2.2+0; INCR n", "chunk 1.2+0; INCR n"]);
-    crowd.stage.pass(30);
-    crowd.stage.reply(crowd.shared, &[Executed(b"a"), End]);
-    assert_eq!(crowd.replies(), ["a", "", ""]);
-    assert!(!crowd.stage.is_closed(crowd.shared));
+    let mut group = ClientGroup::writing();
+    group.stage.reply(group.shared, &[Postponed]);
+    assert_eq!(group.sent_on_own(), ["", "chunk 2.2+0; INCR n", "chunk 1.2+0; INCR n"]);
+    group.stage.pass(30);
+    group.stage.reply(group.shared, &[Executed(b"a"), End]);
+    assert_eq!(group.replies(), ["a", "", ""]);
+    assert!(!group.stage.is_closed(group.shared));
 }
 
 #[test]
 fn hang_up_during_a_dry_run_closes_the_shared_upstream_and_settles() {
-    let mut crowd = Crowd::writing();
-    crowd.stage.reply(crowd.shared, &[Postponed]);
-    crowd.stage.pass(4);
-    crowd.stage.end(crowd.clients[0]);
-    assert!(crowd.stage.is_closed(crowd.shared));
-    crowd.stage.expect("link; AUTH app secret; settle 3.2", &[Reply(OK), End]);
-    assert!(crowd.stage.is_closed(crowd.clients[0]));
+    let mut group = ClientGroup::writing();
+    group.stage.reply(group.shared, &[Postponed]);
+    group.stage.pass(4);
+    group.stage.end(group.clients[0]);
+    assert!(group.stage.is_closed(group.shared));
+    group.stage.expect("link; AUTH app secret; settle 3.2", &[Reply(OK), End]);
+    assert!(group.stage.is_closed(group.clients[0]));
 }
 
 #[test]
 fn slow_read_delays_its_neighbours_only_once() {
-    let mut crowd = Crowd::new("GET k");
-    crowd.send_all("GET k");
-    assert_eq!(crowd.sent_on_shared(), "GET k; GET k; GET k");
-    crowd.stage.pass(3);
-    assert_eq!(crowd.sent_on_own(), ["GET k"; 3]);
-    for upstream in crowd.own {
-        crowd.stage.reply(upstream, &[Reply(OK)]);
+    let mut group = ClientGroup::new("GET k");
+    group.send_all("GET k");
+    assert_eq!(group.sent_on_shared(), "GET k; GET k; GET k");
+    group.stage.pass(3);
+    assert_eq!(group.sent_on_own(), ["GET k"; 3]);
+    for upstream in group.own {
+        group.stage.reply(upstream, &[Reply(OK)]);
     }
-    crowd.stage.send(crowd.clients[0], "GET k");
+    group.stage.send(group.clients[0], "GET k");
     assert!(
-        !crowd.stage.gateway.unsent(crowd.own[0]).is_empty(),
+        !group.stage.gateway.unsent(group.own[0]).is_empty(),
         "the command must not wait for other clients"
     );
 }
 
 #[test]
 fn slow_write_keeps_its_upstream_until_its_node_is_lost() {
-    let mut crowd = Crowd::writing();
-    crowd.stage.pass(30);
-    assert!(!crowd.stage.is_closed(crowd.shared));
-    crowd.stage.nodes.remove("n1");
-    crowd.stage.pass(6);
-    assert!(crowd.stage.is_closed(crowd.shared));
-    crowd.stage.expect("link; AUTH app secret; settle 3.2", &[]);
+    let mut group = ClientGroup::writing();
+    group.stage.pass(30);
+    assert!(!group.stage.is_closed(group.shared));
+    group.stage.nodes.remove("n1");
+    group.stage.pass(6);
+    assert!(group.stage.is_closed(group.shared));
+    group.stage.expect("link; AUTH app secret; settle 3.2", &[]);
 }
 
 #[test]
@@ -238,61 +238,61 @@ fn read_in_pair(stage: &mut Stage, user: &str) {
 
 #[test]
 fn read_with_a_large_reply_is_retried_on_its_own_upstream() {
-    let mut crowd = Crowd::new("GET k");
-    crowd.send_all("GET k");
-    crowd.sent_on_shared();
+    let mut group = ClientGroup::new("GET k");
+    group.send_all("GET k");
+    group.sent_on_shared();
     let mut frame = Vec::new();
     Reply(&vec![b'x'; 1 << 20]).put(&mut frame);
-    crowd.stage.receive(crowd.shared, &frame[..128 << 10]);
-    assert!(crowd.stage.is_closed(crowd.shared));
-    assert_eq!(crowd.sent_on_own(), ["GET k"; 3]);
+    group.stage.receive(group.shared, &frame[..128 << 10]);
+    assert!(group.stage.is_closed(group.shared));
+    assert_eq!(group.sent_on_own(), ["GET k"; 3]);
 }
 
 #[test]
 fn reply_on_a_shared_upstream_counts_toward_the_memory_limit() {
-    let mut crowd = Crowd::writing();
+    let mut group = ClientGroup::writing();
     let mut frame = Vec::new();
     Executed(&vec![b'x'; 2 * MEMORY_BYTES_MAX]).put(&mut frame);
     for piece in frame.chunks(64 << 10) {
-        crowd.stage.receive(crowd.shared, piece);
-        assert!(crowd.stage.gateway.stats().memory_bytes <= MEMORY_BYTES_MAX);
+        group.stage.receive(group.shared, piece);
+        assert!(group.stage.gateway.stats().memory_bytes <= MEMORY_BYTES_MAX);
     }
-    assert!(crowd.stage.is_closed(crowd.shared));
+    assert!(group.stage.is_closed(group.shared));
 }
 
 #[test]
 fn killed_client_gets_no_reply_and_its_neighbours_go_on() {
-    let mut crowd = Crowd::writing();
-    crowd.stage.reply(crowd.own[1], &[Close]);
-    crowd.stage.reply(crowd.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
-    assert_eq!(crowd.replies(), ["a", "", "c"]);
-    crowd.stage.expect("link; AUTH app secret; settle 3.2", &[]);
+    let mut group = ClientGroup::writing();
+    group.stage.reply(group.own[1], &[Close]);
+    group.stage.reply(group.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
+    assert_eq!(group.replies(), ["a", "", "c"]);
+    group.stage.expect("link; AUTH app secret; settle 3.2", &[]);
 }
 
 #[test]
 fn idle_shared_upstream_is_closed() {
-    let mut crowd = Crowd::new("GET k");
-    crowd.stage.pass(20);
-    assert!(crowd.stage.is_closed(crowd.shared));
-    assert_eq!(crowd.own.map(|upstream| crowd.stage.is_closed(upstream)), [false; 3]);
+    let mut group = ClientGroup::new("GET k");
+    group.stage.pass(20);
+    assert!(group.stage.is_closed(group.shared));
+    assert_eq!(group.own.map(|upstream| group.stage.is_closed(upstream)), [false; 3]);
 }
 
 #[test]
 fn only_its_own_client_collects_a_long_reply_of_a_broken_chunk() {
-    let mut crowd = Crowd::writing();
-    crowd.stage.end(crowd.shared);
-    assert_eq!(crowd.sent_on_own(), ["settle 3.2"; 3]);
+    let mut group = ClientGroup::writing();
+    group.stage.end(group.shared);
+    assert_eq!(group.sent_on_own(), ["settle 3.2"; 3]);
     let (job, mut frames) = (vec![b'x'; MEMORY_BYTES_MAX / 2], Vec::new());
     for frame in [Executed(b"a"), Executed(&job), End] {
         frame.put(&mut frames);
     }
     for piece in frames.chunks(64 << 10) {
-        for upstream in crowd.own {
-            crowd.stage.receive(upstream, piece);
+        for upstream in group.own {
+            group.stage.receive(upstream, piece);
         }
     }
-    assert_eq!(crowd.stage.reasons(), []);
-    assert_eq!(crowd.replies().map(|reply| reply.len()), [1, job.len(), 0]);
+    assert_eq!(group.stage.reasons(), []);
+    assert_eq!(group.replies().map(|reply| reply.len()), [1, job.len(), 0]);
 }
 
 #[test]
@@ -309,18 +309,19 @@ fn only_short_complete_pipelines_that_start_with_a_write_are_shared() {
         ("INCR n; BLPOP q 0", "", ""),
         (long.as_str(), "", ""),
     ] {
-        let sent = [Crowd::new("INCR n"), Crowd::with_blocks("INCR n")].map(|mut crowd| {
-            crowd.send_all(commands);
-            crowd.sent_on_shared()
-        });
+        let sent =
+            [ClientGroup::new("INCR n"), ClientGroup::with_blocks("INCR n")].map(|mut group| {
+                group.send_all(commands);
+                group.sent_on_shared()
+            });
         assert_eq!(sent, [at_old_node, at_new_node], "{commands}");
     }
 }
 
 #[test]
 fn declined_transaction_is_queued_and_the_next_one_takes_one_trip_again() {
-    let Crowd { mut stage, clients: [client, ..], own: [upstream, ..], .. } =
-        Crowd::with_blocks("INCR n");
+    let ClientGroup { mut stage, clients: [client, ..], own: [upstream, ..], .. } =
+        ClientGroup::with_blocks("INCR n");
     stage.send(client, TRANSACTION);
     for (sent, frames) in [
         ("blocks 3.2+3", vec![Reply(b"")]),
@@ -337,8 +338,8 @@ fn declined_transaction_is_queued_and_the_next_one_takes_one_trip_again() {
 
 #[test]
 fn error_behind_a_part_of_the_replies_does_not_repeat_the_transaction() {
-    let Crowd { mut stage, clients: [client, ..], own: [upstream, ..], .. } =
-        Crowd::with_blocks("INCR n");
+    let ClientGroup { mut stage, clients: [client, ..], own: [upstream, ..], .. } =
+        ClientGroup::with_blocks("INCR n");
     stage.send(client, TRANSACTION);
     assert_eq!(stage.sent_on(upstream), "blocks 3.2+3");
     stage.reply(upstream, &[Executed(OK), Reply(b"-ERR unexpected\r\n")]);
@@ -348,41 +349,41 @@ fn error_behind_a_part_of_the_replies_does_not_repeat_the_transaction() {
 
 #[test]
 fn client_with_partial_replies_settles_only_the_missing_ones() {
-    let mut crowd = Crowd::with_blocks("INCR n");
-    crowd.send_all(TRANSACTION);
-    crowd.sent_on_shared();
-    crowd.stage.reply(crowd.shared, &vec![Executed(OK); 4]);
-    crowd.stage.end(crowd.shared);
-    assert_eq!(crowd.sent_on_own(), ["", "settle 3.2 4..6", "settle 3.2 6..9"]);
+    let mut group = ClientGroup::with_blocks("INCR n");
+    group.send_all(TRANSACTION);
+    group.sent_on_shared();
+    group.stage.reply(group.shared, &vec![Executed(OK); 4]);
+    group.stage.end(group.shared);
+    assert_eq!(group.sent_on_own(), ["", "settle 3.2 4..6", "settle 3.2 6..9"]);
 }
 
 #[test]
 fn client_with_partial_replies_skips_other_replies_from_an_old_node() {
-    let mut crowd = Crowd::new("INCR n");
-    crowd.send_all("INCR n; INCR n");
-    crowd.sent_on_shared();
+    let mut group = ClientGroup::new("INCR n");
+    group.send_all("INCR n; INCR n");
+    group.sent_on_shared();
     let frames =
         [Executed(b"a"), Executed(b"b"), Executed(b"c"), Executed(b"d"), Executed(b"e"), End];
-    crowd.stage.reply(crowd.shared, &frames[..1]);
-    crowd.stage.end(crowd.shared);
-    assert_eq!(crowd.sent_on_own(), ["settle 3.2"; 3]);
-    for upstream in crowd.own {
-        crowd.stage.reply(upstream, &frames);
+    group.stage.reply(group.shared, &frames[..1]);
+    group.stage.end(group.shared);
+    assert_eq!(group.sent_on_own(), ["settle 3.2"; 3]);
+    for upstream in group.own {
+        group.stage.reply(upstream, &frames);
     }
-    assert_eq!(crowd.replies(), ["ab", "cd", "e"]);
-    assert_eq!(crowd.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
+    assert_eq!(group.replies(), ["ab", "cd", "e"]);
+    assert_eq!(group.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
 }
 
 #[test]
 fn pop_blocks_on_its_own_upstream_and_the_next_one_is_not_shared() {
-    let mut crowd = Crowd::with_blocks("BLPOP q 0");
-    crowd.send_all("BLPOP q 0");
-    assert_eq!(crowd.sent_on_shared(), "blocks 3.2+3");
-    crowd.stage.reply(crowd.shared, &[Executed(b"a"), Executed(b"b"), End]);
-    assert_eq!(crowd.sent_on_own(), ["", "", "chunk 2.2+0; BLPOP q 0"]);
+    let mut group = ClientGroup::with_blocks("BLPOP q 0");
+    group.send_all("BLPOP q 0");
+    assert_eq!(group.sent_on_shared(), "blocks 3.2+3");
+    group.stage.reply(group.shared, &[Executed(b"a"), Executed(b"b"), End]);
+    assert_eq!(group.sent_on_own(), ["", "", "chunk 2.2+0; BLPOP q 0"]);
     let pop = CommandBuf::of(["BLPOP", "q", "0"]);
-    crowd.stage.reply(crowd.own[2], &[Blocked(pop.as_command()), Executed(b"c"), End]);
-    assert_eq!(crowd.replies(), ["a", "b", "c"]);
-    crowd.send_all("BLPOP q 0");
-    assert_eq!(crowd.sent_on_shared(), "blocks 3.3+2");
+    group.stage.reply(group.own[2], &[Blocked(pop.as_command()), Executed(b"c"), End]);
+    assert_eq!(group.replies(), ["a", "b", "c"]);
+    group.send_all("BLPOP q 0");
+    assert_eq!(group.sent_on_shared(), "blocks 3.3+2");
 }

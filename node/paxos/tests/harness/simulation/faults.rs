@@ -154,8 +154,8 @@ impl Simulation {
             return;
         }
         let unsynced = self.cluster.nodes[&node].disk.unsynced_count() as u64;
-        let survivors = self.chance.below(unsynced + 1) as usize;
-        self.cluster.crash(node, survivors);
+        let kept_groups = self.chance.below(unsynced + 1) as usize;
+        self.cluster.crash(node, kept_groups);
         self.syncing_since_us.remove(&node);
         self.wake(node);
         let longest_us = *self.chance.pick(&[5 * MS, 100 * MS, 1_500 * MS]);

@@ -19,7 +19,7 @@ const BAD_UNIT: [&str; 2] =
     ["RestrictAddressFamilies=AF_INET AF_INET6", "RestrictAddressFamilies=AF_UNIX AF_UNIX "];
 /// A replacement that does not change behavior. The tests kill or freeze this agent, or let it be
 /// confirmed.
-const HARMLESS: [&str; 2] =
+const BENIGN_CHANGE: [&str; 2] =
     ["another agent is already running", "Another agent is already running"];
 
 #[test]
@@ -37,7 +37,7 @@ fn bad_agent_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
     net.until_all_have(&good());
     assert_eq!(others(), before);
 
-    let new = net.build_agent(HARMLESS);
+    let new = net.build_agent(BENIGN_CHANGE);
     for host in FIRST_HOSTS {
         kill_process(net.leave_agent_unconfirmed(host), Signal::KILL).unwrap();
         net.until_all_have(&good());
@@ -62,7 +62,7 @@ mod long_runs {
     #[ignore = "long run"]
     fn hung_agent_or_power_cut_rolls_back_an_unconfirmed_deployment() {
         let Some(net) = Net::with_good_agents("hung") else { return };
-        net.build_agent(HARMLESS);
+        net.build_agent(BENIGN_CHANGE);
         for host in FIRST_HOSTS {
             kill_process(net.leave_agent_unconfirmed(host), Signal::STOP).unwrap();
             net.until_all_have(&good());

@@ -1,5 +1,5 @@
 //! Merges the surviving disks of stopped nodes into one backup, for `paxosctl recover`. The node's
-//! `survivor` module explains the rules.
+//! `disaster_recovery` module explains the rules.
 
 use std::path::Path;
 

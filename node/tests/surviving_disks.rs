@@ -9,7 +9,7 @@ use crate::fuzz_input::memory::peak_of;
 use crate::processes::Site;
 use journal::{Group, Journal, Options, RealDisk};
 use node::disk::{JOURNAL_DIR, SNAPSHOT_DIR};
-use node::{survivor, wire};
+use node::{disaster_recovery, wire};
 use paxos::{Ballot, NodeId, Record, Slot, Value};
 
 fn append(config: &config::NodeConfig, records: impl IntoIterator<Item = Record>) {
@@ -48,12 +48,12 @@ fn long_journals_are_combined_in_little_memory() {
         ["node.toml", "log", "recovered"].map(|name| base.data_dir.with_file_name(name));
     let mut sent = Vec::with_capacity(32 << 20);
     let peak = peak_of(|| {
-        assert_eq!(survivor::survey(base, &path).unwrap().last_slot, 300);
-        survivor::send_log(other, Slot::FIRST, &mut sent).unwrap();
+        assert_eq!(disaster_recovery::survey(base, &path).unwrap().last_slot, 300);
+        disaster_recovery::send_log(other, Slot::FIRST, &mut sent).unwrap();
         let head = sent.split_inclusive(|byte| *byte == b'\n').next().unwrap();
         let bytes = serde_json::from_slice::<serde_json::Value>(head).unwrap()["bytes"].as_u64();
         fs::write(&log, &sent[head.len()..][..bytes.unwrap() as usize]).unwrap();
-        let merged = survivor::merge(base, &path, &[log], &into).unwrap();
+        let merged = disaster_recovery::merge(base, &path, &[log], &into).unwrap();
         assert_eq!((merged.below, merged.missing, merged.unconfirmed), (601, 0, 1));
     });
     assert!(peak < 8 << 20, "{peak} bytes of memory");
@@ -77,11 +77,11 @@ fn journal_of_a_disk_with_corrupt_snapshots_is_saved() {
     fs::create_dir_all(&snapshots).unwrap();
     fs::write(snapshots.join(format!("snapshot-{:020}", 40)), "corrupt").unwrap();
 
-    let found = survivor::survey(config, &path).unwrap();
+    let found = disaster_recovery::survey(config, &path).unwrap();
     assert_eq!((found.snapshot_below, found.last_slot), (1, 2));
     assert!(found.corruption.unwrap().contains("no snapshot can be read"));
     let into = path.with_file_name("recovered");
-    let merged = survivor::merge(config, &path, &[], &into).unwrap();
+    let merged = disaster_recovery::merge(config, &path, &[], &into).unwrap();
     assert_eq!((merged.below, merged.missing, merged.unconfirmed), (3, 0, 2));
 }
 
@@ -96,6 +96,6 @@ pub(crate) fn disks_with_different_chosen_values_are_not_combined() {
     append(base, (1..=3).map(|slot| chosen(slot, set(slot, 0, 10))));
     fs::write(&log, wire::encode_records(&[chosen(1, set(1, 0, 10)), chosen(2, Value::Noop)], &[]))
         .unwrap();
-    let error = survivor::merge(base, &path, &[log], &into).unwrap_err().to_string();
+    let error = disaster_recovery::merge(base, &path, &[log], &into).unwrap_err().to_string();
     assert!(error.contains("in slot 2") && error.contains("--from"), "{error}");
 }
