@@ -243,8 +243,8 @@ fn development_build_is_uploaded_only_to_this_machine_for_each_role() {
     }
 }
 
-/// `ASKS`: the plan has this risk. `-`: it does not. `no`: the plan is rejected. `.`: the operation
-/// does not apply to the role.
+/// `QUERIES`: the plan has this risk. `-`: it does not. `no`: the plan is rejected. `.`: the
+/// operation does not apply to the role.
 #[test]
 fn each_operation_asks_about_each_risk_of_each_role() {
     let file = &BackupFile { path: "demo.paxos".into(), bytes: 1, digest: "b".repeat(64) };
@@ -357,7 +357,7 @@ fn running_gateway_keeps_its_agent_and_the_plan_converges() {
     assert_eq!(plan.hosts[0].deployment.as_ref().unwrap().agent, "c".repeat(12));
 }
 
-/// `keeps`: no connection is closed. `ASKS`: the plan has the disconnect risk.
+/// `keeps`: no connection is closed. `QUERIES`: the plan has the disconnect risk.
 #[test]
 fn gateway_upgrade_keeps_its_clients_or_asks_for_confirmation() {
     let row = |name: &str, edit: fn(&mut Case)| {

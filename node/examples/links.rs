@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use config::{Listen, NodeConfig, PeerSecurity};
 use node::disk::identity::{self, Identity};
 use node::peers::{
-    ConnectionLimits, ConnectionSettings, PeerConnections, PeerEvent, PeerEvents, Remembered, Sent,
-    reserve_port,
+    ConnectionLimits, ConnectionSettings, PeerConnections, PeerEvent, PeerEvents, Sent,
+    VotingState, reserve_port,
 };
 use node::wire::{Frame, Versions};
 use paxos::{Ballot, BatchId, Configuration, Member, Message, NodeId, Slot, Value};
 
-const EACH: Duration = Duration::from_secs(2);
+const RUN_DURATION: Duration = Duration::from_secs(2);
 
 fn main() {
     println!(
@@ -57,7 +57,7 @@ fn measure(security: PeerSecurity, len: usize, window: u64, host: u8) -> f64 {
     let [one, two] = &nodes;
     std::thread::scope(|threads| {
         threads.spawn(|| run(two, &configuration, security, reply_to_accepts));
-        let ask = async |connections, events| ask(connections, events, len, window).await;
+        let ask = async |connections, events| send_accepts(connections, events, len, window).await;
         run(one, &configuration, security, ask)
     })
 }
@@ -77,7 +77,7 @@ fn run<T>(
         listen: config.listen.peer,
         security,
         limits: ConnectionLimits::for_window(16 << 20),
-        remembered: Remembered::default(),
+        voting_state: VotingState::default(),
         peer_disks: Vec::new(),
         store_version_newest: 1,
         versions: Versions::OURS,
@@ -91,7 +91,12 @@ fn run<T>(
     })
 }
 
-async fn ask(connections: PeerConnections, mut events: PeerEvents, len: usize, window: u64) -> f64 {
+async fn send_accepts(
+    connections: PeerConnections,
+    mut events: PeerEvents,
+    len: usize,
+    window: u64,
+) -> f64 {
     let to = NodeId(2);
     while events.recv().await != Some(PeerEvent::Connected(to)) {}
     let payload = bytes::Bytes::from(vec![7; len]);
@@ -102,7 +107,7 @@ async fn ask(connections: PeerConnections, mut events: PeerEvents, len: usize, w
     };
     let start = Instant::now();
     let (mut sent, mut reply_count) = (0, 0);
-    while start.elapsed() < EACH {
+    while start.elapsed() < RUN_DURATION {
         while sent - reply_count < window {
             sent += 1;
             assert_eq!(connections.send(to, &accept(sent)), Sent::Queued);

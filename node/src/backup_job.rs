@@ -1,13 +1,13 @@
 //! `paxos-node backup job`: passes one backup to the operator's command when it is this host's
 //! turn.
 //!
-//! The job runs as a separate process alongside the node. It waits for its turn ([`turns`]),
+//! The job runs as a separate process alongside the node. It waits for its turn ([`rotation`]),
 //! requests a fresh snapshot from the node, verifies the file, and feeds it to the [`command`]. It
 //! then writes its report and exits. The host agent kills any leftover processes and starts the
 //! next job.
 
 mod command;
-mod turns;
+mod rotation;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -34,10 +34,10 @@ use crate::snapshot::backup::{self, Coverage};
 use crate::status::backup_files::JobFiles;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-const SERVES_WITHIN: Duration = Duration::from_secs(30);
-const SNAPSHOT_WITHIN: Duration = Duration::from_secs(3600);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The job fails if a snapshot's progress stays at the same percentage for this long.
-const PROGRESS_WITHIN: Duration = Duration::from_secs(120);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(120);
 /// The delay between polls grows from `PAUSE_MIN` to `PAUSE_MAX`, because the node logs every
 /// request.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -58,7 +58,7 @@ pub fn run(config: &NodeConfig, config_path: &Path) -> Result<()> {
     let settings = files.settings()?;
     let mut job = Job { config, report: files.report(&settings), files, settings };
     if std::mem::take(&mut job.report.is_running) {
-        tell("the last backup was interrupted");
+        log("the last backup was interrupted");
         job.save()?;
     }
     let is_test = job.settings.test_id.is_some() && job.settings.test_id != job.report.test_id;
@@ -105,12 +105,12 @@ impl Job<'_> {
                 }
                 let voters: Vec<u32> = own.configuration.voters().map(|voter| voter.id).collect();
                 if own.cannot_serve.is_none()
-                    && turns::is_due(now_ms, own.id, &voters, &self.report, &others)
+                    && rotation::is_due(now_ms, own.id, &voters, &self.report, &others)
                 {
                     return Ok(());
                 }
             }
-            tokio::time::sleep(turns::look_every(self.settings.every_ms)).await;
+            tokio::time::sleep(rotation::poll_interval(self.settings.every_ms)).await;
         }
     }
 
@@ -129,12 +129,12 @@ impl Job<'_> {
         self.save()?;
         match self.send() {
             Ok(file) => {
-                tell(&format!("sent {file}"));
+                log(&format!("sent {file}"));
                 self.report.newest = Some(Success { time_ms, file });
                 self.report.failure = None;
             }
             Err(failure) => {
-                tell(&format!("failed: {}", failure.reason));
+                log(&format!("failed: {}", failure.reason));
                 self.report.failure = Some(failure);
             }
         }
@@ -164,20 +164,20 @@ impl Job<'_> {
             self.files.environment().map_err(failure(FailureKind::CommandNotStarted))?;
         let (snapshot, bytes) = self.snapshot().map_err(failure(FailureKind::NoSnapshot))?;
         let sender = command::Sender {
-            words: self.settings.send.iter().map(fill).collect(),
+            argv: self.settings.send.iter().map(fill).collect(),
             environment,
             home: self.files.home(),
-            within: command::time_limit(bytes),
+            timeout: command::time_limit(bytes),
         };
         sender.send(&snapshot, bytes).map(|()| file)
     }
 
     /// Returns a verified snapshot of the current data, and its length in bytes.
     fn snapshot(&self) -> Result<(File, u64)> {
-        let goal = self.await_service()?.first_unchosen;
+        let goal = self.await_ready()?.first_unchosen;
         let (began, mut last_progress, mut percent) = (Instant::now(), Instant::now(), 0);
         loop {
-            match self.ask::<Coverage>(&Request::Snapshot { below: goal }) {
+            match self.call_admin::<Coverage>(&Request::Snapshot { below: goal }) {
                 Ok(Coverage { below, .. }) if below >= goal => {
                     let dir = self.config.data_dir.join(SNAPSHOT_DIR);
                     let owner = disk::identity::load(self.config)?.owner();
@@ -189,14 +189,14 @@ impl Job<'_> {
                     percent = coverage.percent;
                     last_progress = Instant::now();
                 }
-                response if last_progress.elapsed() > PROGRESS_WITHIN => {
+                response if last_progress.elapsed() > PROGRESS_TIMEOUT => {
                     response?;
                     break;
                 }
                 _ => {}
             }
             // On a full disk, the node restarts the snapshot indefinitely.
-            if began.elapsed() > SNAPSHOT_WITHIN {
+            if began.elapsed() > SNAPSHOT_TIMEOUT {
                 break;
             }
             pause(began);
@@ -206,22 +206,22 @@ impl Job<'_> {
 
     /// Waits until the node serves clients, and returns its status. Only then is its data current:
     /// the node can reach a quorum or a leader, and lags by a few seconds at most.
-    fn await_service(&self) -> Result<NodeStatus> {
+    fn await_ready(&self) -> Result<NodeStatus> {
         let began = Instant::now();
         loop {
-            let why_not = match self.ask::<NodeStatus>(&Request::Status) {
+            let why_not = match self.call_admin::<NodeStatus>(&Request::Status) {
                 Ok(NodeStatus { cannot_serve: Some(why), .. }) => why,
                 Ok(status) => return Ok(status),
                 Err(error) => format!("{error:#}"),
             };
-            if began.elapsed() > SERVES_WITHIN {
+            if began.elapsed() > READY_TIMEOUT {
                 bail!("this node's data may be stale: {why_not}");
             }
             pause(began);
         }
     }
 
-    fn ask<T: DeserializeOwned>(&self, request: &Request) -> Result<T> {
+    fn call_admin<T: DeserializeOwned>(&self, request: &Request) -> Result<T> {
         let words = request.words();
         Ok(serde_json::from_value(admin::call(&self.config.data_dir, &words, RESPONSE_TIMEOUT)?)?)
     }
@@ -249,7 +249,7 @@ fn pause(began: Instant) {
 }
 
 /// Writes a log line that shows up in `paxosctl logs`.
-fn tell(text: &str) {
+fn log(text: &str) {
     let line = format!("{} backup: {text}\n", rfc3339(SystemTime::now()));
     let _ = io::stderr().write_all(line.as_bytes());
 }

@@ -4,8 +4,8 @@
 //!
 //! In each iteration, the consensus thread first feeds in new events ([`Consensus::received`],
 //! [`Consensus::synced`], [`Consensus::take_from_data`], [`Consensus::tick`]). It then calls
-//! [`Consensus::turn`] once, posts [`Consensus::to_data`], and performs the I/O described by the
-//! resulting [`Effects`].
+//! [`Consensus::run_iteration`] once, posts [`Consensus::to_data`], and performs the I/O described
+//! by the resulting [`Effects`].
 
 mod chosen;
 mod data_limit;
@@ -98,7 +98,7 @@ impl Checkpoint {
 
 /// Counters for the metrics.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct Counters {
     /// Number of times this node resent one of its batches.
     pub batches_resent: u64,
     /// Local batches whose clients were disconnected without a reply.
@@ -146,7 +146,7 @@ pub struct Consensus {
     /// Compares recent state hashes across nodes to detect divergence.
     pub divergence: DivergenceCheck,
     pub replay: ReplayCheck,
-    pub counts: Counts,
+    pub counts: Counters,
     behaviour: Behaviour,
     random: SmallRng,
 }
@@ -187,12 +187,12 @@ impl Consensus {
             data_limit: DataLimit::default(),
             divergence: DivergenceCheck::default(),
             replay: ReplayCheck::default(),
-            counts: Counts::default(),
+            counts: Counters::default(),
             behaviour,
             random,
         };
         consensus.replica.set_command_bytes_max(consensus.behaviour.command_bytes());
-        consensus.pass_on_chosen(now);
+        consensus.deliver_chosen(now);
         consensus
     }
 
@@ -260,8 +260,8 @@ impl Consensus {
 
     /// Requests the log entries that this node is missing from `peer`, which need not be the
     /// leader.
-    pub fn ask(&mut self, peer: NodeId) {
-        self.replica.ask(peer, &mut self.output);
+    pub fn request_entries(&mut self, peer: NodeId) {
+        self.replica.catch_up_from(peer, &mut self.output);
     }
 
     /// Starts a leadership transfer. See `Replica::transfer_leadership`.
@@ -320,7 +320,7 @@ impl Consensus {
         let serves = match self.replica.leading() {
             Some(own) => own == ballot && self.serves_as_leader(),
             None => {
-                let leader = self.replica.happy_with(now).filter(|id| *id != self.replica.id());
+                let leader = self.replica.working_leader(now).filter(|id| *id != self.replica.id());
                 leader.is_some() && self.replica.leader_ballot() == Some(ballot)
             }
         };
@@ -330,7 +330,7 @@ impl Consensus {
     fn consensus_status(&self, now: Now) -> ConsensusStatus {
         let redirects = self.behaviour.redirect && self.replica.leading().is_none();
         // Clients must not be redirected to a dead leader (PITFALLS 39).
-        let working = redirects.then(|| self.replica.happy_with(now)).flatten();
+        let working = redirects.then(|| self.replica.working_leader(now)).flatten();
         let member = working.and_then(|leader| self.configuration().members.get(&leader));
         ConsensusStatus {
             service: self.service(now),
@@ -362,14 +362,14 @@ impl Consensus {
     }
 
     /// Queues an event for the data side and wakes it immediately.
-    fn tell_data(&mut self, event: Event) {
+    fn notify_data(&mut self, event: Event) {
         self.to_data.events.push(event);
         self.wakes_data = true;
     }
 
     // ---- one iteration ------------------------------------------------------------------------
 
-    pub fn turn(&mut self, now: Now, effects: &mut Effects) {
+    pub fn run_iteration(&mut self, now: Now, effects: &mut Effects) {
         self.detect_pause(now);
         if !self.store_lags() {
             self.replica.deliver_next_chunk(now, &mut self.output);
@@ -378,8 +378,8 @@ impl Consensus {
         loop {
             self.send_batches(now);
             let proposed = self.propose(now);
-            let settled = self.settle(now, effects);
-            let opened = self.open_leadership(now);
+            let settled = self.process_output(now, effects);
+            let opened = self.start_leadership(now);
             let asked = self.begin_round(now);
             if !(proposed || settled || opened || asked) {
                 break;
@@ -399,9 +399,9 @@ impl Consensus {
     }
 
     /// Processes the replica's output. Returns true if this may have created new work.
-    fn settle(&mut self, now: Now, effects: &mut Effects) -> bool {
+    fn process_output(&mut self, now: Now, effects: &mut Effects) -> bool {
         let has_chosen = !self.output.applicable.is_empty();
-        self.pass_on_chosen(now);
+        self.deliver_chosen(now);
         let mut output = std::mem::take(&mut self.output);
         let progress = has_chosen || !output.forwarded.is_empty() || !output.notes.is_empty();
         for (from, batch) in output.forwarded {

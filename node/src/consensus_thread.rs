@@ -43,7 +43,7 @@ use crate::disk::log_reader::LogReader;
 use crate::disk::log_writer::{DiskFullPolicy, LogWriter};
 use crate::disk::recent_starts::Restarts;
 use crate::exchange::ToConsensus;
-use crate::mailboxes::{Mailboxes, Order};
+use crate::mailboxes::{ControlRequest, Mailboxes};
 use crate::os::clock;
 use crate::os::memory::MemoryGuard;
 use crate::os::tick_timer::TickTimer;
@@ -137,9 +137,11 @@ impl ConsensusThread {
     fn on_connection_event(&mut self, event: PeerEvent) {
         match event {
             PeerEvent::Connected(peer) => {
-                let introduction = self.connections.introduction(peer);
-                self.consensus.replica.introduced(peer, introduction.store_version_newest);
-                self.consensus.told_time(introduction.log_time);
+                let introduction = self.connections.handshake_info(peer);
+                self.consensus
+                    .replica
+                    .set_peer_store_version(peer, introduction.store_version_newest);
+                self.consensus.adopt_peer_time(introduction.log_time);
                 self.consensus.connected(clock::now(), peer);
             }
             PeerEvent::Disconnected(peer) => self.consensus.disconnected(clock::now(), peer),
@@ -161,8 +163,8 @@ impl ConsensusThread {
         let now = clock::now();
         match frame {
             Frame::Paxos(message) => {
-                if self.log_writer.state.takes_in(&message, &self.consensus.replica)
-                    && self.snapshots.takes_in(&message, &self.consensus)
+                if self.log_writer.state.admits(&message, &self.consensus.replica)
+                    && self.snapshots.admits(&message, &self.consensus)
                 {
                     let envelope = Envelope { from, to: self.setup.identity.id, message };
                     self.consensus.received(now, envelope);
@@ -232,13 +234,13 @@ impl ConsensusThread {
         if self.consensus.replica.has_store() && !self.consensus.report.has_dropped_store {
             let data_bytes = self.consensus.report.store.memory_bytes as u64;
             let log_is_large = self.snapshots.log_share.is_half_used_up();
-            let bytes_max = self.memory_guard.look(now.mono_us, data_bytes, log_is_large);
+            let bytes_max = self.memory_guard.check(now.mono_us, data_bytes, log_is_large);
             self.consensus.limit_data(bytes_max);
         }
         self.consensus.to_data.spare_bytes = Some(self.memory_guard.spare_bytes());
         let unsynced_bytes = self.log_writer.state.unsynced_bytes();
         let (is_short, client_bytes) =
-            (self.memory_guard.is_short(), self.consensus.report.client_bytes);
+            (self.memory_guard.is_low(), self.consensus.report.client_bytes);
         self.snapshots.log_share.note_memory(is_short, unsynced_bytes, client_bytes);
     }
 
@@ -270,7 +272,7 @@ impl ConsensusThread {
         if let Err(failure) = self.check_failures(now) {
             return ControlFlow::Break(Err(failure));
         }
-        let more = self.turn(effects);
+        let more = self.run_consensus(effects);
         let is_unsupported = self.consensus.unsupported_store_version().is_some();
         if is_unsupported || (ticks && self.has_shut_down(clock::now())) {
             return ControlFlow::Break(Ok(()));
@@ -281,12 +283,12 @@ impl ConsensusThread {
     /// Runs the consensus side once, then performs the I/O it requested. Returns true if the next
     /// iteration must run immediately. `effects` is empty before and after; it is passed in only to
     /// reuse its allocations.
-    fn turn(&mut self, effects: &mut Effects) -> bool {
+    fn run_consensus(&mut self, effects: &mut Effects) -> bool {
         let now = clock::now();
         self.take_synced(now);
         self.log_reader.finish(now, &mut self.consensus);
         let previous_service = self.consensus.to_data.consensus_status.service;
-        self.consensus.turn(now, effects);
+        self.consensus.run_iteration(now, effects);
         // Leased reads rely on this order: first the data thread, then the peers (`exchange.rs`).
         self.consensus.to_data.merge_into(&mut self.setup.mailboxes.to_data());
         for envelope in effects.sends.drain(..) {
@@ -303,11 +305,12 @@ impl ConsensusThread {
             self.log_reader.begin(read);
         }
         for peer in effects.snapshot_for.drain(..) {
-            self.snapshots.wanted(now, peer, &self.consensus.replica, &self.connections);
+            self.snapshots.offer_to(now, peer, &self.consensus.replica, &self.connections);
         }
-        let mut status_is_old = self.consensus.to_data.consensus_status.service != previous_service;
+        let mut status_is_stale =
+            self.consensus.to_data.consensus_status.service != previous_service;
         for note in effects.notes.drain(..) {
-            status_is_old |= matches!(
+            status_is_stale |= matches!(
                 note,
                 Note::Elected { .. }
                     | Note::Deposed { .. }
@@ -332,14 +335,14 @@ impl ConsensusThread {
         let state =
             self.consensus.divergence.newest_own().filter(|_| self.consensus.replay.has_passed());
         self.connections.note_state(self.consensus.measured_time(), state);
-        if status_is_old {
+        if status_is_stale {
             self.publish(now);
         }
         std::mem::take(&mut effects.more)
     }
 
     fn publish(&mut self, now: Now) {
-        self.say_what_differs(now);
+        self.log_settings_differences(now);
         self.consensus.ask_for_confirmation();
         self.send_states();
         if let Some(ballot) = self.consensus.replica.leader_ballot() {
@@ -377,7 +380,7 @@ pub async fn run(
             Some(event) = connection_events.recv() => thread.on_connection_event(event),
             () = wake.notified() => {}
             () = tick_timer.expired() => {}
-            Some(request) = admin.recv() => thread.administer(request),
+            Some(request) = admin.recv() => thread.handle_admin_request(request),
             // This must stay the last branch of `select!`, so that new events and due ticks come first.
             () = std::future::ready(()), if more => {}
         }
@@ -394,7 +397,7 @@ pub async fn run(
         }
     };
     drop(watchdog);
-    thread.setup.mailboxes.order(Order::End);
+    thread.setup.mailboxes.request(ControlRequest::Exit);
     let _ = std::fs::remove_file(thread.setup.scrubber.data_dir().join(ADMIN_SOCKET));
     ended.map_err(|failure| thread.record_failure(failure))?;
     thread.finish().await

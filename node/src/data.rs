@@ -1,8 +1,9 @@
 //! The data side of a node, free of sockets, files and clocks. [`Data`] owns the store and the
 //! client requests. `exchange.rs` defines the messages it exchanges with the consensus side.
 //!
-//! The data thread first submits new requests ([`Data::command`]). It then calls [`Data::turn`]
-//! once, posts [`Data::to_consensus`], and performs the I/O listed in [`Effects`].
+//! The data thread first submits new requests ([`Data::command`]). It then calls
+//! [`Data::run_iteration`] once, posts [`Data::to_consensus`], and performs the I/O listed in
+//! [`Effects`].
 //!
 //! - A write joins the open batch (`batching.rs`). When the batch comes back in a chosen slot, the
 //!   store executes it and the client gets its reply (`apply.rs`). A write larger than a batch is
@@ -69,8 +70,8 @@ use self::clients::{Client, ClientId, Clients, Stage};
 pub use self::gateway::Profile;
 pub use self::hold::Hold;
 use self::monitors::Monitors;
-pub use self::pubsub::MessageCounts;
 use self::pubsub::PubSub;
+pub use self::pubsub::PubSubCounts;
 use self::reads::{PendingReads, ReadPath, Wait};
 use self::reply_cache::ReplyCache;
 pub use self::tasks::{BackgroundTask, FinishedTask};
@@ -90,7 +91,7 @@ const IDLE_TICK_US: u64 = 1_000_000;
 
 /// How long a node keeps reporting listeners after the last one has left, because a queue worker
 /// blocks again after each job.
-const LISTENS_US: u64 = 10_000_000;
+const LISTENER_GRACE_US: u64 = 10_000_000;
 const SNAPSHOT: &str = "this node is installing a snapshot instead of applying the log";
 
 /// The socket and thread work that the caller must perform after an iteration.
@@ -100,7 +101,7 @@ pub struct Effects {
     pub dirty: Vec<ClientId>,
     /// Connections whose requests were rejected because this node cannot serve. Close them after
     /// their replies: most client libraries try another node only when the connection closes.
-    pub sent_away: BTreeSet<ClientId>,
+    pub rejected_connections: BTreeSet<ClientId>,
     /// Whether the store was dropped, so that its memory can be returned to the kernel.
     pub has_dropped_store: bool,
     /// Whether there is already work for the next iteration, which then need not wait for an event.
@@ -109,7 +110,7 @@ pub struct Effects {
 
 /// Counters for the metrics. A read is counted when its reply is produced.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct Counters {
     /// Reads that were confirmed by a quorum round or executed in a batch.
     pub reads_served: u64,
     pub reads_leased: u64,
@@ -124,7 +125,7 @@ pub struct Counts {
     pub clients_rejected: u64,
 }
 
-impl Counts {
+impl Counters {
     /// Counts a read that was served without a log entry.
     fn add_read(&mut self, path: ReadPath) {
         *match path {
@@ -151,14 +152,14 @@ pub struct Data {
     batches: Batches,
     reads: PendingReads,
     last_tick_us: u64,
-    pub counts: Counts,
+    pub counts: Counters,
     reply_cache: ReplyCache,
     monitors: Monitors,
     write_logging: WriteLogging,
     blocking: Blocking,
     pubsub: PubSub,
-    /// See [`Effects::sent_away`].
-    sent_away: BTreeSet<ClientId>,
+    /// See [`Effects::rejected_connections`].
+    rejected_connections: BTreeSet<ClientId>,
     trackers: Trackers,
     background: Background,
     /// Closed connections for which [`Client::outlives_socket`] was true.
@@ -169,13 +170,13 @@ pub struct Data {
     /// When this node was last able to serve clients.
     served_us: u64,
     /// See [`Report::has_listeners`].
-    listens_until_us: u64,
+    listener_grace_until_us: u64,
     behaviour: Behaviour,
     random: SmallRng,
     /// Reusable buffer for the store's replies, so that short replies need no allocation.
     reply: ReplyWriter,
     /// Like `reply`, for a read whose cost `admission.rs` estimates. Only the length is used.
-    tried_reply: RefCell<ReplyWriter>,
+    estimate_reply: RefCell<ReplyWriter>,
 }
 
 impl Data {
@@ -196,24 +197,24 @@ impl Data {
             batches: Batches::default(),
             reads: PendingReads::default(),
             last_tick_us: 0,
-            counts: Counts::default(),
+            counts: Counters::default(),
             reply_cache: ReplyCache::default(),
             monitors: Monitors::default(),
             write_logging: WriteLogging::default(),
             blocking: Blocking::default(),
             pubsub: PubSub::new(memory::ring_bytes_max(&behaviour) as usize),
-            sent_away: BTreeSet::new(),
+            rejected_connections: BTreeSet::new(),
             trackers: Trackers::default(),
             background: Background::default(),
             lingering: BTreeSet::new(),
             users: Arc::default(),
             deferred: Vec::new(),
             served_us: 0,
-            listens_until_us: 0,
+            listener_grace_until_us: 0,
             behaviour,
             random: SmallRng::seed_from_u64(seed),
             reply: ReplyWriter::default(),
-            tried_reply: RefCell::default(),
+            estimate_reply: RefCell::default(),
         };
         data.install(below, store);
         data
@@ -232,7 +233,7 @@ impl Data {
         if client.is_reading() {
             self.reads.forget(id);
         }
-        self.blocking.forget_waiter(id);
+        self.blocking.remove_waiter(id);
         self.background.cancel(|ticket| ticket.id.client_id == id);
         self.trackers.update(&mut self.clients.table, id);
         if client.subscribed_bytes > 0 && !self.batches.has_update_of(id) {
@@ -281,7 +282,7 @@ impl Data {
         self.pubsub.subscriber_counts()
     }
 
-    pub fn message_counts(&self) -> MessageCounts {
+    pub fn pubsub_counts(&self) -> PubSubCounts {
         self.pubsub.counts()
     }
 
@@ -299,11 +300,11 @@ impl Data {
         self.batches.sent_count() + self.reads.count()
     }
 
-    /// Returns the latest time at which [`Data::turn`] must be called if no event occurs.
+    /// Returns the latest time at which [`Data::run_iteration`] must be called if no event occurs.
     pub fn next_due_us(&self, is_stopping: bool) -> u64 {
         let waits = is_stopping
             || self.clients.holding_count() > 0
-            || self.clients.table.wait_for_tick()
+            || self.clients.table.needs_tick()
             || self.reads.count() > 0
             || self.reads.has_waiting()
             || self.blocking.has_delays()
@@ -312,19 +313,19 @@ impl Data {
         tick_us.min(self.blocking.next_due_us())
     }
 
-    /// Runs one iteration. Both `now` and `news` must be sampled after the last call to
+    /// Runs one iteration. Both `now` and `inbox` must be sampled after the last call to
     /// [`Data::command`], because they determine whether the lease confirms the reads.
-    pub fn turn(&mut self, now: Now, news: &mut ToData, effects: &mut Effects) {
+    pub fn run_iteration(&mut self, now: Now, inbox: &mut ToData, effects: &mut Effects) {
         self.clients.set_time(now);
-        if self.consensus_status.service.serves() || news.consensus_status.service.serves() {
+        if self.consensus_status.service.serves() || inbox.consensus_status.service.serves() {
             self.served_us = now.mono_us;
         }
-        self.consensus_status.clone_from(&news.consensus_status);
+        self.consensus_status.clone_from(&inbox.consensus_status);
         self.batches.limit_bytes(self.consensus_status.batch_bytes_max);
-        for event in news.events.drain(..) {
+        for event in inbox.events.drain(..) {
             self.handle(now, event, effects);
         }
-        self.cancel_needless_scripts();
+        self.cancel_obsolete_scripts();
         self.wake_waiters();
         if self.consensus_status.service.serves() {
             self.pubsub.log_own_update(&self.clients.table, &mut self.batches);
@@ -333,7 +334,7 @@ impl Data {
         let mut reply_bytes_left = confirmed_reads::ITERATION_BYTES;
         loop {
             let sent = self.batches.send(now, &self.behaviour, &mut self.to_consensus);
-            let confirmed = self.confirm_reads(now, news.lease);
+            let confirmed = self.confirm_reads(now, inbox.lease);
             let served = self.serve_confirmed(&mut reply_bytes_left);
             let woken = self.wake_waiters();
             if !(sent || confirmed || served || woken) {
@@ -345,7 +346,7 @@ impl Data {
             self.close(id);
         }
         if self.is_tick_due(now) {
-            self.tick(now, news.spare_bytes);
+            self.tick(now, inbox.spare_bytes);
         }
         // The tick may have rejected a blocking command, which frees its element for another
         // client.
@@ -354,9 +355,9 @@ impl Data {
         effects.more = self.reads.confirmed.has_ready() || may_wake;
         self.monitors.send_lines(&mut self.clients.table, &mut self.clients.statistics.activity);
         self.clients.table.take_dirty(&mut effects.dirty);
-        effects.sent_away = std::mem::take(&mut self.sent_away);
+        effects.rejected_connections = std::mem::take(&mut self.rejected_connections);
         if self.has_listeners() {
-            self.listens_until_us = now.mono_us + LISTENS_US;
+            self.listener_grace_until_us = now.mono_us + LISTENER_GRACE_US;
         }
         let totals = &self.clients.statistics.activity.totals;
         self.to_consensus.report = Report {
@@ -368,7 +369,7 @@ impl Data {
             last_closed_round: self.reads.last_closed_round(),
             client_bytes: self.clients.table.memory.bytes() as u64,
             network_bytes: totals.received_bytes + totals.sent_bytes,
-            has_listeners: now.mono_us < self.listens_until_us,
+            has_listeners: now.mono_us < self.listener_grace_until_us,
         };
     }
 
@@ -424,7 +425,7 @@ impl Data {
                     self.restart_unconfirmed_reads();
                 }
             }
-            Event::GaveUp { unknown } => self.give_up_batches(unknown),
+            Event::GaveUp { unknown } => self.abandon_batches(unknown),
             Event::RepliesLost => self.close_oldest_batch(),
             Event::CopyStore => self.to_consensus.store_copy = Some(self.store.clone()),
             Event::DropStore => {
@@ -446,15 +447,15 @@ impl Data {
         rule!(SnapshotClosesSubscribers, self.close_listeners(SNAPSHOT));
         self.pubsub.skip_to(below);
         rule!(SnapshotReplacesUsers, self.adopt_users());
-        self.blocking.look_at_all_keys();
+        self.blocking.recheck_all_keys();
     }
 
     /// Closes subscribers and tracking clients. Call this if the node may miss writes.
-    fn close_listeners(&mut self, because: &str) {
-        self.pubsub.close_subscribers(&mut self.clients.table, because);
+    fn close_listeners(&mut self, reason: &str) {
+        self.pubsub.close_subscribers(&mut self.clients.table, reason);
         rule!(
             TrackerThatMissesWritesIsClosed,
-            self.trackers.close_all(&mut self.clients.table, because)
+            self.trackers.close_all(&mut self.clients.table, reason)
         );
     }
 
@@ -478,7 +479,7 @@ impl Data {
         {
             self.restart_reads();
         }
-        self.blocking.end_overdue_turns(now.mono_us);
+        self.blocking.expire_fairness_delays(now.mono_us);
         self.reject_overdue(now);
         if self.consensus_status.service.serves() {
             self.reply_cache.tick(now.mono_us, &mut self.clients.table.memory);

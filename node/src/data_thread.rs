@@ -29,7 +29,7 @@ use self::connections::Connections;
 use crate::client_tls::ClientTls;
 use crate::data::{BackgroundTask, Data, Effects, FinishedTask, Hold};
 use crate::exchange::ToData;
-use crate::mailboxes::{Mailboxes, Order};
+use crate::mailboxes::{ControlRequest, Mailboxes};
 use crate::os::tick_timer::TickTimer;
 use crate::os::watchdog::Watchdog;
 use crate::os::{clock, memory, threads};
@@ -54,7 +54,7 @@ pub struct Setup {
 /// State shared by the event loop and the connection tasks. Release every borrow before an `await`.
 pub struct DataThread {
     data: Data,
-    news: ToData,
+    inbox: ToData,
     effects: Effects,
     behaviour: Behaviour,
     tls: Option<ClientTls>,
@@ -75,10 +75,10 @@ pub struct Handle {
     scheduler: ConnectionScheduler,
 }
 
-/// Starts the data thread, which serves the clients of `listener` until [`Order::End`].
+/// Starts the data thread, which serves the clients of `listener` until [`ControlRequest::Exit`].
 pub fn start(
     setup: Setup,
-    orders: mpsc::UnboundedReceiver<Order>,
+    control_requests: mpsc::UnboundedReceiver<ControlRequest>,
     listener: std::net::TcpListener,
 ) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -93,7 +93,7 @@ pub fn start(
             // The runtime polls the kernel for events each time before it runs the main future.
             // That would slow down every iteration, so the event loop is spawned as a separate
             // task.
-            let ended = tokio::task::spawn_local(run(handle, orders, timer)).await;
+            let ended = tokio::task::spawn_local(run(handle, control_requests, timer)).await;
             ended.expect("a panic terminates the process");
         });
     };
@@ -109,7 +109,7 @@ impl Handle {
         data.profile.is_open = is_open;
         let thread = DataThread {
             data,
-            news: ToData::default(),
+            inbox: ToData::default(),
             effects: Effects::default(),
             behaviour,
             tls,
@@ -126,7 +126,7 @@ impl Handle {
 
 pub async fn run(
     handle: Rc<Handle>,
-    mut orders: mpsc::UnboundedReceiver<Order>,
+    mut control_requests: mpsc::UnboundedReceiver<ControlRequest>,
     mut timer: TickTimer,
 ) {
     let (mailboxes, mut more) = (&handle.mailboxes, false);
@@ -136,13 +136,13 @@ pub async fn run(
         watchdog.note_iteration();
         tokio::select! {
             biased;
-            Some(order) = orders.recv() => match order {
-                Order::SetOpen(is_open, done) => done(handle.thread.borrow_mut().set_open(is_open)),
-                Order::Users(request, responder) => handle.thread.borrow_mut().data.request_users(&request, responder),
-                Order::ReplaceTls(tls) => handle.thread.borrow_mut().replace_tls(tls),
-                Order::CloseConnections => handle.thread.borrow_mut().begin_stop(clock::now()),
-                Order::Sleep(time) => std::thread::sleep(time),
-                Order::End => return,
+            Some(control_request) = control_requests.recv() => match control_request {
+                ControlRequest::SetOpen(is_open, done) => done(handle.thread.borrow_mut().set_open(is_open)),
+                ControlRequest::Users(request, responder) => handle.thread.borrow_mut().data.request_users(&request, responder),
+                ControlRequest::ReplaceTls(tls) => handle.thread.borrow_mut().replace_tls(tls),
+                ControlRequest::CloseConnections => handle.thread.borrow_mut().begin_stop(clock::now()),
+                ControlRequest::Sleep(time) => std::thread::sleep(time),
+                ControlRequest::Exit => return,
             },
             Some(task) = finished.recv() => handle.thread.borrow_mut().data.finish_task(task),
             () = mailboxes.wake_data.notified() => {}
@@ -157,7 +157,7 @@ pub async fn run(
             timer.set(thread.iterate(mailboxes).min(timer.due_us()));
             more = thread.effects.more;
             while let Some(task) = thread.data.begin_task() {
-                run_apart(task, send_finished.clone());
+                spawn_background_task(task, send_finished.clone());
             }
         }
         // Let the runtime poll the kernel for events and run the connection tasks. Otherwise a
@@ -170,9 +170,9 @@ pub async fn run(
 /// Runs a background task on a new thread. Memory that the task frees becomes available to other
 /// threads only when its thread exits. Spawning a thread is cheap: 1% of the duration of the
 /// shortest long read.
-fn run_apart(task: BackgroundTask, results: mpsc::UnboundedSender<FinishedTask>) {
+fn spawn_background_task(task: BackgroundTask, results: mpsc::UnboundedSender<FinishedTask>) {
     // Ignore the error: sending fails only if the node is stopping.
-    let started = threads::start_behind("job", move || drop(results.send(task.run())));
+    let started = threads::start_low_priority("job", move || drop(results.send(task.run())));
     started.unwrap_or_else(|error| panic!("cannot start a thread for a background task: {error}"));
 }
 
@@ -180,11 +180,11 @@ impl DataThread {
     /// Runs one iteration of the event loop. Returns the latest time at which the next one must
     /// run.
     fn iterate(&mut self, mailboxes: &Mailboxes) -> u64 {
-        mailboxes.to_data().merge_into(&mut self.news);
+        mailboxes.to_data().merge_into(&mut self.inbox);
         let now = clock::now();
-        self.keep_within_budget(now);
+        self.enforce_memory_limit(now);
         let has_scripts = self.data.has_scripts_on_copies();
-        if self.copy_guard.must_end_scripts(now.mono_us, has_scripts, memory::left_bytes) {
+        if self.copy_guard.must_abort_scripts(now.mono_us, has_scripts, memory::left_bytes) {
             tracing::warn!(
                 "little memory is left: aborting the scripts that are running on copies of the \
                  data"
@@ -194,7 +194,7 @@ impl DataThread {
         if self.continue_stop(now) {
             mailboxes.has_closed_connections.store(true, Relaxed);
         }
-        self.data.turn(now, &mut self.news, &mut self.effects);
+        self.data.run_iteration(now, &mut self.inbox, &mut self.effects);
         for deferred in self.data.take_deferred() {
             if let Some(spec) = self.data.resume(now, &deferred) {
                 self.execute_locally(now, deferred.id, spec, deferred.command.as_command());
@@ -202,7 +202,7 @@ impl DataThread {
             self.effects.more = true;
         }
         if std::mem::take(&mut self.effects.has_dropped_store) {
-            memory::take_back_freed();
+            memory::reclaim_freed();
         }
         let is_urgent = self.data.to_consensus.is_urgent();
         self.data.to_consensus.merge_into(&mut mailboxes.to_consensus());
@@ -214,22 +214,22 @@ impl DataThread {
             counts.flush();
         }
         self.announce_new_leader();
-        self.close_sent_away();
+        self.close_rejected_connections();
         let mut dirty = std::mem::take(&mut self.effects.dirty);
         self.data.clients.table.take_dirty(&mut dirty);
         dirty.drain(..).for_each(|id| self.flush_replies(id));
         self.effects.dirty = dirty;
         let publish_us = *self.publish_us.get_or_insert(now.mono_us + PUBLISH_US);
         if now.mono_us >= publish_us {
-            self.publish();
+            self.publish_metrics();
         }
         let due_us = self.data.next_due_us(self.stopping_since_us.is_some());
         due_us.min(self.publish_us.unwrap_or(u64::MAX))
     }
 
-    fn publish(&mut self) {
+    fn publish_metrics(&mut self) {
         self.publish_us = None;
-        self.data.profile.is_consensus_silent = self.latest_status.check_age().is_err();
+        self.data.profile.is_consensus_hung = self.latest_status.check_age().is_err();
         let plain_count = match self.tls {
             Some(_) => self.connections.plain().count(),
             None => self.connections.sockets.len(),
@@ -258,11 +258,11 @@ impl DataThread {
                 counts.held[reason as usize],
             );
         }
-        raise(&e.counter(&table::MESSAGES_DELIVERED), self.data.message_counts().delivered);
+        raise(&e.counter(&table::MESSAGES_DELIVERED), self.data.pubsub_counts().delivered);
         raise(&e.counter(&table::AUTH_FAILURES), counts.failed_auths);
         raise(&e.counter(&table::CLIENT_REJECTIONS), counts.clients_rejected);
         let closed = |reason| e.counter_with(&table::SUBSCRIBERS_CLOSED, &[reason]);
-        raise(&closed("gap"), self.data.message_counts().subscribers_closed);
+        raise(&closed("gap"), self.data.pubsub_counts().subscribers_closed);
         raise(&closed("memory"), memory.subscriber_evictions());
     }
 }

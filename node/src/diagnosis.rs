@@ -14,7 +14,7 @@ use config::NodeConfig;
 use rustix::fs::{Access, access, statvfs};
 
 use crate::consensus::UnsupportedStoreVersion;
-use crate::consensus::replay_check::ReplayDiffers;
+use crate::consensus::replay_check::ReplayMismatch;
 use crate::disk::identity::{self, Unformatted};
 use crate::disk::lockout::{self, LockoutError};
 use crate::disk::longest_lease::LONGEST_LEASE;
@@ -164,14 +164,14 @@ fn reason_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Reason> 
     if let Some(error) = cause.downcast_ref::<LockoutError>() {
         return Some(match error {
             LockoutError::Removed { .. } => Reason::Removed,
-            LockoutError::Diverged { .. } | LockoutError::Divided { .. } => Reason::Diverged,
+            LockoutError::Diverged { .. } | LockoutError::Disputed { .. } => Reason::Diverged,
         });
     }
     if cause.is::<UnsupportedStoreVersion>()
         || matches!(cause.downcast_ref(), Some(SnapshotError::OtherVersion { .. }))
     {
         Some(Reason::UnsupportedFormat)
-    } else if cause.is::<ReplayDiffers>() {
+    } else if cause.is::<ReplayMismatch>() {
         Some(Reason::ReplayMismatch)
     } else if cause.is::<Unformatted>() {
         Some(Reason::Unformatted)

@@ -267,7 +267,7 @@ fn read_journal(
         let records = records.into_iter().filter_map(JournalRecord::log);
         if added.is_ok() {
             added = records.filter_map(usable).try_for_each(|mut record| {
-                skip::leave_out(&mut record, &journal.skipped);
+                skip::replace_skipped(&mut record, &journal.skipped);
                 add(record)
             });
         }

@@ -51,7 +51,7 @@ impl Engine {
         }
         let mut engine =
             Engine { consensus, data: Data::new(below, store, behaviour, !process.nonce) };
-        engine.turn_data(now, &mut data::Effects::default());
+        engine.run_data_iteration(now, &mut data::Effects::default());
         engine
     }
 
@@ -71,15 +71,15 @@ impl Engine {
     }
 
     /// Runs one iteration of the data side. Returns true if the consensus side has new work.
-    pub fn turn_data(&mut self, now: Now, effects: &mut data::Effects) -> bool {
-        self.data.turn(now, &mut self.consensus.to_data, effects);
+    pub fn run_data_iteration(&mut self, now: Now, effects: &mut data::Effects) -> bool {
+        self.data.run_iteration(now, &mut self.consensus.to_data, effects);
         let is_urgent = self.data.to_consensus.is_urgent();
         self.consensus.take_from_data(now, &mut self.data.to_consensus);
         is_urgent
     }
 
     /// Like [`Engine::run_iteration_without_tasks`], but also runs one long read or dry run.
-    pub fn turn(&mut self, now: Now, effects: &mut Effects) {
+    pub fn run_iteration(&mut self, now: Now, effects: &mut Effects) {
         self.run_iteration_without_tasks(now, effects);
         if let Some(task) = self.data.begin_task() {
             self.data.finish_task(task.run());
@@ -89,19 +89,19 @@ impl Engine {
 
     /// Alternates between both sides until the data side has nothing new for the consensus side.
     pub fn run_iteration_without_tasks(&mut self, now: Now, effects: &mut Effects) {
-        let mut of_data = data::Effects::default();
-        self.consensus.turn(now, effects);
-        while self.turn_data(now, &mut of_data) {
-            self.consensus.turn(now, effects);
+        let mut data_effects = data::Effects::default();
+        self.consensus.run_iteration(now, effects);
+        while self.run_data_iteration(now, &mut data_effects) {
+            self.consensus.run_iteration(now, effects);
         }
-        effects.more |= of_data.more;
+        effects.more |= data_effects.more;
     }
 
     /// Returns the state after all chosen slots.
     pub fn snapshot(&mut self) -> RestoredState {
         self.begin_snapshot();
         let now = Now { mono_us: self.report.at_us, wall_ms: 0 };
-        self.turn_data(now, &mut data::Effects::default());
+        self.run_data_iteration(now, &mut data::Effects::default());
         self.take_snapshot().expect("the data side has provided the store copy")
     }
 

@@ -209,7 +209,7 @@ impl Service {
 
     /// Whether new clients should use this node.
     pub fn is_ready(self) -> bool {
-        self.why_not().is_none()
+        self.not_ready_reason().is_none()
     }
 
     /// Whether this node executes the requests it receives.
@@ -218,12 +218,12 @@ impl Service {
     }
 
     /// Whether this node's clients should switch to another node.
-    pub fn sends_clients_away(self) -> bool {
+    pub fn should_reroute_clients(self) -> bool {
         self.is_stopping || self.is_stalled || !(self.serves() || self.contact == Contact::Electing)
     }
 
     /// Returns why this node is not ready, or `None` if it is.
-    pub fn why_not(self) -> Option<&'static str> {
+    pub fn not_ready_reason(self) -> Option<&'static str> {
         match self.contact {
             _ if self.is_stopping && self.contact != Contact::Removed => {
                 Some("This node is stopping")

@@ -31,7 +31,7 @@ use crate::settings::log_tail_bytes;
 use crate::wire::PeerDisk;
 use crate::{data, snapshot};
 
-pub struct Origin {
+pub struct LoadParams {
     pub name: String,
     pub journal: Arc<dyn Disk>,
     pub options: Options,
@@ -47,7 +47,7 @@ pub struct Origin {
     pub skipped: Vec<Position>,
 }
 
-pub struct Start {
+pub struct LoadedNode {
     pub journal: Journal,
     pub log: StoredLog,
     pub found: journal::ReplaySummary,
@@ -65,46 +65,47 @@ pub struct Start {
     pub corrupt_files: Vec<String>,
 }
 
-/// Loads a node from disk. Calls `watch` with the size of each record that either pass reads.
+/// Loads a node from disk. Calls `on_read` with the size of each record that either pass reads.
 /// Corruption is reported as a [`DataDirError`].
-pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<Start> {
-    let mut corrupt_files = snapshot::set_aside_foreign(&*origin.snapshots)
+pub fn load(params: LoadParams, now: Now, on_read: &mut dyn FnMut(usize)) -> Result<LoadedNode> {
+    let mut corrupt_files = snapshot::set_aside_foreign(&*params.snapshots)
         .context("cannot check for snapshots from other clusters")?;
-    let on_snapshot_disk = snapshot::load_newest(&*origin.snapshots)?;
+    let on_snapshot_disk = snapshot::load_newest(&*params.snapshots)?;
     corrupt_files.extend(on_snapshot_disk.unreadable_names());
     let snapshot::Found { newest: loaded, files: snapshots, .. } = on_snapshot_disk;
     let covered_below = loaded.as_ref().map_or(Slot::FIRST, |loaded| loaded.below);
-    let mut outline = Outline::new(covered_below, log_tail_bytes(&origin.behaviour));
-    let mut pass = FirstPass { outline: &mut outline, watch };
-    let opened = Journal::open_for(Arc::clone(&origin.journal), origin.options, &mut pass);
+    let mut outline = Outline::new(covered_below, log_tail_bytes(&params.behaviour));
+    let mut pass = FirstPass { outline: &mut outline, on_read };
+    let opened =
+        Journal::open_with_replayer(Arc::clone(&params.journal), params.options, &mut pass);
     let (journal, found) = match opened {
         Ok(opened) => opened,
         // The `format` command was interrupted. No process has run here, so this node has made no
         // promises and can start with an empty journal.
-        Err(JournalError::NotCreated { .. }) if origin.process.start == 1 => {
-            (Journal::create(Arc::clone(&origin.journal), origin.options, &[])?, Default::default())
+        Err(JournalError::NotCreated { .. }) if params.process.start == 1 => {
+            (Journal::create(Arc::clone(&params.journal), params.options, &[])?, Default::default())
         }
-        Err(error) => return Err(journal_error(&origin.name, error)),
+        Err(error) => return Err(journal_error(&params.name, error)),
     };
-    if let Some(cut) = &found.cut {
+    if let Some(cut) = &found.truncated_at {
         tracing::info!(
             cut,
             "removed an incomplete write from the journal; this is normal after a crash"
         );
     }
-    check_origin(&origin, &outline, loaded.is_some())?;
-    let loaded = loaded.unwrap_or_else(|| RestoredState::nothing(origin.initial));
+    check_files_match(&params, &outline, loaded.is_some())?;
+    let loaded = loaded.unwrap_or_else(|| RestoredState::nothing(params.initial));
     let (snapshot_below, snapshot_version) = (loaded.below, loaded.configuration.store_version);
     tracing::info!(%snapshot_below, snapshot_version, found.records, found.bytes, "scanned the snapshot and the journal");
-    let Origin { settings, granted_us, behaviour, process, .. } = origin;
-    let log = StoredLog::new(journal.reader(), origin.skipped);
+    let LoadParams { settings, granted_us, behaviour, process, .. } = params;
+    let log = StoredLog::new(journal.reader(), params.skipped);
     let on_disk =
-        outline.on_disk(&log, granted_us).map_err(|error| journal_error(&origin.name, error))?;
+        outline.on_disk(&log, granted_us).map_err(|error| journal_error(&params.name, error))?;
     let mut engine =
         start_engine(settings, behaviour, process, loaded, on_disk, outline.replay, now)?;
-    apply_evicted(&mut engine, &log, now, watch)?;
+    apply_evicted(&mut engine, &log, now, on_read)?;
     corrupt_files.extend(outline.repair.files);
-    Ok(Start {
+    Ok(LoadedNode {
         journal,
         log,
         found,
@@ -118,17 +119,17 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
 }
 
 /// Returns an error if the journal and the other files do not belong together.
-fn check_origin(origin: &Origin, outline: &Outline, has_snapshot: bool) -> Result<()> {
-    let is_foreign = origin.journal.owner().is_some_and(|owner| outline.is_foreign_to(owner));
+fn check_files_match(params: &LoadParams, outline: &Outline, has_snapshot: bool) -> Result<()> {
+    let is_foreign = params.journal.owner().is_some_and(|owner| outline.is_foreign_to(owner));
     let what = if rule!(RecordsBelongToTheirNode, is_foreign) {
         "its journal contains a segment from another node".to_owned()
-    } else if rule!(FirstMembersMatchJournal, !has_snapshot && outline.contradicts(&origin.initial))
+    } else if rule!(FirstMembersMatchJournal, !has_snapshot && outline.contradicts(&params.initial))
     {
         format!("{MEMBERS_COPY} differs from the members in its journal")
     } else {
         return Ok(());
     };
-    let name = &origin.name;
+    let name = &params.name;
     bail!(corrupt(name, format!("the data directory of {name} is corrupt: {what}")))
 }
 
@@ -170,8 +171,8 @@ fn check_applied(engine: &Engine) -> Result<()> {
     engine.replay.failure().map_or(Ok(()), |differs| Err(differs.into()))
 }
 
-fn ensure_supported(beyond: Option<UnsupportedStoreVersion>) -> Result<()> {
-    beyond.map_or(Ok(()), |beyond| Err(beyond.into()))
+fn ensure_supported(unsupported: Option<UnsupportedStoreVersion>) -> Result<()> {
+    unsupported.map_or(Ok(()), |unsupported| Err(unsupported.into()))
 }
 
 /// Applies the chosen entries between the snapshot and the in-memory log, and then the in-memory
@@ -180,17 +181,17 @@ fn apply_evicted(
     engine: &mut Engine,
     log: &StoredLog,
     now: Now,
-    watch: &mut dyn FnMut(usize),
+    on_read: &mut dyn FnMut(usize),
 ) -> Result<()> {
     while let Some(read) = engine.replica.own_journal_read() {
         let values = log.values(&read)?;
         for value in &values {
-            watch(value.len_bytes());
+            on_read(value.len_bytes());
         }
         let (replica, output) = engine.replica_mut();
         replica.finish_journal_read(now, &read, values, output);
-        engine.pass_on_chosen(now);
-        engine.turn_data(now, &mut data::Effects::default());
+        engine.deliver_chosen(now);
+        engine.run_data_iteration(now, &mut data::Effects::default());
         check_applied(engine)?;
     }
     Ok(())

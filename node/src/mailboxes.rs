@@ -11,23 +11,23 @@ use crate::client_tls::ClientTls;
 use crate::exchange::{ToConsensus, ToData, UsersReply};
 use store::UsersRequest;
 
-/// How long after [`Order::CloseConnections`] the node starts rejecting requests that are still
-/// waiting.
+/// How long after [`ControlRequest::CloseConnections`] the node starts rejecting requests that are
+/// still waiting.
 pub const REJECT_AFTER_US: u64 = 900_000;
 
 pub struct Mailboxes {
     to_data: Mutex<ToData>,
     to_consensus: Mutex<ToConsensus>,
-    orders: mpsc::UnboundedSender<Order>,
+    requests: mpsc::UnboundedSender<ControlRequest>,
     pub wake_data: Notify,
     /// Also notified by the threads that write to disk.
     pub wake_consensus: Arc<Notify>,
-    /// Set when the data thread has finished [`Order::CloseConnections`].
+    /// Set when the data thread has finished [`ControlRequest::CloseConnections`].
     pub has_closed_connections: AtomicBool,
 }
 
 /// A request to the data thread that does not come from the log.
-pub enum Order {
+pub enum ControlRequest {
     /// Sets whether clients may skip authentication. The callback receives the number of
     /// connections closed.
     SetOpen(bool, Box<dyn FnOnce(usize) + Send>),
@@ -39,16 +39,18 @@ pub enum Order {
     CloseConnections,
     /// Sleeps for this duration. Used only by tests, through the `chaos` admin request.
     Sleep(Duration),
-    End,
+    Exit,
 }
 
 impl Mailboxes {
-    pub fn new(wake_consensus: Arc<Notify>) -> (Arc<Mailboxes>, mpsc::UnboundedReceiver<Order>) {
-        let (orders, received) = mpsc::unbounded_channel();
+    pub fn new(
+        wake_consensus: Arc<Notify>,
+    ) -> (Arc<Mailboxes>, mpsc::UnboundedReceiver<ControlRequest>) {
+        let (requests, received) = mpsc::unbounded_channel();
         let mailboxes = Mailboxes {
             to_data: Mutex::default(),
             to_consensus: Mutex::default(),
-            orders,
+            requests,
             wake_data: Notify::new(),
             wake_consensus,
             has_closed_connections: AtomicBool::new(false),
@@ -64,8 +66,8 @@ impl Mailboxes {
         self.to_consensus.lock().expect("lock is not poisoned")
     }
 
-    pub fn order(&self, order: Order) {
-        // Sending fails only after `Order::End`.
-        let _ = self.orders.send(order);
+    pub fn request(&self, request: ControlRequest) {
+        // Sending fails only after `ControlRequest::Exit`.
+        let _ = self.requests.send(request);
     }
 }

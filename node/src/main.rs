@@ -12,7 +12,7 @@ use api::crash::{DataRejection, Position};
 use api::start_error::{Reason, StartError};
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
-use node::consensus::replay_check::ReplayDiffers;
+use node::consensus::replay_check::ReplayMismatch;
 use node::consensus_thread::admin::{self, Rejection};
 use node::disk::identity::{self, Identity, Unformatted};
 use node::disk::lockout::LockoutError::{Diverged, Removed};
@@ -40,11 +40,11 @@ struct Cli {
     #[arg(long)]
     check: bool,
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<Action>,
 }
 
 #[derive(Subcommand)]
-enum Verb {
+enum Action {
     /// Create the identity, the key and an empty journal in the data directory. Run this only once
     /// per node.
     Format,
@@ -74,7 +74,7 @@ enum Verb {
     /// Read snapshots and the data of a stopped node. Used by the `backup`, `restore` and `recover`
     /// commands of `paxosctl`.
     #[command(subcommand)]
-    Backup(BackupVerb),
+    Backup(BackupAction),
     /// Print, as JSON, which request crashes the node on every startup and which slots it has
     /// applied.
     Crashes,
@@ -89,7 +89,7 @@ enum Verb {
 }
 
 #[derive(Subcommand)]
-enum BackupVerb {
+enum BackupAction {
     /// Verify a backup file and describe it as JSON. Needs no settings file.
     Check { file: PathBuf },
     /// Write the snapshot that covers the slots below SLOT to stdout: a line of JSON, the file, and
@@ -167,29 +167,29 @@ fn exit_code(error: &anyhow::Error) -> u8 {
         if cause.is::<Unformatted>() || matches!(cause.downcast_ref(), Some(Removed { .. })) {
             return EXIT_NO_NODE;
         }
-        if matches!(cause.downcast_ref(), Some(Diverged { .. })) || cause.is::<ReplayDiffers>() {
+        if matches!(cause.downcast_ref(), Some(Diverged { .. })) || cause.is::<ReplayMismatch>() {
             return EXIT_DATA;
         }
     }
     1
 }
 
-fn run_service(runner: &Runner, verb: Option<Verb>, only_checks: bool) -> Result<()> {
+fn run_service(runner: &Runner, verb: Option<Action>, only_checks: bool) -> Result<()> {
     const NEEDS_NODE: &str =
         "this command requires a node, but the settings are for a gateway or a monitor";
     match verb {
-        None if only_checks => say("the settings are valid"),
+        None if only_checks => print_line("the settings are valid"),
         None => {
             node::os::memory::start_purging()?;
             runner.run(&format!("{}+{}", env!("CARGO_PKG_VERSION"), *node::RELEASE))?;
         }
-        Some(Verb::Format) => runner.format()?,
-        Some(Verb::Identity) => say(runner.identity()?),
-        Some(Verb::Get { page }) if page == "/status" => say(&runner.status()?),
-        Some(Verb::Admin { verb, args }) => match Request::parse(&[vec![verb], args].concat()) {
+        Some(Action::Format) => runner.format()?,
+        Some(Action::Identity) => print_line(runner.identity()?),
+        Some(Action::Get { page }) if page == "/status" => print_line(&runner.status()?),
+        Some(Action::Admin { verb, args }) => match Request::parse(&[vec![verb], args].concat()) {
             Ok(Request::Reload { file: None }) => runner.await_reload()?,
             Ok(Request::TestAlert { seconds }) => {
-                say(&runner.send_test_alert(Duration::from_secs(seconds))?);
+                print_line(&runner.send_test_alert(Duration::from_secs(seconds))?);
             }
             _ => bail!(NEEDS_NODE),
         },
@@ -199,8 +199,8 @@ fn run_service(runner: &Runner, verb: Option<Verb>, only_checks: bool) -> Result
 }
 
 fn run(cli: Cli) -> Result<ExitCode> {
-    if let Some(Verb::Backup(BackupVerb::Check { file })) = &cli.verb {
-        say(&serde_json::to_string(&backup::check(file)?)?);
+    if let Some(Action::Backup(BackupAction::Check { file })) = &cli.verb {
+        print_line(&serde_json::to_string(&backup::check(file)?)?);
         return Ok(ExitCode::SUCCESS);
     }
     let path = cli.config.context("no settings file given: pass --config PATH")?;
@@ -210,27 +210,29 @@ fn run(cli: Cli) -> Result<ExitCode> {
     {
         return run_service(&runner, cli.verb, cli.check).map(|()| ExitCode::SUCCESS);
     }
-    if let (Err(error), Some(Verb::Diagnose)) = (&config, &cli.verb) {
-        say(&serde_json::to_string(&diagnosis::classify(error))?);
+    if let (Err(error), Some(Action::Diagnose)) = (&config, &cli.verb) {
+        print_line(&serde_json::to_string(&diagnosis::classify(error))?);
         return Ok(ExitCode::SUCCESS);
     }
     let config = config?;
     match cli.verb {
-        None if cli.check => say(&format!("{} is valid", path.display())),
+        None if cli.check => print_line(&format!("{} is valid", path.display())),
         None => {
             // Fail early, so that no directory is created for a node that was never formatted.
             identity::load(&config)?;
-            live(&config, startup::run(config.clone(), &path))
+            run_in_runtime(&config, startup::run(config.clone(), &path))
                 .inspect_err(|error| diagnosis::record(&config, &path, error))?;
         }
-        Some(Verb::Format) => say(&serde_json::to_string(&startup::format(&config)?)?),
-        Some(Verb::Identity) => {
+        Some(Action::Format) => print_line(&serde_json::to_string(&startup::format(&config)?)?),
+        Some(Action::Identity) => {
             let identity = identity::load(&config)?;
             check_small_files(&config, &path, &identity)?;
-            say(&serde_json::to_string(&identity.public())?);
+            print_line(&serde_json::to_string(&identity.public())?);
         }
-        Some(Verb::Diagnose) => say(&serde_json::to_string(&diagnosis::diagnose(&config, &path))?),
-        Some(Verb::Admin { verb, args }) => {
+        Some(Action::Diagnose) => {
+            print_line(&serde_json::to_string(&diagnosis::diagnose(&config, &path))?)
+        }
+        Some(Action::Admin { verb, args }) => {
             let mut words = [vec![verb], args].concat();
             if Request::parse(&words) == Ok(Request::Reload { file: None }) {
                 // Send an absolute path: the running node may have a different working directory.
@@ -238,26 +240,26 @@ fn run(cli: Cli) -> Result<ExitCode> {
                 words = Request::Reload { file }.words();
             }
             let response = admin::call(&config.data_dir, &words, ADMIN_TIMEOUT)?;
-            say(&serde_json::to_string_pretty(&response)?);
+            print_line(&serde_json::to_string_pretty(&response)?);
         }
-        Some(Verb::Get { page }) => {
+        Some(Action::Get { page }) => {
             let response = get(&config, &page)?;
-            say(response.text.trim_end());
+            print_line(response.text.trim_end());
             if response.code != 200 {
                 return Ok(ExitCode::FAILURE);
             }
         }
-        Some(Verb::Crashes) => {
+        Some(Action::Crashes) => {
             let mut report = skipping::report(&config)?;
             report.rejection =
                 diagnosis::diagnose(&config, &path).and_then(rejection_for_release_0_3);
-            say(&serde_json::to_string(&report)?);
+            print_line(&serde_json::to_string(&report)?);
         }
-        Some(Verb::StoredVersions) => {
-            say(&serde_json::to_string(&startup::stored_versions(&config, &path)?)?)
+        Some(Action::StoredVersions) => {
+            print_line(&serde_json::to_string(&startup::stored_versions(&config, &path)?)?)
         }
-        Some(Verb::Skip { position }) => skipping::skip(&config, position)?,
-        Some(Verb::Backup(verb)) => run_backup(verb, &config, &path)?,
+        Some(Action::Skip { position }) => skipping::skip(&config, position)?,
+        Some(Action::Backup(verb)) => run_backup(verb, &config, &path)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -294,38 +296,38 @@ fn get(config: &NodeConfig, page: &str) -> Result<monitoring::http::Response> {
     response.with_context(doing)
 }
 
-fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> {
+fn run_backup(verb: BackupAction, config: &NodeConfig, path: &Path) -> Result<()> {
     let mut out = std::io::stdout().lock();
     let json = match verb {
-        BackupVerb::Check { .. } => unreachable!("handled before the settings are read"),
-        BackupVerb::Send { slot, dir } => {
+        BackupAction::Check { .. } => unreachable!("handled before the settings are read"),
+        BackupAction::Send { slot, dir } => {
             let dir = dir.unwrap_or_else(|| config.data_dir.join(node::disk::SNAPSHOT_DIR));
             let (file, facts) =
                 backup::open_checked(&dir, identity::load(config)?.owner(), Slot(slot))
                     .inspect_err(|_| admin::request_scrub(&config.data_dir))?;
             return backup::stream(&facts, facts.bytes, file, &mut out);
         }
-        BackupVerb::Job => return node::backup_job::run(config, path),
-        BackupVerb::Log { slot } => {
+        BackupAction::Job => return node::backup_job::run(config, path),
+        BackupAction::Log { slot } => {
             return disaster_recovery::send_log(config, Slot(slot), &mut out);
         }
-        BackupVerb::Survey { even_if_outvoted } => {
+        BackupAction::Survey { even_if_outvoted } => {
             if !even_if_outvoted {
                 lockout::ensure_not_removed_or_diverged(&config.data_dir, &config.name)?;
             }
             serde_json::to_string(&disaster_recovery::survey(config, path)?)?
         }
-        BackupVerb::Merge { into, logs } => {
+        BackupAction::Merge { into, logs } => {
             serde_json::to_string(&disaster_recovery::merge(config, path, &logs, &into)?)?
         }
     };
     Ok(writeln!(out, "{json}")?)
 }
 
-fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<()> {
+fn run_in_runtime(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<()> {
     let log_dir = config.log_dir();
     node::disk::create_private(&log_dir)?;
-    end_on_panic(node::status::logging::start(config, &log_dir)?);
+    abort_on_panic(node::status::logging::start(config, &log_dir)?);
     break_rule()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -368,7 +370,7 @@ fn break_rule() -> Result<()> {
 /// and the node would keep running without that task (PITFALLS 87).
 ///
 /// The panic hook owns the log file's guard, so that it can flush the panic message to disk.
-fn end_on_panic(guard: WorkerGuard) {
+fn abort_on_panic(guard: WorkerGuard) {
     let print = std::panic::take_hook();
     let guard = Mutex::new(Some(guard));
     std::panic::set_hook(Box::new(move |panic| {
@@ -381,7 +383,7 @@ fn end_on_panic(guard: WorkerGuard) {
     }));
 }
 
-fn say(text: &str) {
+fn print_line(text: &str) {
     // Ignore errors: they only mean that the reader closed the pipe.
     let _ = writeln!(std::io::stdout(), "{text}");
 }
@@ -416,9 +418,9 @@ mod tests {
             let output = child.arg("--nocapture").env(PANICS_IN, place).output().expect("run it");
             let stderr = String::from_utf8_lossy(&output.stderr);
             assert_eq!(output.status.signal(), Some(6), "{place}: {} {stderr}", output.status);
-            let trace = std::fs::read_to_string(dir.path().join("data/trace/node.000001.log"));
+            let log = std::fs::read_to_string(dir.path().join("data/trace/node.000001.log"));
             let reason = format!("a broken invariant in {place}");
-            assert!(stderr.contains(&reason) && trace.unwrap().contains(&reason), "{stderr}");
+            assert!(stderr.contains(&reason) && log.unwrap().contains(&reason), "{stderr}");
         }
     }
 
@@ -432,7 +434,7 @@ mod tests {
         );
         let text = format!("a broken invariant in {place}");
         let panics = move || panic!("{text}");
-        let lived = live(&config, async {
+        let result = run_in_runtime(&config, async {
             match place {
                 "event loop task" => drop(tokio::task::spawn_local(async move { panics() })),
                 "HTTP task" => drop(tokio::spawn(async move { panics() })),
@@ -445,6 +447,6 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(10)).await;
             Ok(())
         });
-        lived.expect("the panic went unnoticed");
+        result.expect("the panic went unnoticed");
     }
 }

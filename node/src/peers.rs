@@ -66,12 +66,12 @@ use crate::wire::{self, Frame, Hello, Lane, PeerDisk, PeerDisks, TransferMessage
 pub use self::admission::{KnownPeer, admit};
 pub use self::counters::PeerCounters;
 pub use self::disk_history::{DiskHistory, for_journal};
-pub use self::error::OlderCopy;
+pub use self::error::StaleDisk;
 pub use self::events::{PeerEvent, PeerEvents};
 pub use self::fence::{Fence, WITNESS_WAIT_US};
-pub use self::lane::Introduction;
+pub use self::lane::HandshakeInfo;
 pub use self::members::check_own;
-pub use self::reports::Remembered;
+pub use self::reports::VotingState;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
@@ -88,7 +88,7 @@ pub struct ConnectionSettings {
     pub security: PeerSecurity,
     pub limits: ConnectionLimits,
     /// This node's highest promise and last log slot at process startup.
-    pub remembered: Remembered,
+    pub voting_state: VotingState,
     /// The peer disk records recovered from this node's journal.
     pub peer_disks: Vec<PeerDisk>,
     pub store_version_newest: u32,
@@ -148,7 +148,7 @@ fn cannot_listen(address: SocketAddr) -> String {
 
 /// Maximum delay before a peer's disk report is written to the journal. It is written sooner if
 /// there are other records to write.
-const NEWS_WAIT_US: u64 = 250_000;
+const DISK_REPORT_DELAY_US: u64 = 250_000;
 
 struct Shared {
     /// Template for this node's handshake message. Each connection fills in the receiver and the
@@ -161,15 +161,15 @@ struct Shared {
     rejections: Rejections,
     /// Disk histories of current and past members, by node id and incarnation.
     disks: RefCell<BTreeMap<(NodeId, u64), Rc<DiskHistory>>>,
-    twins: RefCell<DuplicateCheck>,
+    duplicates: RefCell<DuplicateCheck>,
     fence: watch::Sender<Fence>,
     /// Event queues to the event loop, one per lane. A sender waits while its queue is full.
     events: [tokio::sync::mpsc::Sender<PeerEvent>; 2],
     tasks: RefCell<JoinSet<()>>,
-    quiet: LogLimiter,
-    /// Rate-limits log lines about unauthenticated connections. Separate from `quiet`, so that a
-    /// flood of them cannot suppress warnings about members.
-    quiet_unauthenticated: LogLimiter,
+    log_limiter: LogLimiter,
+    /// Rate-limits log lines about unauthenticated connections. Separate from `log_limiter`, so
+    /// that a flood of them cannot suppress warnings about members.
+    unauthenticated_log_limiter: LogLimiter,
     random: RefCell<SmallRng>,
 }
 
@@ -189,7 +189,7 @@ impl PeerConnections {
         validity?;
         let mut disks = BTreeMap::<_, Rc<DiskHistory>>::new();
         for disk in &settings.peer_disks {
-            disks.entry((disk.node, disk.incarnation)).or_default().recall(disk);
+            disks.entry((disk.node, disk.incarnation)).or_default().restore(disk);
         }
         let tls = match settings.security {
             PeerSecurity::Tls => {
@@ -213,23 +213,27 @@ impl PeerConnections {
                 starts: process.starts,
                 process: process.nonce,
                 previous_processes: process.previous,
-                promised: settings.remembered.promised,
-                last_slot: settings.remembered.last_slot,
+                promised: settings.voting_state.promised,
+                last_slot: settings.voting_state.last_slot,
                 store_version_newest: Some(settings.store_version_newest),
-                led: None,
+                leader_activity: None,
             },
-            reports: Reports { durable: Cell::new(settings.remembered), ..Reports::default() },
+            reports: Reports { durable: Cell::new(settings.voting_state), ..Reports::default() },
             rejections: Rejections::default(),
             settings,
             tls,
             peers: RefCell::default(),
             disks: RefCell::new(disks),
-            twins: RefCell::new(DuplicateCheck::new(identity.id, process.starts, process.nonce)),
+            duplicates: RefCell::new(DuplicateCheck::new(
+                identity.id,
+                process.starts,
+                process.nonce,
+            )),
             fence: watch::Sender::new(Fence::new(others, clock::mono_us() + WITNESS_WAIT_US)),
             events,
             tasks: RefCell::default(),
-            quiet: LogLimiter::default(),
-            quiet_unauthenticated: LogLimiter::default(),
+            log_limiter: LogLimiter::default(),
+            unauthenticated_log_limiter: LogLimiter::default(),
             random: RefCell::new(SmallRng::seed_from_u64(process.nonce)),
         });
         shared.connect_to(members);
@@ -240,14 +244,14 @@ impl PeerConnections {
     /// Waits until the other members have checked this node's disk, or until the deadline passes.
     /// The caller must not send anything until then, and must check
     /// [`PeerConnections::fence_reason`] afterward.
-    pub async fn ask_witnesses(&self) {
+    pub async fn wait_for_witnesses(&self) {
         let mut fence = self.shared.fence.subscribe();
         loop {
             let Some(wait_us) = fence.borrow().wait_us(clock::mono_us()) else { break };
             let _ = tokio::time::timeout(Duration::from_micros(wait_us), fence.changed()).await;
         }
         if self.fence_reason().is_none() {
-            for peer in fence.borrow().silent() {
+            for peer in fence.borrow().pending_witnesses() {
                 tracing::info!(
                     "{peer} has not confirmed that this disk is current; starting without its \
                      confirmation"
@@ -264,11 +268,11 @@ impl PeerConnections {
 
     /// If this node or peer `id` rejects the other's disk, returns the reason and, if known, which
     /// disk is stale.
-    pub fn disk_rejection(&self, id: NodeId) -> Option<(String, Option<OlderCopy>)> {
+    pub fn disk_rejection(&self, id: NodeId) -> Option<(String, Option<StaleDisk>)> {
         let peer = self.shared.peer(id)?;
         // A fenced peer exits, so the latest connection error no longer shows the cause.
-        match peer.older_copy.borrow().clone().filter(|_| !self.is_connected(id)) {
-            Some(rejection) => Some((rejection.text, Some(OlderCopy::OfPeer))),
+        match peer.stale_disk_rejection.borrow().clone().filter(|_| !self.is_connected(id)) {
+            Some(rejection) => Some((rejection.text, Some(StaleDisk::Peer))),
             None => peer.counters.disk_rejection(),
         }
     }
@@ -282,7 +286,7 @@ impl PeerConnections {
         if rules::rule!(LeaderReportsItsVotes, is_of_leader)
             || matches!(message, Message::Heartbeat(_))
         {
-            let Remembered { promised, last_slot } = self.shared.reports.durable.get();
+            let VotingState { promised, last_slot } = self.shared.reports.durable.get();
             peer.lane(Lane::Control).push_short(Frame::Durable { promised, last_slot });
         }
         if let Message::Heartbeat(_) = message {
@@ -329,13 +333,13 @@ impl PeerConnections {
     /// fsync.
     pub fn disks_for_journal(&self, now_us: u64, with_records: bool) -> PeerDisks {
         let peers = self.shared.peers.borrow();
-        let wait_until_us = &self.shared.reports.news_wait_until_us;
+        let wait_until_us = &self.shared.reports.disk_reports_due_us;
         let is_due =
-            now_us >= wait_until_us.get() && peers.values().any(|peer| peer.disk.has_news());
+            now_us >= wait_until_us.get() && peers.values().any(|peer| peer.disk.is_dirty());
         if !with_records && !is_due {
             return PeerDisks::default();
         }
-        wait_until_us.set(now_us + NEWS_WAIT_US);
+        wait_until_us.set(now_us + DISK_REPORT_DELAY_US);
         for_journal(peers.values().map(|peer| ((peer.id, peer.member.incarnation), &*peer.disk)))
     }
 
@@ -360,7 +364,7 @@ impl PeerConnections {
     /// members. Used only by tests, through the `chaos` admin request.
     pub fn ignore(&self, peers: &[NodeId]) {
         for peer in self.shared.peers.borrow().values() {
-            peer.is_deaf.set(peers.contains(&peer.id));
+            peer.is_partitioned.set(peers.contains(&peer.id));
         }
     }
 
@@ -372,9 +376,9 @@ impl PeerConnections {
         self.shared.peer(peer).map(|peer| Rc::clone(&peer.counters))
     }
 
-    pub fn introduction(&self, peer: NodeId) -> Introduction {
+    pub fn handshake_info(&self, peer: NodeId) -> HandshakeInfo {
         let peer = self.shared.peer(peer).filter(|peer| !peer.is_removed());
-        peer.and_then(|peer| peer.lane(Lane::Control).get(|connection| connection.introduction))
+        peer.and_then(|peer| peer.lane(Lane::Control).get(|connection| connection.handshake_info))
             .unwrap_or_default()
     }
 

@@ -23,7 +23,7 @@ use crate::os::threads;
 use crate::snapshot::Snapshots;
 
 const MINUTE_US: u64 = 60_000_000;
-const EVERY_US: u64 = 24 * 60 * MINUTE_US;
+const INTERVAL_US: u64 = 24 * 60 * MINUTE_US;
 /// The delay between a repair and the scrub that verifies it. It doubles while repairs keep
 /// failing, for example on a full disk.
 const RECHECK_US_MIN: u64 = 250_000;
@@ -148,7 +148,7 @@ impl Scrubber {
     fn begin(&mut self, now: Now, snapshots: &Snapshots) {
         let (files, names) = (Arc::clone(&self.files), snapshots.needed_files());
         let (sender, result) = mpsc::channel();
-        match threads::start_behind("scrub", move || drop(sender.send(files.scrub(names)))) {
+        match threads::start_low_priority("scrub", move || drop(sender.send(files.scrub(names)))) {
             Ok(()) => self.running = Some(result),
             Err(error) => {
                 tracing::warn!(%error, "cannot start a scrub; retrying in a minute");
@@ -176,7 +176,7 @@ impl Scrubber {
             RECHECK_US_MAX.min(2 * self.recheck_us)
         };
         self.due_us =
-            now.mono_us + if self.corrupt_files.is_empty() { EVERY_US } else { self.recheck_us };
+            now.mono_us + if self.corrupt_files.is_empty() { INTERVAL_US } else { self.recheck_us };
         // An operator also waits for a repair to be verified, but not through endless retries.
         let has_outcome = self.corrupt_files.is_empty() || self.recheck_us > MINUTE_US;
         if has_outcome && self.finished_count >= self.awaited_count {

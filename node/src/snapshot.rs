@@ -184,7 +184,7 @@ impl Snapshots {
         (snapshots, WorkerQueues { received, results })
     }
 
-    fn order(&self, task: SnapshotTask) {
+    fn submit(&self, task: SnapshotTask) {
         // Sending fails only if the node is stopping.
         let _ = self.tasks.send(task);
     }
@@ -192,19 +192,19 @@ impl Snapshots {
     /// `found_bytes` is the size of the journal that no snapshot covered at startup. It counts
     /// toward the next snapshot, which is therefore due earlier. Otherwise a node that restarts
     /// often would never write one.
-    pub fn behind(mut self, found_bytes: u64) -> Snapshots {
+    pub fn with_uncovered_bytes(mut self, found_bytes: u64) -> Snapshots {
         self.schedule.grown_bytes = found_bytes;
         self
     }
 
     /// Sets how many bytes of memory the log may use.
-    pub fn within(mut self, log_bytes_max: u64) -> Snapshots {
+    pub fn with_log_bytes_max(mut self, log_bytes_max: u64) -> Snapshots {
         self.log_share = LogShare::new(log_bytes_max, self.schedule.every_bytes);
         self
     }
 
     /// Sets the store version at the first slot of the log.
-    pub fn founded_with(mut self, store_version: u32) -> Snapshots {
+    pub fn with_first_store_version(mut self, store_version: u32) -> Snapshots {
         self.first_store_version = Some(store_version);
         self
     }
@@ -240,7 +240,7 @@ impl Snapshots {
         self.schedule.note_journal(journal_bytes);
         let was_full = std::mem::replace(&mut self.is_full, consensus.is_full());
         if self.is_full && !was_full {
-            self.order(SnapshotTask::Remove { below: None });
+            self.submit(SnapshotTask::Remove { below: None });
         }
         while let Ok(done) = self.done.try_recv() {
             self.on_done(now, done, consensus, connections);
@@ -249,7 +249,7 @@ impl Snapshots {
         self.follow_data_thread(now, consensus);
         // Do not start a snapshot while receiving one from a peer. The received file covers more
         // slots, and the snapshot thread must be free to write its parts.
-        if !self.receives(now) && !self.last_copy.awaits_store() {
+        if !self.is_receiving(now) && !self.last_copy.awaits_store() {
             self.begin_if_due(now, consensus);
         }
         self.tick_incoming(now, &consensus.replica, connections);
@@ -292,7 +292,7 @@ impl Snapshots {
         let log_bytes = consensus.replica.log_memory_bytes();
         let copy = self.writing.as_ref().filter(|writing| writing.part_written() < 1.0);
         let copy_bytes =
-            copy.map_or(0, |writing| consensus.report.store.kept_by_copy_bytes(&writing.copy));
+            copy.map_or(0, |writing| consensus.report.store.retained_by_copy_bytes(&writing.copy));
         let written = self.writing.as_ref().map(Writing::part_written);
         let pace = self.log_share.pace(now.mono_us, log_bytes + copy_bytes, written, peers_room);
         // A single short command, such as `FLUSHALL`, can inflate the store copies on all nodes at
@@ -315,7 +315,7 @@ impl Snapshots {
 
     /// Returns false if the node must ignore `message` because the log already uses too much memory
     /// and will soon shrink. The sender will resend it.
-    pub fn takes_in(&self, message: &Message, consensus: &Consensus) -> bool {
+    pub fn admits(&self, message: &Message, consensus: &Consensus) -> bool {
         if !self.is_overfull || !self.frees_memory_soon(consensus) {
             return true;
         }
@@ -362,7 +362,7 @@ impl Snapshots {
             Done::Checked { below, result: Ok(file) } => {
                 self.on_checked(FileId { below, ..file }, &consensus.replica, connections);
             }
-            Done::Checked { below, result: Err(error) } => self.is_bad(now, below, &error),
+            Done::Checked { below, result: Err(error) } => self.mark_unreadable(now, below, &error),
             Done::Received { file, have } => self.on_received(now, file, have, connections),
             Done::ReceiveFailed { file, error, bad } => {
                 tracing::error!(below = %file.below, error, "cannot receive a snapshot");
@@ -374,17 +374,17 @@ impl Snapshots {
             }
             Done::LastCopy(outcome) => self.on_last_copy_done(now, outcome, consensus, connections),
             Done::Verified { file, configuration } => {
-                if consensus.give_up_store(now, file.below, &configuration) {
+                if consensus.discard_store(now, file.below, &configuration) {
                     tracing::info!(below = %file.below, "replacing the data with a snapshot from a peer");
                     self.to_load = Some(file);
                 } else {
-                    self.has_arrived(now, file, configuration.store_version);
+                    self.finish_install(now, file, configuration.store_version);
                 }
             }
             Done::RestoredState { file, loaded } => {
                 let store_version = loaded.configuration.store_version;
-                self.order(SnapshotTask::Free(consensus.install(now, *loaded)));
-                self.has_arrived(now, file, store_version);
+                self.submit(SnapshotTask::Free(consensus.install(now, *loaded)));
+                self.finish_install(now, file, store_version);
             }
         }
     }
@@ -397,19 +397,19 @@ impl Snapshots {
             writing.copy = state.store.stats();
             let (started_us, written_bytes) = (now.mono_us, Arc::clone(&writing.written_bytes));
             let snapshot = NewSnapshot { state, started_us, written_bytes };
-            self.order(SnapshotTask::Write(Box::new(snapshot)));
+            self.submit(SnapshotTask::Write(Box::new(snapshot)));
         }
         // Memory may not suffice for both stores.
         if let Some(file) = self.to_load.take_if(|_| consensus.has_dropped_store()) {
             // This task also cancels this node's own snapshot, which is older than the received
             // one.
             self.writing = None;
-            self.order(SnapshotTask::Load(file));
+            self.submit(SnapshotTask::Load(file));
         }
     }
 
     /// Completes a transfer from a peer: the store now holds everything that this snapshot covers.
-    fn has_arrived(&mut self, now: Now, file: FileId, store_version: u32) {
+    fn finish_install(&mut self, now: Now, file: FileId, store_version: u32) {
         let FileId { below, bytes, .. } = file;
         if let Some(peer) = self.end_incoming(now, file, true) {
             tracing::info!(%peer, %below, bytes, "snapshot installed");
@@ -431,15 +431,15 @@ impl Snapshots {
         self.unreadable.retain(|bad| !self.kept.contains_key(bad));
         for below in std::mem::take(&mut self.unreadable) {
             tracing::info!(%below, "removing a corrupt snapshot now that a new one is complete");
-            self.order(SnapshotTask::Remove { below: Some(below) });
+            self.submit(SnapshotTask::Remove { below: Some(below) });
         }
-        self.order(SnapshotTask::Forget { below });
+        self.submit(SnapshotTask::Forget { below });
         self.forget_old();
         let second = self.kept.keys().rev().nth(rule!(TrimStopsAtSecondSnapshot, 1));
         let Some(second) = second.copied() else { return };
         let first_kept = self.first_needed().map_or(second, |needed| needed.min(second));
         let (replica, output) = consensus.replica_mut();
-        self.order(SnapshotTask::Free(replica.trim(first_kept, output)));
+        self.submit(SnapshotTask::Free(replica.trim(first_kept, output)));
     }
 
     /// Removes all snapshot files except the two newest and any that are being sent.
@@ -450,7 +450,7 @@ impl Snapshots {
             self.kept.keys().rev().skip(2).filter(|below| !is_sent(below)).copied().collect();
         for below in old {
             self.kept.remove(&below);
-            self.order(match self.is_full {
+            self.submit(match self.is_full {
                 true => SnapshotTask::Remove { below: Some(below) },
                 false => SnapshotTask::Recycle { below, newest_bytes },
             });
@@ -495,7 +495,7 @@ impl Snapshots {
         if !is_due {
             return;
         }
-        if consensus.first_unpassed() <= self.newest_below() {
+        if consensus.first_undelivered() <= self.newest_below() {
             // One more snapshot may let the node trim the journal, but it must cover at least one
             // new slot, so request a time mark (a log entry without commands).
             if is_full && first_available < self.newest_below() {
@@ -509,7 +509,7 @@ impl Snapshots {
         self.schedule.snapshot_begins(now.mono_us + RETRY_US);
         consensus.begin_snapshot();
         self.log_share.snapshot_begins();
-        let (below, copy) = (consensus.first_unpassed(), consensus.report.store);
+        let (below, copy) = (consensus.first_undelivered(), consensus.report.store);
         self.writing = Some(Writing { below, store_version, copy, written_bytes: Arc::default() });
     }
 }

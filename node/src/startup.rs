@@ -27,7 +27,7 @@ use crate::disk::{
     leader_changes, lockout, skipped,
 };
 use crate::engine::Engine;
-use crate::loading::{self, Origin, Start};
+use crate::loading::{self, LoadParams, LoadedNode};
 use crate::log::order::ProcessId;
 use crate::mailboxes::Mailboxes;
 use crate::os::memory::{self, MemoryGuard};
@@ -77,23 +77,23 @@ fn journal_options(config: &NodeConfig) -> Options {
 /// whether it has run before.
 pub(crate) fn check_journal_exists(config: &NodeConfig, owner: Owner) -> Result<bool> {
     let path = config.data_dir.join(JOURNAL_DIR);
-    let has_begun = identity::next_process(&config.data_dir, owner)?.starts > 1;
-    if has_begun && matches!(path.try_exists(), Ok(false)) {
+    let has_run_before = identity::next_process(&config.data_dir, owner)?.starts > 1;
+    if has_run_before && matches!(path.try_exists(), Ok(false)) {
         bail!(DataDirError::corrupt(format!(
             "the journal directory {} is missing. If it was moved or is on another volume, put it \
              back",
             path.display()
         )));
     }
-    Ok(has_begun)
+    Ok(has_run_before)
 }
 
 /// Opens and locks the journal directory. On the first start, creates it if an interrupted
 /// `paxos-node format` did not.
 fn journal_disk(config: &NodeConfig, owner: Owner) -> Result<Arc<dyn Disk>> {
     let path = config.data_dir.join(JOURNAL_DIR);
-    let has_begun = check_journal_exists(config, owner)?;
-    let disk = if has_begun { RealDisk::open(path) } else { RealDisk::create(path) };
+    let has_run_before = check_journal_exists(config, owner)?;
+    let disk = if has_run_before { RealDisk::open(path) } else { RealDisk::create(path) };
     Ok(Arc::new(disk.context("cannot open the journal directory")?.owned_by(owner)))
 }
 
@@ -104,7 +104,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     // The kernel can take up to 4 ms to provide a 2 MiB huge page, which would stall the event
     // loop. If the call fails, the node is merely slower.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    let log_bytes_max = memory::share_out(&mut config.behaviour, memory::available_bytes());
+    let log_bytes_max = memory::assign_shares(&mut config.behaviour, memory::available_bytes());
     memory::start_purging()?;
     let diverged = lockout::ensure_may_start(&config.data_dir, &config.name)?;
     let identity = identity::load(&config)?;
@@ -121,7 +121,8 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         )
     };
     let client_port = sockets::reserve(client).with_context(cannot_listen)?;
-    let _blocked = [client, config.listen.peer, config.listen.http].map(sockets::block_twin_port);
+    let _blocked =
+        [client, config.listen.peer, config.listen.http].map(sockets::block_other_ip_version);
     let peer_port = peers::reserve_port(config.listen.peer, config.security.peers)?;
     let snapshot_disk: Arc<dyn Disk> =
         Arc::new(RealDisk::create_in(&config.data_dir, SNAPSHOT_DIR)?.owned_by(owner));
@@ -167,7 +168,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     // then hold on to the memory that the thread freed.
     threads::start("loading", work).context("cannot start the loading thread")?;
     let start = while_loading(loaded, &mut admin, &latest_status).await;
-    let Start {
+    let LoadedNode {
         journal,
         log,
         engine,
@@ -198,14 +199,16 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let (snapshots, tasks) =
         Snapshots::new(Arc::clone(&snapshot_disk), every_bytes, snapshots, metrics);
     tasks.start_thread(Arc::clone(&snapshot_disk), Arc::clone(&wake))?;
-    let mut snapshots =
-        snapshots.behind(uncovered_bytes).within(log_bytes_max).founded_with(members.store_version);
+    let mut snapshots = snapshots
+        .with_uncovered_bytes(uncovered_bytes)
+        .with_log_bytes_max(log_bytes_max)
+        .with_first_store_version(members.store_version);
     scrubber.repair(corrupt_files, &mut snapshots, &engine.replica);
     let connection_settings = ConnectionSettings {
         listen: config.listen.peer,
         security: config.security.peers,
         limits: peers::ConnectionLimits::for_window(config.behaviour.window_bytes as usize),
-        remembered: peers::Remembered::of(&engine.replica),
+        voting_state: peers::VotingState::of(&engine.replica),
         peer_disks,
         store_version_newest: engine.replica.store_version_newest(),
         versions: Versions::OURS,
@@ -215,7 +218,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let (connections, connection_events) =
         PeerConnections::start(peer_port, &identity, process, &reachable, connection_settings)?;
     connections.record_stale_peers_in(snapshot_disk);
-    while_loading(connections.ask_witnesses(), &mut admin, &latest_status).await;
+    while_loading(connections.wait_for_witnesses(), &mut admin, &latest_status).await;
     if let Some(reason) = connections.fence_reason() {
         bail!(lockout::fence(&config.data_dir, &config.name, &reason));
     }
@@ -224,13 +227,13 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
 
     let (peer, http) = (config.listen.peer, config.listen.http);
     tracing::info!(name = config.name, id = config.id, %client, %peer, %http, "node started");
-    let (mailboxes, orders) = Mailboxes::new(wake);
+    let (mailboxes, control_requests) = Mailboxes::new(wake);
     let Engine { consensus, mut data } = engine;
     data.clients.table.use_ids_of(config.id);
     data.profile.cluster_uuid = identity.cluster.to_string();
     data.profile.cluster_name = config.cluster.clone();
     data.profile.node = config.id;
-    let of_data = data_thread::Setup {
+    let data_setup = data_thread::Setup {
         data,
         behaviour: config.behaviour.clone(),
         is_open: is_open(&config),
@@ -254,7 +257,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     );
     (thread.memory_guard, thread.restarts) = (MemoryGuard::of_this_process(), restarts);
     thread.stats = ClusterStats::new(stored_changes, changes_file);
-    data_thread::start(of_data, orders, listener)?;
+    data_thread::start(data_setup, control_requests, listener)?;
     stop_on_signals(admin_requests)?;
     // Do not run the event loop as the runtime's main future. The runtime polls the kernel for
     // events before each poll of the main future, which would slow down every iteration.
@@ -368,7 +371,7 @@ fn load(
     journal: Arc<dyn Disk>,
     snapshots: Arc<dyn Disk>,
     metrics: &Metrics,
-) -> Result<Start> {
+) -> Result<LoadedNode> {
     let started = std::time::Instant::now();
     let now = clock::now();
     let settings = settings(&config.behaviour, NodeId(config.id), process.nonce);
@@ -390,7 +393,7 @@ fn load(
     }
     let skipped = skipped::read(&config.data_dir, ClusterUuid(owner.cluster))?;
     crash::start(&config.data_dir, is_first_start, &skipped)?;
-    let origin = Origin {
+    let origin = LoadParams {
         name: config.name.clone(),
         journal,
         options: journal_options(config),

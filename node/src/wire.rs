@@ -29,7 +29,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use paxos::{Ballot, Message, Pace, Slot, Value};
 use smallvec::{SmallVec, smallvec};
 
-pub use self::hello::{Hello, Lane, Led, Pulse, Rejection, RejectionCode};
+pub use self::hello::{Hello, Lane, LeaderActivity, Pulse, Rejection, RejectionCode};
 pub use self::record::{
     JournalRecord, PeerDisk, PeerDisks, RECORD_VERSION, decode_records, encode_records,
 };

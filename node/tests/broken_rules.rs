@@ -13,9 +13,9 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(debug_assertions)]
 use crate::exactly_once::{
-    self, blocks, chunks, delivery, dry_runs, forwarding, full, held, long_requests, lossy_paths,
-    neighbours, order, pace, reroutes, resuming, sessions, settings, shared_blocks, time, tracking,
-    upstreams, users, waiting,
+    self, blocks, chunks, delivery, dry_runs, forwarding, full_disks, long_requests, lossy_paths,
+    neighbors, order, reroutes, resuming, sessions, settings, shared_blocks, stalls, throttling,
+    time, tracking, upstreams, users, waiting,
 };
 #[cfg(debug_assertions)]
 use crate::{
@@ -31,63 +31,65 @@ use store::Rule as StoreRule;
 
 #[cfg(debug_assertions)]
 const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
-    LogTimeNeverGoesBack: time::log_time_continues_after_all_clocks_were_set_back,
-    LogTimeStopsWithoutLeader: time::lock_survives_a_time_without_a_leader,
-    LogTimeNeverCatchesUp: time::key_set_after_a_time_without_a_leader_lives_as_long_as_asked,
+    LogTimeIsMonotonic: time::log_time_continues_after_all_clocks_were_set_back,
+    LogTimeStopsWithoutLeader: time::lock_survives_a_leaderless_period,
+    LogTimeNeverCatchesUp: time::ttl_set_after_a_leaderless_period_is_exact,
     LongPauseStopsLogTime: time::lock_survives_a_pause_of_all_nodes,
-    NewsBeforePauseIsIgnored: time::lock_survives_a_pause_of_all_nodes,
-    NewsBeforePauseIsIgnored:
-        time::lock_keeps_its_time_if_a_paused_leader_is_deposed_and_elected_again,
+    MessagesFromBeforePauseAreIgnored: time::lock_survives_a_pause_of_all_nodes,
+    MessagesFromBeforePauseAreIgnored:
+        time::lock_keeps_its_ttl_if_a_paused_leader_is_deposed_and_reelected,
     PausedLeaderReportsNoClock: time::leader_does_not_report_the_time_of_its_pause,
-    HeardLogTimeOutranksWallClocks: time::lock_survives_a_jump_of_the_clocks_during_an_election,
+    ObservedLogTimeOverridesWallClocks: time::lock_survives_a_clock_jump_during_an_election,
     ApplyUsesLogTime: time::keys_expire_only_by_log_time,
     HeartbeatIsStampedBeforeSending: time::heartbeat_gets_its_timestamp_before_it_is_sent,
     ReadWaitsForEarlierWrites: exactly_once::pipeline_sees_its_own_writes_and_gets_replies_in_order,
-    RequestWaitsForQueuedSelect: exactly_once::request_behind_a_queued_select_uses_the_new_database,
-    ReadInBatchIsTracked: caches::caches_equal_the_store_when_writes_and_faults_have_ended,
-    ReadInWriteIsTracked: caches::caches_equal_the_store_when_writes_and_faults_have_ended,
-    OldReplyIsInvalidated: caches::caches_equal_the_store_when_writes_and_faults_have_ended,
-    ExpiryIsNoOwnWrite: tracking::noloop_hides_only_own_writes_and_keeps_the_key,
+    RequestWaitsForQueuedSelect: exactly_once::request_after_a_queued_select_uses_the_new_database,
+    ReadInBatchIsTracked: caches::caches_match_the_store_once_writes_and_faults_stop,
+    ReadInWriteIsTracked: caches::caches_match_the_store_once_writes_and_faults_stop,
+    OldReplyIsInvalidated: caches::caches_match_the_store_once_writes_and_faults_stop,
+    ExpiryIsNotOwnWrite: tracking::noloop_hides_only_own_writes_and_keeps_the_key,
     MessageFollowsEarlierReplies:
         tracking::invalidation_follows_the_replies_that_wait_behind_a_write,
     TrackerThatMissesWritesIsClosed:
         tracking::tracker_keeps_no_old_value_if_a_snapshot_covers_the_write,
     TrimStopsAtSecondSnapshot: rules::corrupt_newest_snapshot_loses_no_slot,
-    OfferedSumIsVerified: rules::received_file_that_differs_from_the_offer_is_not_installed,
+    OfferedChecksumIsVerified: rules::received_file_that_differs_from_the_offer_is_not_installed,
     FailedSyncIsReported: rules::data_of_a_failed_sync_is_never_reported_as_durable,
-    KnownDisksSurviveRestart: rules::older_copy_is_recognized_after_a_restart,
+    KnownDisksSurviveRestart: rules::stale_disk_is_recognized_after_a_restart,
     PassedDeadlineGetsTimeMark: time::an_idle_cluster_expires_its_keys,
-    OlderBallotIsVoid: order::entry_of_an_older_ballot_is_void_with_its_time_stamp,
-    ConfigurationEndsOlderBallots: order::entry_of_an_older_ballot_is_void_with_its_time_stamp,
-    BatchIsExecutedOnce: order::copy_of_a_batch_in_the_log_is_void,
+    OlderBallotIsVoid: order::entry_from_an_older_ballot_is_void_including_its_timestamp,
+    ConfigurationEndsOlderBallots:
+        order::entry_from_an_older_ballot_is_void_including_its_timestamp,
+    BatchIsExecutedOnce: order::duplicate_batch_in_the_log_is_void,
     NoBatchIsSkipped: forwarding::writes_stay_in_order_if_only_the_second_batch_is_chosen,
     ProcessBeginsWithFirstBatch:
         forwarding::writes_stay_in_order_if_only_the_second_batch_is_chosen,
     EarlierProcessIsVoid: order::batches_of_an_earlier_process_are_void_after_a_new_one,
     SnapshotContainsOrder: order::order_survives_a_restart_from_a_snapshot,
-    BatchesAreSentAgain: forwarding::lost_batch_is_sent_again_after_a_timeout_or_a_new_connection,
-    LeaderTakesOnlyNextBatch: forwarding::repeated_and_reordered_batches_get_into_the_log_once,
+    BatchesAreResent: forwarding::lost_batch_is_resent_after_a_timeout_or_a_reconnect,
+    LeaderTakesOnlyNextBatch: forwarding::duplicated_and_reordered_batches_enter_the_log_once,
     FullLeaderRejectsCommands:
-        full::leader_with_full_disk_rejects_only_forwarded_commands_that_add_data,
+        full_disks::leader_with_full_disk_rejects_only_forwarded_commands_that_add_data,
     WritesWaitForSuccessorWithSpace:
-        full::no_write_is_rejected_while_a_leader_with_full_disk_transfers_leadership,
+        full_disks::no_write_is_rejected_while_a_leader_with_full_disk_transfers_leadership,
     FollowerIgnoresDiskOfLeavingLeader:
-        full::no_write_is_rejected_while_a_leader_with_full_disk_transfers_leadership,
-    GivenUpBatchIsEmptied: forwarding::end_of_the_waiting_time_closes_clients_and_drops_writes,
+        full_disks::no_write_is_rejected_while_a_leader_with_full_disk_transfers_leadership,
+    AbandonedBatchIsEmptied: forwarding::write_timeout_closes_clients_and_drops_their_writes,
     UnheardNodeDoesNotServe:
         forwarding::write_is_rejected_once_its_node_can_no_longer_reach_the_leader,
-    RejectedBatchIsNotSent: held::batch_that_crosses_the_end_of_the_waiting_time_is_not_executed,
-    LeaderWaitsForStores: held::leader_waits_for_lagging_stores,
-    LeaseIsCheckedAfterArrival: held::lease_in_the_mailbox_ends_by_the_clock,
+    RejectedBatchIsNotSent: stalls::batch_that_races_with_the_write_timeout_is_not_executed,
+    LeaderWaitsForStores: stalls::leader_waits_for_lagging_stores,
+    LeaseIsCheckedAfterArrival: stalls::lease_expires_while_still_in_the_mailbox,
     WallTimeFollowsClocks: time::expireat_follows_a_correction_of_all_clocks,
     RestoreClearsOrder: order::restored_cluster_can_write,
-    ReadIndexCarriesClock: follower_reads::follower_never_returns_a_key_that_is_due_at_the_leader,
-    WritersAreThrottledForPeer: pace::throttled_writers_let_a_peer_catch_up_with_one_snapshot,
-    DroppedReplyIsUnknown: neighbours::reply_that_no_node_keeps_costs_its_neighbour_nothing,
-    PostponedChunkDropsNeighbours:
-        neighbours::neighbour_of_a_postponed_write_is_executed_once_and_settles_nothing,
+    ReadIndexCarriesClock:
+        follower_reads::follower_never_returns_a_key_that_has_expired_on_the_leader,
+    WritersAreThrottledForPeer: throttling::throttled_writers_let_a_peer_catch_up_with_one_snapshot,
+    DroppedReplyIsUnknown: neighbors::reply_too_large_to_retain_does_not_affect_the_neighbor,
+    PostponedChunkDropsNeighbors:
+        neighbors::neighbor_of_a_postponed_write_is_executed_once_without_settling,
     CachedRepliesBelongToOneNumber:
-        chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
+        chunks::node_that_installed_a_snapshot_has_the_session_but_not_its_replies,
     CachedRepliesUseFreeDataMemory:
         reroutes::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
     UpstreamWithoutMemoryIsSettled:
@@ -96,14 +98,15 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     RequestWaitsBehindPostponable:
         dry_runs::requests_of_a_direct_client_wait_behind_its_postponed_script,
     DryRunNeedsVisibleClient:
-        dry_runs::script_of_a_client_that_has_left_never_overwrites_a_newer_write,
+        dry_runs::script_of_a_disconnected_client_never_overwrites_a_newer_write,
     PipelineOutlivesSocket:
-        dry_runs::script_of_a_client_that_has_left_never_overwrites_a_newer_write,
+        dry_runs::script_of_a_disconnected_client_never_overwrites_a_newer_write,
     VoidNumberEndsDryRun:
         dry_runs::dry_run_is_canceled_when_its_upstream_closes_or_its_chunk_is_settled,
     ScriptsLeaveOneThread: dry_runs::long_read_does_not_wait_for_endless_scripts,
-    SecondPostponementIsRejected: dry_runs::write_that_turns_endless_after_its_dry_run_gets_busy,
-    PostponedWriteKeepsItsSeed: long_requests::long_branch_of_a_script_keeps_its_chance,
+    SecondPostponementIsRejected:
+        dry_runs::write_that_becomes_endless_after_its_dry_run_gets_a_busy_error,
+    PostponedWriteKeepsItsSeed: long_requests::long_random_branch_of_a_script_keeps_its_probability,
     UpstreamWritesOnlyInChunks:
         chunks::write_outside_a_chunk_closes_the_upstream_after_the_earlier_replies,
     ChunkCarriesPrecomputedReplies: chunks::transaction_has_all_its_replies_at_every_node,
@@ -111,13 +114,14 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         chunks::chunk_ends_before_a_command_that_needs_the_ordinary_path,
     TransactionWithSelectEndsChunk: chunks::transaction_has_all_its_replies_at_every_node,
     RejectedTransactionRetriesAlone:
-        blocks::full_leader_executes_a_deleting_transaction_with_a_producer_behind_it,
-    OnlySleepersTimeOut: delivery::pop_in_a_batch_gets_its_element_after_its_timeout,
-    PopWithoutElementSleepsAgain: delivery::pop_that_finds_nothing_in_the_log_sleeps_again,
-    KeysAreCheckedAtSleep: delivery::woken_reader_keeps_waiting_while_the_leader_is_not_responding,
+        blocks::leader_with_full_disk_executes_a_deleting_transaction_followed_by_a_set,
+    OnlyBlockedClientsTimeOut: delivery::pop_in_a_batch_gets_its_element_after_its_timeout,
+    PopWithoutElementBlocksAgain: delivery::pop_that_finds_nothing_in_the_log_blocks_again,
+    KeysAreCheckedWhenBlocking:
+        delivery::woken_reader_keeps_waiting_while_the_leader_is_not_responding,
     KeysAreCheckedAfterSnapshot: waiting::waiter_survives_a_snapshot_but_a_subscriber_is_closed,
-    NewPopYieldsToOlderWaiters: waiting::pop_behind_its_own_push_does_not_overtake_a_waiting_client,
-    LeftElementWakesNextWaiter:
+    NewPopYieldsToOlderWaiters: waiting::pop_after_its_own_push_does_not_overtake_a_waiting_client,
+    RemainingElementWakesNextWaiter:
         waiting::element_goes_to_the_next_client_if_the_woken_one_takes_another,
     SubscriptionBeginsAtApply: delivery::subscription_is_confirmed_when_publish_counts_it,
     RingKeepsMessagesWithoutSubscribers:
@@ -127,58 +131,61 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     IdlePositionAdvances: resuming::idle_subscriber_outlives_the_messages_of_other_channels,
     ClosingUpstreamGetsNoPosition: resuming::subscriber_of_a_stopping_node_keeps_its_position,
     SeenFramesAreNotRepeated: resuming::upstream_may_break_after_any_frame_of_a_message,
-    OverflowOfRingIsGap: resuming::full_ring_forgets_the_oldest_position,
+    OverflowOfRingIsGap: resuming::full_ring_evicts_the_oldest_position,
     SnapshotIsGap: resuming::journal_fills_the_ring_but_a_snapshot_does_not,
     LostMessagesAreGap: resuming::subscriber_cannot_resume_before_lost_events,
     ResumeNeedsPermissions: resuming::resuming_requires_authentication_and_current_permissions,
     SnapshotClosesSubscribers: waiting::waiter_survives_a_snapshot_but_a_subscriber_is_closed,
     LostUpdateClosesSubscribers: delivery::subscriber_counts_are_correct_after_a_lost_update,
-    EndedLeaseClosesSubscribers:
-        delivery::subscriber_of_a_paused_node_is_closed_when_its_lease_has_ended,
-    NoMessageAfterEndedLease: delivery::subscriber_of_a_paused_node_gets_no_message_after_a_gap,
+    ExpiredLeaseClosesSubscribers:
+        delivery::subscriber_of_a_paused_node_is_closed_when_its_lease_expires,
+    NoMessageAfterExpiredLease: delivery::subscriber_of_a_paused_node_gets_no_message_after_a_gap,
     RemovedUserIsDisconnected: users::removed_user_can_do_nothing_at_a_lagging_node,
     ForbiddenSettingClosesUpstream:
         settings::losing_a_permission_has_the_same_result_after_a_reroute,
     SnapshotReplacesUsers: users::removed_user_can_do_nothing_at_a_node_that_installs_a_snapshot,
-    RejectionWaitsForCurrentUsers: users::new_user_and_wider_rules_work_at_once_at_a_lagging_node,
+    RejectionWaitsForCurrentUsers:
+        users::new_user_and_wider_rules_work_immediately_on_a_lagging_node,
     UpstreamNamesItsCluster: upstreams::upstream_for_another_cluster_or_version_is_rejected,
     UpstreamClosesInsteadOfRejecting:
         upstreams::isolated_node_closes_its_upstreams_without_an_error,
     DismissedClientIsNotRerouted: upstreams::deliberately_closed_client_is_not_rerouted,
     DivergedNodeStops: exactly_once::diverged_node_detects_its_divergence,
-    DividedNodesStop: exactly_once::two_nodes_with_different_states_stop_without_a_majority,
+    DivergenceWithoutMajorityStopsNodes:
+        exactly_once::two_nodes_with_different_states_stop_without_a_majority,
     HashesOfPreviousProcessAreDiscarded: replay::hashes_from_before_a_peer_restart_are_ignored,
     LastSlotIsConfirmed: exactly_once::idle_cluster_confirms_its_last_slot_and_then_sends_no_hashes,
     OnlyConfirmedHashIsRecorded: replay::unconfirmed_state_does_not_lock_out_the_good_release,
     HashFollowsChosenRecord: replay::last_accepted_slot_is_checked_without_peers,
     ReplayIsChecked: replay::replay_with_a_different_result_is_rejected_and_changes_nothing,
     UncheckedStateIsNotUsed: replay::node_that_needs_peers_for_its_replay_uses_no_unchecked_state,
-    UncheckedStateIsNotUsed: exactly_once::node_serves_no_client_before_its_last_recorded_hash,
+    UncheckedStateIsNotUsed:
+        exactly_once::node_serves_no_client_until_it_reaches_its_last_recorded_hash,
     UnconfirmedSnapshotIsSetAside: replay::snapshots_from_a_diverged_release_are_not_loaded,
     MarkerCoversOpenVotes: repair::node_that_lost_an_open_vote_needs_a_rebuild,
     MarkerHasCheckpoint: repair::marker_keeps_the_promise_and_the_disks_of_peers,
     MarkerHasPeerDisks: repair::marker_keeps_the_promise_and_the_disks_of_peers,
-    CheckpointIsMarker: repair::node_votes_no_more_in_lost_slots_and_fetches_them,
+    CheckpointIsMarker: repair::node_stops_voting_in_lost_slots_and_fetches_them,
     MarkerFollowsLastCorruption: repair::corruption_after_the_last_marker_needs_a_rebuild,
     RepairNeedsChosenSlots: repair::node_that_lost_an_open_vote_needs_a_rebuild,
-    LostSlotsAreTrimmed: repair::node_votes_no_more_in_lost_slots_and_fetches_them,
+    LostSlotsAreTrimmed: repair::node_stops_voting_in_lost_slots_and_fetches_them,
     RestoredSlotsAreTrimmed:
         repair::restored_node_that_loses_its_snapshot_does_not_vote_in_its_slots,
-    FirstMembersMatchJournal: repair::node_with_a_changed_list_of_members_needs_a_rebuild,
+    FirstMembersMatchJournal: repair::node_with_a_modified_member_list_needs_a_rebuild,
     FirstMembersHaveChecksum: owners::no_flipped_bit_changes_the_first_members,
     SkippedRequestsHaveChecksum: owners::no_flipped_bit_changes_the_skipped_requests,
     SnapshotBelongsToItsCluster:
         owners::snapshot_from_another_cluster_is_rejected_on_receipt_scrub_and_load,
     RecordsBelongToTheirNode: owners::foreign_segment_from_the_previous_release_is_rejected,
-    StartIsCountedTwice: owners::no_flipped_bit_undoes_a_start,
+    StartCountIsWrittenTwice: owners::no_flipped_bit_undoes_a_start,
     FenceSurvivesRestart: owners::fenced_directory_never_starts_but_can_be_recovered,
-    AllWitnessesAreAsked: fencing::node_waits_for_the_last_member_until_its_deadline,
-    OneWitnessFences: fencing::one_accusation_outweighs_all_welcomes,
-    OnlyOlderCopyFences: fencing::restart_and_peer_with_a_wrong_memory_fence_nobody,
+    AllWitnessesAreConsulted: fencing::node_waits_for_the_last_member_until_its_deadline,
+    OneWitnessFences: fencing::one_stale_disk_rejection_outweighs_all_welcomes,
+    OnlyStaleDiskFences: fencing::restart_or_rejection_after_a_welcome_does_not_fence,
     HistoriesAreNotMixed: surviving_disks::disks_with_different_chosen_values_are_not_combined,
-    WelcomeIsFinal: fencing::restart_and_peer_with_a_wrong_memory_fence_nobody,
-    OnlyMembersFence: fencing::removed_member_and_key_of_another_member_fence_nobody,
-    OnlyActiveProcessIsRemembered:
+    WelcomeIsFinal: fencing::restart_or_rejection_after_a_welcome_does_not_fence,
+    OnlyMembersFence: fencing::removed_member_or_wrong_key_cannot_fence,
+    OnlyActiveProcessIsRecorded:
         fencing::original_directory_is_accepted_after_a_copy_that_only_sent_handshakes,
     LastCopyIsSaved: last_copy::node_that_rejected_a_peer_before_its_restart_saves_its_state,
     StalePeerSurvivesRestart:
@@ -190,63 +197,67 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
 
 #[cfg(debug_assertions)]
 const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
-    SnapshotContainsSessions: chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
+    SnapshotContainsSessions:
+        chunks::node_that_installed_a_snapshot_has_the_session_but_not_its_replies,
     OpenKeepsExistingSession: chunks::late_copy_of_a_settled_chunk_is_not_executed,
     OnlyHigherNumberIsExecuted: chunks::late_copy_of_a_settled_chunk_is_not_executed,
     SettleMakesNumberVoid: chunks::late_copy_of_a_settled_chunk_is_not_executed,
     EmptyAttemptKeepsItsNumber: chunks::pop_that_finds_nothing_in_the_log_keeps_its_number,
     ChunkFollowsItsSelect: blocks::select_applies_to_the_rest_of_its_chunk_and_to_its_upstream,
-    ChunkEndsBeforeEmptyPop: shared_blocks::shared_pop_waits_if_its_neighbour_takes_the_element,
+    ChunkEndsBeforeEmptyPop: shared_blocks::shared_pop_waits_if_its_neighbor_takes_the_element,
     ChunkEndsBeforeWatchedTransaction: blocks::watch_aborts_only_the_next_transaction_of_a_pipeline,
     UnknownSessionExecutesNothing: chunks::removed_session_executes_nothing_and_has_no_outcome,
     UnknownSessionHasUnknownOutcome: chunks::removed_session_executes_nothing_and_has_no_outcome,
     ExpiryTouchesKey: exactly_once::write_or_expiry_of_a_watched_key_aborts_the_transaction,
     WatchIgnoresOtherDatabases:
-        shared_tables::changes_of_many_keys_abort_only_watches_in_their_database,
+        shared_tables::changes_to_many_keys_abort_only_watches_in_their_database,
     WatchSurvivesNewStoreVersion: shared_tables::watch_sees_a_change_from_before_store_version_3,
-    UsedScriptStays: shared_tables::script_in_use_outlives_other_texts,
+    UsedScriptIsNotEvicted: shared_tables::script_in_use_outlives_other_scripts,
     SnapshotContainsKeyVersions:
         exactly_once::watched_key_changed_in_a_snapshot_aborts_the_transaction,
     TouchedKeyAbortsTransaction:
         exactly_once::write_or_expiry_of_a_watched_key_aborts_the_transaction,
     TransactionContinuesAfterError: exactly_once::failed_command_does_not_stop_its_transaction,
-    StateHashIsVerified: rules::snapshot_with_a_wrong_state_hash_gets_no_name,
+    StateHashIsVerified: rules::snapshot_with_a_wrong_state_hash_is_discarded,
     ExpiredKeyNeverReturns: time::expired_keys_do_not_return_if_the_clocks_are_set_back,
     ReadWaitsForTimeMark: time::read_of_an_expired_key_waits_for_the_time_mark,
-    EndlessRequestsShareSteps: exactly_once::long_write_behind_endless_scripts_is_stopped,
-    UntriedWriteIsPostponed:
-        long_requests::endless_write_behind_a_gateway_never_gets_all_steps_in_the_log,
+    EndlessRequestsShareSteps: exactly_once::long_write_after_endless_scripts_is_aborted,
+    WriteWithoutDryRunIsPostponed:
+        long_requests::endless_write_through_a_gateway_never_gets_the_full_step_budget_in_the_log,
     PostponedRequestsShareSteps:
-        long_requests::write_behind_a_postponed_one_gets_fewer_steps_in_their_entry,
-    TriedWriteHasLimit: dry_runs::write_that_turns_endless_after_its_dry_run_gets_busy,
-    TransactionGetsStepsAgain: dry_runs::transaction_of_many_short_scripts_needs_no_dry_run,
+        long_requests::write_after_a_postponed_write_in_the_same_entry_gets_fewer_steps,
+    WriteAfterDryRunHasLimit:
+        dry_runs::write_that_becomes_endless_after_its_dry_run_gets_a_busy_error,
+    TransactionStepsAreRefilled: dry_runs::transaction_of_many_short_scripts_needs_no_dry_run,
     AnyLimitRejectsDryRun: dry_runs::each_limit_rejects_a_postponed_write_without_a_log_entry,
     PostponedChunkKeepsItsNumber: long_requests::postponed_write_is_executed_once_and_in_order,
     UserKeepsItsShareOfSessions:
         sessions::waiting_worker_keeps_its_session_while_another_user_takes_all,
     UserGetsItsShareOfSessions: sessions::user_with_all_sessions_is_rejected_and_others_still_write,
-    LimitAbortsEntireRequest: exactly_once::read_beyond_a_limit_stops_its_transaction_at_all_nodes,
+    LimitAbortsEntireRequest:
+        exactly_once::read_that_exceeds_a_limit_aborts_its_transaction_on_all_nodes,
     UserNeedsPermissionForSettings:
         settings::auth_without_a_permission_has_the_same_result_after_a_reroute,
     PermissionsAreCheckedAtExecution: users::removed_user_can_do_nothing_at_a_lagging_node,
-    PermissionsAreCheckedAtExecution: users::narrower_rules_hold_at_once_at_a_lagging_node,
+    PermissionsAreCheckedAtExecution: users::narrower_rules_apply_immediately_on_a_lagging_node,
 });
 
 #[cfg(debug_assertions)]
 const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
-    ChunkIsSettledBeforeItIsRepeated: reroutes::write_whose_reply_is_lost_is_executed_once,
-    ChunkIsSettledBeforeItIsRepeated: reroutes::late_copy_of_a_rerouted_write_is_not_executed,
-    ChunkWaitsForEarlierReplies: reroutes::repeated_read_does_not_see_the_write_behind_it,
-    SettledRepliesArePassedOnOnce:
+    ChunkIsSettledBeforeRetry: reroutes::write_whose_reply_is_lost_is_executed_once,
+    ChunkIsSettledBeforeRetry: reroutes::late_copy_of_a_rerouted_write_is_not_executed,
+    ChunkWaitsForEarlierReplies: reroutes::retried_read_does_not_see_the_write_after_it,
+    SettledRepliesAreForwardedOnce:
         reroutes::pipeline_interrupted_between_replies_gets_each_reply_once,
     UnknownOutcomeClosesClient: reroutes::client_is_closed_if_no_node_has_the_reply_to_its_write,
     RerouteBreaksWatch: reroutes::transaction_aborts_if_its_watched_key_changed_before_a_reroute,
     RerouteReplaysQueuedCommands: reroutes::open_transaction_is_rerouted_with_its_commands,
     RerouteInvalidatesCache: reroutes::cache_keeps_no_old_value_if_its_invalidation_is_lost,
-    TrackingClientUsesItsOwnUpstream: settings::read_before_hello_3_is_tracked_beside_a_neighbour,
+    TrackingClientUsesItsOwnUpstream:
+        settings::read_before_hello_3_is_tracked_despite_a_concurrent_neighbor,
     InvalidationWaitsForResp3:
         settings::reroute_before_hello_3_invalidates_all_keys_after_the_hello,
-    DefaultSettingIsNotRepeated: settings::losing_a_permission_has_the_same_result_after_a_reroute,
+    DefaultSettingIsNotReplayed: settings::losing_a_permission_has_the_same_result_after_a_reroute,
     LibraryInfoPrecedesAuth: settings::losing_a_permission_has_the_same_result_after_a_reroute,
     FailedUpstreamPausesOnlyItsKey: settings::failed_shared_upstream_does_not_pause_other_databases,
     BlockedCommandKeepsItsIds: reroutes::reader_gets_the_entry_that_was_added_during_its_reroute,
@@ -254,19 +265,20 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     VoidTransactionIsQueuedAgain:
         reroutes::transaction_is_executed_although_its_session_was_removed,
     SilentNodeGetsNoWrite:
-        reroutes::write_is_not_executed_if_its_client_gives_up_while_all_stores_are_busy,
-    OnlyPlainClientShares: reroutes::read_of_a_client_with_a_cache_is_tracked_beside_a_neighbour,
+        reroutes::write_is_not_executed_if_its_client_disconnects_while_all_stores_are_busy,
+    OnlyPlainClientShares:
+        reroutes::read_of_a_caching_client_is_tracked_despite_a_concurrent_neighbor,
     SharedUpstreamMatchesClientMode:
         reroutes::clients_of_different_databases_do_not_share_an_upstream,
     ClosedSharedUpstreamIsSettled:
         reroutes::shared_writes_are_executed_once_wherever_their_upstream_breaks,
     SettleSkipsRepliesOfOthers:
         reroutes::shared_writes_are_executed_once_wherever_their_upstream_breaks,
-    ClientSettlesOnlyItsCommand: neighbours::reply_that_no_node_keeps_costs_its_neighbour_nothing,
+    ClientSettlesOnlyItsCommand: neighbors::reply_too_large_to_retain_does_not_affect_the_neighbor,
     ChunkIsKeptUntilAllRepliesArrive:
         shared_blocks::shared_pipelines_are_executed_once_wherever_their_upstream_breaks,
-    HangUpVoidsPostponedChunk: neighbours::postponed_write_is_void_if_its_client_has_given_up,
-    PauseIsNoTimeout: neighbours::bulk_load_behind_a_long_script_survives_its_half_close,
+    HangUpVoidsPostponedChunk: neighbors::postponed_write_is_void_if_its_client_has_disconnected,
+    ReadPauseIsNotATimeout: neighbors::bulk_load_after_a_long_script_survives_a_half_close,
     HangUpInStallIsInDoubt:
         lossy_paths::write_is_in_doubt_if_its_client_has_closed_while_the_gateway_stalled,
     LossyPathIsLeft: lossy_paths::all_kinds_of_clients_leave_a_lossy_path_to_the_leader,
@@ -274,9 +286,9 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
         lossy_paths::all_kinds_of_clients_leave_a_lossy_path_to_the_leader,
     LossOnAllPathsCausesNoReroute:
         lossy_paths::client_stays_at_the_leader_if_all_paths_lose_packets,
-    LateInputHidesNoHangUp: neighbours::postponed_write_is_void_if_its_client_has_given_up,
-    PostponedClientIsRead: neighbours::postponed_write_is_void_if_its_client_has_given_up,
-    SettledSessionIsNotUsedAgain:
+    LateInputDoesNotHideHangUp: neighbors::postponed_write_is_void_if_its_client_has_disconnected,
+    PostponedClientIsRead: neighbors::postponed_write_is_void_if_its_client_has_disconnected,
+    SettledSessionIsNotReused:
         reroutes::client_rerouted_alone_still_gets_the_outcome_of_its_shared_write,
 });
 

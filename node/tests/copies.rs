@@ -27,7 +27,7 @@ fn write_at(site: &Site, ids: &[u32]) {
 fn wait_for_heartbeats(site: &Site, from: u32, to: u32) {
     let labels = format!(r#"direction="in",peer="n{from}",type="heartbeat""#);
     let count = || {
-        let metrics = String::from_utf8(site.ask(to, &["get", "/metrics"]).stdout).unwrap();
+        let metrics = String::from_utf8(site.run_command(to, &["get", "/metrics"]).stdout).unwrap();
         metric_value(&metrics, &format!("paxos_peer_messages_total{{{labels}}}"))
     };
     // The metrics are only refreshed periodically, so the first increase may count older
@@ -39,7 +39,7 @@ fn wait_for_heartbeats(site: &Site, from: u32, to: u32) {
 }
 
 fn assert_fenced(process: Process) {
-    let (code, output) = process.ended();
+    let (code, output) = process.wait_for_exit();
     assert_eq!(code, Some(74), "{output}");
     assert!(output.contains("n1 is fenced") && output.contains("member rebuild n1"), "{output}");
 }
@@ -47,7 +47,7 @@ fn assert_fenced(process: Process) {
 /// Only n2 has the latest writes. n1 and n3 could form a quorum without them.
 #[test]
 #[ignore = "slow"]
-fn only_witness_fences_an_older_copy_for_good() {
+fn single_witness_fences_a_stale_disk_permanently() {
     let site = Site::format();
     let [one, two, three] = [1, 2, 3].map(|id| site.start(id, &[]));
     write_at(&site, &[1, 2, 3]);
@@ -96,7 +96,7 @@ fn stale_disk_is_rejected_after_all_nodes_were_killed() {
     write_at(&site, &[2, 3]);
     kill_all(running);
 
-    site.put_back(&copy, 1);
+    site.restore_copy(&copy, 1);
     let older = site.start(1, &[]);
     let _others = [2, 3].map(|id| site.start(id, &[]));
     assert_fenced(older);
@@ -109,7 +109,7 @@ fn stale_disk_is_rejected_after_all_nodes_were_killed() {
 /// between them.
 #[test]
 #[ignore = "slow"]
-fn a_node_with_another_history_stops() {
+fn node_with_a_different_history_stops() {
     let site = Site::format();
     let [one, two, three] = [1, 2, 3].map(|id| site.start(id, &[]));
     write(&site, "before", 20);
@@ -119,12 +119,12 @@ fn a_node_with_another_history_stops() {
     write(&site, "lost", 40);
     drop((one, two));
 
-    site.put_back(&copy, 1);
+    site.restore_copy(&copy, 1);
     let [one, _three] = [1, 3].map(|id| site.start(id, &[]));
     write(&site, "again", 10);
     assert!(!site.has("lost39"), "the copy was not stale");
 
-    let (code, output) = site.start(2, &[]).ended();
+    let (code, output) = site.start(2, &[]).wait_for_exit();
     assert_eq!(code, Some(74), "{output}");
     for words in
         ["the nodes hold different data", "continued from a stale disk", "member replace n2"]
@@ -133,10 +133,10 @@ fn a_node_with_another_history_stops() {
     }
     assert_fenced(one);
     // n2 has the only copy of the lost writes, so a snapshot from n3 must never replace its data.
-    let (code, output) = site.start(2, &[]).ended();
+    let (code, output) = site.start(2, &[]).wait_for_exit();
     assert!(code == Some(74) && output.contains("n1 ran on a stale disk"), "{output}");
-    assert!(!site.ask(2, &["backup", "survey"]).status.success());
-    assert!(site.ask(2, &["backup", "survey", "--even-if-outvoted"]).status.success());
+    assert!(!site.run_command(2, &["backup", "survey"]).status.success());
+    assert!(site.run_command(2, &["backup", "survey", "--even-if-outvoted"]).status.success());
 }
 
 /// These tests are timing-sensitive: if the original sends no heartbeat for 300 ms, the copy is
@@ -154,7 +154,7 @@ mod alone_on_machine {
         let [one, three] = [0, 2].map(|place| site.configs[place].listen.peer);
         let nowhere = SocketAddr::new(one.ip(), 1);
         site.redirect(1, three, nowhere);
-        site.redirect(3, one, site.copy_listens(1).peer);
+        site.redirect(3, one, site.copy_addresses(1).peer);
         let running = [1, 2, 3].map(|id| site.start(id, &[]));
         write(&site, "before", 20);
         wait_for_heartbeats(&site, 1, 2);

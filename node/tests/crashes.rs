@@ -14,17 +14,17 @@ use test_support::wait::blocking::{eventually, until};
 use crate::processes::Site;
 
 fn report(site: &Site, id: u32) -> CrashReport {
-    serde_json::from_slice(&site.ask(id, &["crashes"]).stdout).unwrap()
+    serde_json::from_slice(&site.run_command(id, &["crashes"]).stdout).unwrap()
 }
 
 /// Runs `paxos-node skip` and returns its error message, which is empty on success.
 fn skip(site: &Site, id: u32, position: &str) -> String {
-    String::from_utf8(site.ask(id, &["skip", position]).stderr).unwrap()
+    String::from_utf8(site.run_command(id, &["skip", position]).stderr).unwrap()
 }
 
 #[test]
 #[ignore = "slow"]
-fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
+fn crashing_request_is_also_skipped_by_a_node_that_joins_later() {
     let mut site = Site::format();
     for id in 1..=3 {
         let behaviour = &mut site.configs[id as usize - 1].behaviour;
@@ -138,7 +138,7 @@ fn crash_in_a_chunk_names_its_command_and_no_gateway_repeats_it_after_the_skip()
 
 #[test]
 #[ignore = "slow"]
-fn crashes_in_a_replay_name_their_cause_but_allow_no_skip() {
+fn crashes_during_replay_report_their_cause_but_cannot_be_skipped() {
     let site = Site::format();
     let [first, _second] = [1, 2].map(|id| site.start(id, &[]));
     until("a write", || site.replies_with(1, "SETRANGE k 0 v\r\n", ":1"));
@@ -151,7 +151,7 @@ fn crashes_in_a_replay_name_their_cause_but_allow_no_skip() {
     ] {
         for _ in 0..4 {
             let (code, output) =
-                site.start(1, &[("PAXOS_CRASH", &format!("SETRANGE {how}"))]).ended();
+                site.start(1, &[("PAXOS_CRASH", &format!("SETRANGE {how}"))]).wait_for_exit();
             assert_eq!(code, None, "{output}");
         }
         assert_eq!(report(&site, 1).crash.map(|crash| crash.cause), cause, "{how}");
@@ -169,7 +169,7 @@ fn crashes_in_a_replay_name_their_cause_but_allow_no_skip() {
     std::fs::remove_file(data_dir.join("applying")).unwrap();
     assert!(report(&site, 1).uncertain_before_ms > 0);
     until("a snapshot", || {
-        site.ask(1, &["admin", "snapshot", &below]);
+        site.run_command(1, &["admin", "snapshot", &below]);
         report(&site, 1).applied_slot > 0
     });
     drop(first);

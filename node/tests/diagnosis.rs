@@ -14,8 +14,8 @@ use crate::processes::Site;
 #[test]
 #[ignore = "slow"]
 fn each_broken_data_directory_has_its_reason() {
-    type Accident = fn(&Site);
-    let accidents: [(Reason, Accident); 9] = [
+    type Breakage = fn(&Site);
+    let breakages: [(Reason, Breakage); 9] = [
         (Reason::Unformatted, |site| fs::remove_dir_all(file(site, 1, "")).unwrap()),
         (Reason::Corrupt, |site| fs::remove_file(file(site, 1, "identity")).unwrap()),
         (Reason::Corrupt, |site| fs::write(file(site, 1, "starts"), "").unwrap()),
@@ -36,12 +36,12 @@ fn each_broken_data_directory_has_its_reason() {
         (Reason::Fenced, |site| fs::write(file(site, 1, "outvoted"), "").unwrap()),
         (Reason::Settings, |site| fs::write(file(site, 1, "../node.toml"), "x[").unwrap()),
     ];
-    for (reason, accident) in accidents {
+    for (reason, breakage) in breakages {
         let site = Site::format();
         assert_eq!(site.diagnose(1), None);
-        accident(&site);
+        breakage(&site);
         assert_eq!(site.diagnose(1), Some(reason), "before starting");
-        let (code, output) = site.start(1, &[]).ended();
+        let (code, output) = site.start(1, &[]).wait_for_exit();
         assert_ne!(code, Some(0), "{output}");
         assert_eq!(site.diagnose(1), Some(reason), "{output}");
     }
@@ -55,13 +55,13 @@ fn error_of_the_last_process_is_reported_until_a_start_succeeds() {
     // This address is reserved for documentation, so no host has it.
     site.configs[0].listen.http = "192.0.2.1:7381".parse().unwrap();
     site.write_config(1);
-    site.start(1, &[]).ended();
+    site.start(1, &[]).wait_for_exit();
     assert_eq!(site.diagnose(1), Some(Reason::AddressUnavailable));
 
     site.configs[0].listen.http = (own_address.ip(), 7400).into();
     site.write_config(1);
     let other_process = TcpListener::bind(own_address).unwrap();
-    site.start(1, &[]).ended();
+    site.start(1, &[]).wait_for_exit();
     assert_eq!(site.diagnose(1), Some(Reason::PortInUse));
 
     drop(other_process);

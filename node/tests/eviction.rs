@@ -25,14 +25,14 @@ fn ballot(round: u64) -> Ballot {
 fn choose(follower: &mut Follower, slot: u64, value: Value) {
     let (ballot, slot) = (ballot(2), Slot(slot));
     follower.receive(Message::Accept { ballot, slot, value, chosen_below: slot.next() });
-    follower.turn();
+    follower.run_iteration();
 }
 
 /// Makes the node accept a value that will not be chosen.
 fn accept_loser(follower: &mut Follower, slot: u64) {
     let (ballot, slot, value) = (ballot(1), Slot(slot), Value::Noop);
     follower.receive(Message::Accept { ballot, slot, value, chosen_below: Slot::FIRST });
-    follower.turn();
+    follower.run_iteration();
 }
 
 /// Returns the values that the node sends to a peer with an empty log.
@@ -42,8 +42,8 @@ fn catch_up(follower: &mut Follower) -> Vec<Value> {
         let first_unchosen = Slot(1 + all.len() as u64);
         follower.sent.clear();
         follower.receive(Message::CatchUp { first_unchosen });
-        follower.turn();
-        follower.turn();
+        follower.run_iteration();
+        follower.run_iteration();
         let Some(Message::Chosen { first, values }) = follower.sent.pop() else { return all };
         assert_eq!(first, first_unchosen);
         all.extend(values);
@@ -58,7 +58,7 @@ fn overwrite(follower: &mut Follower, keys: u64) -> (u64, f64) {
         choose(follower, slot, set(slot, slot % keys, VALUE_BYTES));
         follower.journal_bytes = follower.appender.journal.stats().written_bytes;
         let before = follower.snapshots.newest_below();
-        follower.go_on().unwrap();
+        follower.run_tasks().unwrap();
         let newest = follower.snapshots.newest_below();
         if newest != before {
             let name = format!("snapshot-{:020}", newest.0);
@@ -95,7 +95,7 @@ fn snapshots_come_early_if_disk_space_is_short() {
 
 /// For some slots, the journal also holds older values that were not chosen.
 #[test]
-fn lagging_peer_gets_the_chosen_values_from_the_journal_also_after_a_power_cut() {
+fn lagging_peer_gets_the_chosen_values_from_the_journal_even_after_a_power_failure() {
     let mut follower = Follower::new();
     for slot in [1, 2, 90] {
         accept_loser(&mut follower, slot);
@@ -113,18 +113,18 @@ fn lagging_peer_gets_the_chosen_values_from_the_journal_also_after_a_power_cut()
     // The acceptor must not mistake an evicted slot for an empty one.
     let (ballot, slot) = (ballot(2), Slot(90));
     follower.receive(Message::Accept { ballot, slot, value: Value::Noop, chosen_below: slot });
-    follower.turn();
+    follower.run_iteration();
     assert!(matches!(follower.sent[..], [Message::Behind { .. }]), "{:?}", follower.sent);
 }
 
 /// Otherwise the peer would execute the request and diverge.
 #[test]
-fn skipped_request_is_left_out_of_evicted_entries_for_the_store_and_for_peers() {
+fn skipped_request_is_omitted_from_evicted_entries_for_the_store_and_for_peers() {
     let mut follower = Follower::new();
     follower.learn(1..50);
     follower.journal.kill();
     let skipped = vec![node::log::skip::position(5, name(3, 1, 4), 1)];
-    let mut follower = Follower::start_without(follower.journal, follower.snapshot_disk, skipped);
+    let mut follower = Follower::start_skipping(follower.journal, follower.snapshot_disk, skipped);
     assert_eq!(follower.node.data.store.peek(b"n"), b"48");
     let mut peer = Follower::new();
     for (slot, value) in (1..).zip(catch_up(&mut follower)) {
@@ -142,7 +142,7 @@ fn entry_is_not_evicted_before_its_sync() {
     follower.receive(Message::Chosen { first: Slot(1), values });
     let mut effects = Default::default();
     for _ in 0..5 {
-        follower.node.turn(NOW, &mut effects);
+        follower.node.run_iteration(NOW, &mut effects);
         follower.node.evict();
     }
     assert_eq!(follower.node.replica.first_kept(), Slot(1));
@@ -159,8 +159,8 @@ fn corrupt_journal_is_replaced_by_a_new_snapshot_for_the_peer() {
     follower.journal.flip("segment-000000000002", 6_000, 1);
     for _ in 0..3 {
         assert_eq!(catch_up(&mut follower), []);
-        follower.go_on().unwrap();
-        follower.go_on().unwrap();
+        follower.run_tasks().unwrap();
+        follower.run_tasks().unwrap();
     }
     assert_eq!(follower.snapshots.newest_below(), Slot(50));
 }
@@ -193,8 +193,8 @@ fn evicted_entries_after_a_gap_are_applied_when_the_gap_is_filled() {
     let mut follower = Follower::new();
     let mut peer = Follower::new();
     peer.learn(1..10);
-    assert!(follower.node.give_up_store(NOW, Slot(10), &members()));
-    follower.turn();
+    assert!(follower.node.discard_store(NOW, Slot(10), &members()));
+    follower.run_iteration();
     follower.node.install(NOW, peer.node.snapshot());
     follower.learn(10..60);
     let state = follower.state();
@@ -204,6 +204,6 @@ fn evicted_entries_after_a_gap_are_applied_when_the_gap_is_filled() {
     assert_eq!(follower.state().0, Slot(1));
     assert!(follower.node.replica.log_memory_bytes() <= TAIL_BYTES);
     follower.learn(1..10);
-    follower.turn();
+    follower.run_iteration();
     assert_eq!(follower.state(), state);
 }

@@ -10,21 +10,21 @@ mod dispatch;
 pub(crate) mod dry_runs;
 mod events;
 pub(crate) mod forwarding;
-pub(crate) mod full;
-pub(crate) mod held;
+pub(crate) mod full_disks;
 pub(crate) mod long_requests;
 mod long_writes;
 pub(crate) mod lossy_paths;
 mod minority;
-pub(crate) mod neighbours;
+pub(crate) mod neighbors;
 pub(crate) mod order;
-pub(crate) mod pace;
 pub(crate) mod reroutes;
 pub(crate) mod resuming;
 pub(crate) mod sessions;
 pub(crate) mod settings;
 pub(crate) mod shared_blocks;
+pub(crate) mod stalls;
 mod streams;
+pub(crate) mod throttling;
 pub(crate) mod time;
 pub(crate) mod tracking;
 pub(crate) mod upstreams;
@@ -53,7 +53,7 @@ pub(crate) fn pipeline_sees_its_own_writes_and_gets_replies_in_order() {
 }
 
 #[test]
-pub(crate) fn request_behind_a_queued_select_uses_the_new_database() {
+pub(crate) fn request_after_a_queued_select_uses_the_new_database() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     cluster.send(leader, client, "MULTI; SELECT 1; INCR k; EXEC");
     // A real node reads the next request as soon as the connection has room for it.
@@ -78,7 +78,7 @@ pub(crate) fn request_behind_a_queued_select_uses_the_new_database() {
 /// `FLUSHALL` uses many of a script's steps but takes little time.
 #[test]
 #[ignore = "slow"]
-pub(crate) fn long_write_behind_endless_scripts_is_stopped() {
+pub(crate) fn long_write_after_endless_scripts_is_aborted() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     let script = "EVAL redis.call('sadd','s',1)redis.call('srandmember','s',ARGV[1]) 0";
     let endless = format!("{script} -1000000000000");
@@ -92,7 +92,7 @@ pub(crate) fn long_write_behind_endless_scripts_is_stopped() {
 }
 
 #[test]
-pub(crate) fn read_beyond_a_limit_stops_its_transaction_at_all_nodes() {
+pub(crate) fn read_that_exceeds_a_limit_aborts_its_transaction_on_all_nodes() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     cluster.ask(leader, client, "SADD s 1");
     let replies =
@@ -128,7 +128,7 @@ pub(crate) fn write_or_expiry_of_a_watched_key_aborts_the_transaction() {
 }
 
 #[test]
-fn follower_with_the_setting_redirect_names_the_leader() {
+fn follower_in_redirect_mode_redirects_to_the_leader() {
     let behaviour = Behaviour { redirect: true, ..Behaviour::default() };
     let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
     let (leader, at_leader) = cluster.client_of_leader();
@@ -146,7 +146,7 @@ fn follower_with_the_setting_redirect_names_the_leader() {
     assert_eq!(cluster.ask(leader, at_leader, "INCR k; GET k"), ":1 $1");
 
     // PITFALLS 39: clients are not redirected to a dead leader.
-    (0..3).for_each(|place| cluster.cut_off(place));
+    (0..3).for_each(|index| cluster.partition(index));
     cluster.wait(500);
     let reply = cluster.ask(follower, client, "GET k");
     assert!(reply.starts_with("-CLUSTERDOWN This node reaches no leader"), "{reply}");
@@ -158,7 +158,7 @@ fn follower_with_the_setting_redirect_names_the_leader() {
 fn watched_key_changed_under_the_next_leader_aborts_the_transaction() {
     let (mut cluster, old, watching) = Cluster::with_client(3);
     cluster.ask(old, watching, "SET k v; WATCH k; MULTI; SET k mine");
-    cluster.cut_off(old);
+    cluster.partition(old);
     let new = cluster.leader();
     assert_ne!(new, old);
     let other = cluster.client(new);
@@ -167,7 +167,7 @@ fn watched_key_changed_under_the_next_leader_aborts_the_transaction() {
     // is re-elected.
     cluster.heal();
     cluster.wait(1_000);
-    cluster.cut_off(new);
+    cluster.partition(new);
     let third = 3 - old - new;
     for _ in 0..20 {
         let leader = cluster.leader();
@@ -176,7 +176,7 @@ fn watched_key_changed_under_the_next_leader_aborts_the_transaction() {
         }
         cluster.heal();
         cluster.wait(1_000);
-        cluster.cut_off(if leader == third { third } else { new });
+        cluster.partition(if leader == third { third } else { new });
     }
     assert_eq!(cluster.leader(), old);
     assert_eq!(cluster.ask(old, watching, "EXEC"), "*-1");
@@ -193,18 +193,18 @@ pub(crate) fn watched_key_changed_in_a_snapshot_aborts_the_transaction() {
     let (mut cluster, old, watching) = Cluster::with_client(3);
     let ask = "SET k v; SET other v; WATCH k; MULTI; SET k mine";
     assert_eq!(cluster.ask(old, watching, ask), "+OK +OK +OK +OK +QUEUED");
-    let content = cluster.client(old);
+    let unaffected = cluster.client(old);
     let ask = "WATCH other; MULTI; SET other mine";
-    assert_eq!(cluster.ask(old, content, ask), "+OK +OK +QUEUED");
-    cluster.cut_off(old);
+    assert_eq!(cluster.ask(old, unaffected, ask), "+OK +OK +QUEUED");
+    cluster.partition(old);
     let (new, other) = cluster.client_of_leader();
     assert_eq!(cluster.ask(new, other, "SET k theirs"), "+OK");
     cluster.transfer_snapshot(new, old);
     assert_eq!(cluster.nodes[old].first_unapplied(), cluster.nodes[new].first_unapplied());
     cluster.heal();
-    cluster.make_lead(old);
+    cluster.make_leader(old);
     assert_eq!(cluster.ask(old, watching, "EXEC; GET k"), "*-1 $theirs");
-    assert_eq!(cluster.ask(old, content, "EXEC; GET other"), "*1 +OK $mine", "unchanged key");
+    assert_eq!(cluster.ask(old, unaffected, "EXEC; GET other"), "*1 +OK $mine", "unchanged key");
     cluster.assert_equal();
 }
 
@@ -222,10 +222,10 @@ pub(crate) fn failed_command_does_not_stop_its_transaction() {
 /// A leader is deposed before its `EXEC` is chosen. It forwards the transaction to the new leader,
 /// and the client receives the actual result.
 #[test]
-fn exec_that_a_deposed_leader_lost_is_executed_once() {
+fn exec_pending_on_a_deposed_leader_is_executed_once() {
     let (mut cluster, old, client) = Cluster::with_client(3);
     cluster.ask(old, client, "SET n 1");
-    cluster.cut_off(old);
+    cluster.partition(old);
     cluster.send(old, client, "MULTI; INCR n; INCR n; EXEC");
     cluster.wait(100);
     let (new, other) = cluster.client_of_leader();
@@ -239,8 +239,8 @@ fn exec_that_a_deposed_leader_lost_is_executed_once() {
 }
 
 /// Modifies one node's store without going through the log, so that it diverges from the others.
-fn alter_store(cluster: &mut Cluster, place: usize) {
-    let store = &mut cluster.nodes[place].data.store;
+fn alter_store(cluster: &mut Cluster, index: usize) {
+    let store = &mut cluster.nodes[index].data.store;
     let applying = Applying { slot: 1, time_ms: store.time_ms(), seed: 0 };
     store.apply(applying, &[b"SET", b"altered", b"x"]);
 }
@@ -263,9 +263,9 @@ pub(crate) fn diverged_node_detects_its_divergence() {
     let altered = (leader + 1) % 3;
     alter_store(&mut cluster, altered);
     write(&mut cluster);
-    for (place, node) in cluster.nodes.iter().enumerate() {
-        assert_eq!(node.divergence.diverged().is_some(), place == altered, "node {}", place + 1);
-        assert!(node.divergence.mismatches() > 0 || place == altered);
+    for (index, node) in cluster.nodes.iter().enumerate() {
+        assert_eq!(node.divergence.diverged().is_some(), index == altered, "node {}", index + 1);
+        assert!(node.divergence.mismatches() > 0 || index == altered);
     }
 }
 
@@ -288,15 +288,15 @@ pub(crate) fn idle_cluster_confirms_its_last_slot_and_then_sends_no_hashes() {
 }
 
 #[test]
-pub(crate) fn node_serves_no_client_before_its_last_recorded_hash() {
+pub(crate) fn node_serves_no_client_until_it_reaches_its_last_recorded_hash() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
-    for place in [follower, leader] {
-        let client = cluster.client(place);
-        cluster.nodes[place].replay.expect((paxos::Slot(1_000), 7));
+    for index in [follower, leader] {
+        let client = cluster.client(index);
+        cluster.nodes[index].replay.expect((paxos::Slot(1_000), 7));
         cluster.wait(100);
-        cluster.send(place, client, "GET k");
+        cluster.send(index, client, "GET k");
         cluster.wait(500);
-        assert_eq!(cluster.replies(place, client), "");
+        assert_eq!(cluster.replies(index, client), "");
     }
 }
 
@@ -306,7 +306,7 @@ pub(crate) fn node_serves_no_client_before_its_last_recorded_hash() {
 pub(crate) fn two_nodes_with_different_states_stop_without_a_majority() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     let (altered, down) = ((leader + 1) % 3, (leader + 2) % 3);
-    cluster.cut_off(down);
+    cluster.partition(down);
     alter_store(&mut cluster, altered);
     for number in 0..100 {
         cluster.ask(leader, client, &format!("SET k{number} v"));
@@ -315,8 +315,8 @@ pub(crate) fn two_nodes_with_different_states_stop_without_a_majority() {
     cluster.exchange_states();
     for node in [leader, altered] {
         let divergence = &mut cluster.nodes[node].divergence;
-        assert!(divergence.divided(0).is_none(), "the third node may still come back");
-        assert!(divergence.divided(DISPUTE_US).is_some(), "node {} did not stop", node + 1);
+        assert!(divergence.expired_dispute(0).is_none(), "the third node may still come back");
+        assert!(divergence.expired_dispute(DISPUTE_US).is_some(), "node {} did not stop", node + 1);
         assert!(divergence.diverged().is_none());
     }
 }
@@ -330,7 +330,7 @@ fn lagging_node_detects_its_divergence_without_new_writes() {
     let altered = (leader + 1) % 3;
     cluster.wait(200);
     alter_store(&mut cluster, altered);
-    cluster.cut_off(altered);
+    cluster.partition(altered);
     for number in 0..100 {
         cluster.ask(leader, client, &format!("SET k{number} v"));
     }

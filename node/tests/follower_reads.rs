@@ -31,25 +31,25 @@ fn follower_reads_what_the_leader_has_written() {
 fn follower_replies_without_waiting_for_a_heartbeat() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let (at_leader, at_follower) = (cluster.client(leader), cluster.client(follower));
-    for (place, client, line, reply) in [
+    for (index, client, line, reply) in [
         (follower, at_follower, "INCR n", ":1"),
         (leader, at_leader, "INCR n", ":2"),
         (follower, at_follower, "GET n", "$2"),
     ] {
-        cluster.send(place, client, line);
-        cluster.one_by_one(|_, _| ());
-        assert_eq!(cluster.replies(place, client), reply);
+        cluster.send(index, client, line);
+        cluster.deliver_one_by_one(|_, _| ());
+        assert_eq!(cluster.replies(index, client), reply);
     }
 }
 
 /// The follower has not applied the leader's write when `WATCH` arrives. This write must not abort
 /// the transaction, but a write after `WATCH` must.
 #[test]
-fn watch_at_a_follower_notices_only_later_writes() {
+fn watch_on_a_follower_detects_only_later_writes() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let (writer, watching_client) = (cluster.client(leader), cluster.client(follower));
     cluster.send(leader, writer, "SET k 1");
-    cluster.one_by_one(|_, _| ());
+    cluster.deliver_one_by_one(|_, _| ());
     assert!(cluster.nodes[follower].data.store.is_empty());
     let replies = cluster.ask(follower, watching_client, "WATCH k; MULTI; INCR k; EXEC; WATCH k");
     assert_eq!(replies, "+OK +OK +QUEUED *1 :2 +OK");
@@ -59,7 +59,7 @@ fn watch_at_a_follower_notices_only_later_writes() {
 
 /// The log gets no new timestamp for two seconds, and the follower's clock is wrong.
 #[test]
-fn time_to_live_at_a_follower_follows_the_clock_of_the_leader() {
+fn ttl_on_a_follower_uses_the_leader_clock() {
     let (mut cluster, _, follower) = Cluster::with_follower();
     cluster.set_wall_clock(follower, 3_600_000);
     let client = cluster.client(follower);
@@ -79,7 +79,7 @@ fn with_short_key() -> (Cluster, usize, usize) {
 
 /// The key has expired by the leader's clock, but the leader has not proposed a time mark yet.
 #[test]
-pub(crate) fn follower_never_returns_a_key_that_is_due_at_the_leader() {
+pub(crate) fn follower_never_returns_a_key_that_has_expired_on_the_leader() {
     for (lines, replies) in [
         ("GET k", "$-1"),
         ("KEYS *", "*0"),
@@ -87,9 +87,9 @@ pub(crate) fn follower_never_returns_a_key_that_is_due_at_the_leader() {
     ] {
         let (mut cluster, _, follower) = with_short_key();
         let client = cluster.client(follower);
-        cluster.stand_still(40);
+        cluster.pause_all(40);
         cluster.send(follower, client, lines);
-        cluster.one_by_one(|_, _| ());
+        cluster.deliver_one_by_one(|_, _| ());
         cluster.step();
         assert_eq!(cluster.replies(follower, client), replies);
     }
@@ -99,15 +99,15 @@ pub(crate) fn follower_never_returns_a_key_that_is_due_at_the_leader() {
 /// renewal is chosen. The leader then has no reason to propose a time mark, so the read must not
 /// wait for one.
 #[test]
-fn read_of_a_due_key_continues_when_the_key_is_renewed() {
+fn read_of_an_expiring_key_continues_when_the_key_is_renewed() {
     for (line, reply) in [("GET k", "$v"), ("KEYS *", "*1 $k")] {
         let (mut cluster, leader, follower) = with_short_key();
         let (writer, reader) = (cluster.client(leader), cluster.client(follower));
         cluster.send(leader, writer, "PERSIST k");
         let mut unsent = Some(line);
-        cluster.one_by_one(|cluster, _| {
+        cluster.deliver_one_by_one(|cluster, _| {
             if let Some(line) = unsent.take() {
-                cluster.stand_still(40);
+                cluster.pause_all(40);
                 cluster.send(follower, reader, line);
             }
         });
@@ -122,7 +122,7 @@ fn follower_read_without_a_leader_is_held_and_then_rejected() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let (at_leader, reader) = (cluster.client(leader), cluster.client(follower));
     cluster.ask(leader, at_leader, "SET k v");
-    cluster.cut_off(follower);
+    cluster.partition(follower);
     // Send the reads twice: first while the isolated node still believes that it has a leader, then
     // once it knows that it has none.
     for _ in 0..2 {
@@ -155,17 +155,17 @@ fn new_leader_serves_waiting_reads_after_its_first_slot_is_chosen() {
     cluster.nodes[leader]
         .transfer_leadership(now, Some(id))
         .expect("the follower is eligible to lead");
-    let mut asked = 0;
-    cluster.one_by_one(|cluster, envelope| {
+    let mut outstanding = 0;
+    cluster.deliver_one_by_one(|cluster, envelope| {
         if envelope.to == id && matches!(envelope.message, Message::Promise { .. }) {
             cluster.send(next, reader, "GET k");
-            asked += 1;
+            outstanding += 1;
         }
     });
-    assert!(asked > 0, "no node was elected");
+    assert!(outstanding > 0, "no node was elected");
     cluster.wait(100);
     assert_eq!(cluster.leader(), next);
-    assert_eq!(cluster.replies(next, reader), vec!["$v"; asked].join(" "));
+    assert_eq!(cluster.replies(next, reader), vec!["$v"; outstanding].join(" "));
 }
 
 /// A client sends a write and a read to an isolated leader. The read must wait for the write, which
@@ -174,7 +174,7 @@ fn new_leader_serves_waiting_reads_after_its_first_slot_is_chosen() {
 fn a_read_waits_for_the_write_of_its_own_connection() {
     let (mut cluster, old, client) = Cluster::with_client(3);
     assert_eq!(cluster.ask(old, client, "SET k old"), "+OK");
-    cluster.cut_off(old);
+    cluster.partition(old);
     cluster.send(old, client, "SET k mine; GET k");
     cluster.leader();
     cluster.wait(2_000);
@@ -190,11 +190,11 @@ fn a_read_waits_for_the_write_of_its_own_connection() {
 /// A client that sends one request at a time to one node.
 struct Client {
     number: u32,
-    place: usize,
+    index: usize,
     session: ClientId,
     reads_only: bool,
     /// The outstanding request, as an index into `Run::history`.
-    asked: Option<usize>,
+    outstanding: Option<usize>,
 }
 
 struct Run {
@@ -217,10 +217,10 @@ impl Run {
         let mut cluster = Cluster::new(3);
         let leader = cluster.leader();
         let open = |number: u32| {
-            let place = number as usize % 3;
+            let index = number as usize % 3;
             let reads_only = number < 6;
-            let session = cluster.client(place);
-            Client { number, place, session, reads_only, asked: None }
+            let session = cluster.client(index);
+            Client { number, index, session, reads_only, outstanding: None }
         };
         let clients = (0..9).map(open).collect();
         Run {
@@ -236,12 +236,12 @@ impl Run {
         }
     }
 
-    fn go(&mut self) -> Verdict {
+    fn execute(&mut self) -> Verdict {
         for _ in 0..1_500 {
             self.inject_fault();
             (0..self.clients.len()).for_each(|index| self.ask(index));
             self.cluster.step();
-            (0..self.clients.len()).for_each(|index| self.hear(index));
+            (0..self.clients.len()).for_each(|index| self.collect_reply(index));
         }
         self.reads_followed +=
             self.cluster.nodes.iter().map(|node| node.data.counts.reads_followed).sum::<u64>();
@@ -254,11 +254,11 @@ impl Run {
     }
 
     fn inject_fault(&mut self) {
-        let place = self.random.random_range(0..3);
+        let index = self.random.random_range(0..3);
         match self.random.random_range(0..400) {
-            0..=2 => self.cluster.cut_off(place),
+            0..=2 => self.cluster.partition(index),
             3..=10 => self.cluster.heal(),
-            11 => self.restart(place),
+            11 => self.restart(index),
             _ => {}
         }
         let leads = |node: &node::engine::Engine| node.replica.is_ready_to_serve();
@@ -269,17 +269,17 @@ impl Run {
         }
     }
 
-    fn restart(&mut self, place: usize) {
-        self.reads_followed += self.cluster.nodes[place].data.counts.reads_followed;
-        self.cluster.restart(place);
+    fn restart(&mut self, index: usize) {
+        self.reads_followed += self.cluster.nodes[index].data.counts.reads_followed;
+        self.cluster.restart(index);
         // The outcome of an outstanding request stays unknown.
-        for client in self.clients.iter_mut().filter(|client| client.place == place) {
-            (client.session, client.asked) = (self.cluster.client(place), None);
+        for client in self.clients.iter_mut().filter(|client| client.index == index) {
+            (client.session, client.outstanding) = (self.cluster.client(index), None);
         }
     }
 
     fn ask(&mut self, index: usize) {
-        if self.clients[index].asked.is_some() || self.random.random_range(0..3) > 0 {
+        if self.clients[index].outstanding.is_some() || self.random.random_range(0..3) > 0 {
             return;
         }
         let key = ["a", "b"].choose(&mut self.random).expect("the list is not empty");
@@ -292,7 +292,7 @@ impl Run {
         };
         self.clock_ns += 1;
         let client = &mut self.clients[index];
-        client.asked = Some(self.history.operations.len());
+        client.outstanding = Some(self.history.operations.len());
         self.history.operations.push(Operation {
             client: client.number,
             key: Bytes::from_static(key.as_bytes()),
@@ -302,24 +302,24 @@ impl Run {
             outcome: Outcome::Unknown,
         });
         if self.is_stale && client.reads_only {
-            let node = &mut self.cluster.nodes[client.place];
+            let node = &mut self.cluster.nodes[client.index];
             let value = node.data.store.peek(key.as_bytes()).to_vec();
             let reply = if value.is_empty() { Reply::Null } else { Reply::bulk(value) };
             return node.data.clients.reply_immediately(client.session, Op::Read, &reply);
         }
-        self.cluster.send(client.place, client.session, &line);
+        self.cluster.send(client.index, client.session, &line);
     }
 
-    fn hear(&mut self, index: usize) {
+    fn collect_reply(&mut self, index: usize) {
         let client = &mut self.clients[index];
-        let Some(asked) = client.asked else { return };
-        let reply = self.cluster.replies(client.place, client.session);
+        let Some(outstanding) = client.outstanding else { return };
+        let reply = self.cluster.replies(client.index, client.session);
         if reply.is_empty() {
             return;
         }
-        client.asked = None;
+        client.outstanding = None;
         self.clock_ns += 1;
-        let operation = &mut self.history.operations[asked];
+        let operation = &mut self.history.operations[outstanding];
         operation.returned_ns = self.clock_ns;
         operation.outcome = match (&operation.action, reply.as_str()) {
             (_, error) if error.starts_with('-') && error != "-1" && error != "$-1" => {
@@ -337,11 +337,11 @@ impl Run {
 
 #[test]
 #[ignore = "slow"]
-fn reads_at_followers_are_linearizable_through_changes_of_the_leader() {
+fn follower_reads_are_linearizable_across_leader_changes() {
     let (mut followed, mut changes) = (0, 0);
     for seed in 0..12 {
         let mut run = Run::new(seed);
-        assert_eq!(run.go(), Verdict::Holds, "seed {seed}");
+        assert_eq!(run.execute(), Verdict::Holds, "seed {seed}");
         followed += run.reads_followed;
         changes += run.leaders.len() - 1;
     }
@@ -356,7 +356,7 @@ fn reads_at_followers_are_linearizable_through_changes_of_the_leader() {
 #[ignore = "slow"]
 fn checker_detects_stale_reads() {
     let caught = (0..4).filter(|seed| {
-        matches!(Run { is_stale: true, ..Run::new(*seed) }.go(), Verdict::Violated(_))
+        matches!(Run { is_stale: true, ..Run::new(*seed) }.execute(), Verdict::Violated(_))
     });
     assert_eq!(caught.count(), 4);
 }

@@ -15,7 +15,7 @@ mod parsers;
 mod seeds;
 
 use crate::repeat::RepeatHint;
-use mutation::{Dice, mutated};
+use mutation::{SeededRng, mutated};
 use parsers::{PARSERS, Parser};
 
 /// Returns the number of inputs to test. Journals and snapshots get fewer, because each of their
@@ -30,22 +30,22 @@ fn rounds(parser: &Parser) -> u64 {
 
 /// Returns the first seed. To test different inputs, set the environment variable `FROM`, for
 /// example to 100000.
-fn from() -> u64 {
+fn first_seed() -> u64 {
     std::env::var("FROM").ok().and_then(|number| number.parse().ok()).unwrap_or(0)
 }
 
-fn enter_with_fuzz_input(name: &str) {
+fn fuzz_parser(name: &str) {
     let parser = Parser::named(name);
     let seeds = seeds::of(name);
     for seed in &seeds {
         let (good, _) = parser.enter(seed);
         assert!(good, "a valid sample was rejected: {}", seed.escape_ascii());
     }
-    let _hint = RepeatHint { variables: format!("FROM={}", from()) };
+    let _hint = RepeatHint { variables: format!("FROM={}", first_seed()) };
     let (mut good, mut peak) = (0, 0);
-    for round in (0..rounds(parser)).map(|round| from() + round) {
-        let mut dice = Dice(round);
-        let bytes = mutated(&seeds, &mut dice, parser.mend);
+    for round in (0..rounds(parser)).map(|round| first_seed() + round) {
+        let mut rng = SeededRng(round);
+        let bytes = mutated(&seeds, &mut rng, parser.mend);
         let entered = std::panic::catch_unwind(|| parser.enter(&bytes));
         let (is_good, bytes_taken) = entered.unwrap_or_else(|_| {
             panic!("round {round} of {name}, see above: {}", bytes.escape_ascii())
@@ -72,52 +72,52 @@ fn enter_with_fuzz_input(name: &str) {
 
 #[test]
 fn corrupt_client_requests_cause_no_panic() {
-    enter_with_fuzz_input("resp");
+    fuzz_parser("resp");
 }
 
 #[test]
 #[ignore = "slow"]
 fn corrupt_peer_frames_cause_no_panic() {
-    enter_with_fuzz_input("wire");
+    fuzz_parser("wire");
 }
 
 #[test]
 fn corrupt_records_and_checkpoints_cause_no_panic() {
-    enter_with_fuzz_input("record");
+    fuzz_parser("record");
 }
 
 #[test]
 fn corrupt_batches_cause_no_panic() {
-    enter_with_fuzz_input("batch");
+    fuzz_parser("batch");
 }
 
 #[test]
 #[ignore = "slow"]
 fn corrupt_journals_cause_no_panic() {
-    enter_with_fuzz_input("journal");
+    fuzz_parser("journal");
 }
 
 #[test]
 fn corrupt_snapshot_files_cause_no_panic() {
-    enter_with_fuzz_input("snapshot");
+    fuzz_parser("snapshot");
 }
 
 #[test]
 #[ignore = "slow"]
 fn corrupt_snapshot_parts_cause_no_panic() {
-    enter_with_fuzz_input("part");
+    fuzz_parser("part");
 }
 
 #[test]
 #[ignore = "slow"]
 fn corrupt_node_settings_cause_no_panic() {
-    enter_with_fuzz_input("node_toml");
+    fuzz_parser("node_toml");
 }
 
 #[test]
 #[ignore = "slow"]
 fn corrupt_member_lists_cause_no_panic() {
-    enter_with_fuzz_input("members_toml");
+    fuzz_parser("members_toml");
 }
 
 /// Checks that the other tests would detect a parser that uses too much memory. This test's parser

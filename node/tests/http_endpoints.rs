@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::addresses::own_address;
-use crate::processes::{self, SOON, format, hold_loading, open_node};
+use crate::processes::{self, STEP_TIMEOUT, format, hold_loading, open_node};
 use api::status::{Configuration, Member, MemberRole, NodeStatus, Peer};
 use bytes::Bytes;
 use config::{Listen, NodeConfig};
@@ -52,7 +52,7 @@ fn status() -> NodeStatus {
 
 fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(SOON)).unwrap();
+    stream.set_read_timeout(Some(STEP_TIMEOUT)).unwrap();
     stream
 }
 

@@ -26,35 +26,35 @@ use store::{Applying, Store};
 /// its store to make room for the snapshot.
 fn without_a_store() -> (Cluster, usize, RestoredState) {
     let mut cluster = Cluster::new(3);
-    cluster.make_lead(0);
+    cluster.make_leader(0);
     let (writer, reader) = (cluster.client(0), cluster.client(2));
     cluster.ask(0, writer, "SET k old");
     cluster.wait(300);
     assert_eq!(cluster.ask(2, reader, "GET k"), "$old");
-    cluster.cut_off(2);
+    cluster.partition(2);
     cluster.ask(0, writer, "SET k new");
     let loaded = cluster.snapshot(0);
-    cluster.make_room(2, &loaded);
+    cluster.drop_store(2, &loaded);
     cluster.heal();
     cluster.wait(300);
     (cluster, 2, loaded)
 }
 
-fn install(cluster: &mut Cluster, place: usize, loaded: RestoredState) {
-    let now = cluster.now(place);
-    cluster.nodes[place].install(now, loaded);
+fn install(cluster: &mut Cluster, index: usize, loaded: RestoredState) {
+    let now = cluster.now(index);
+    cluster.nodes[index].install(now, loaded);
     cluster.assert_equal();
 }
 
 /// A node without a store must not tell clients that existing keys do not exist.
 #[test]
 fn node_without_a_store_rejects_requests() {
-    let (mut cluster, place, loaded) = without_a_store();
-    let reader = cluster.client(place);
-    let replies = cluster.ask(place, reader, "GET k; EXISTS k; DBSIZE; KEYS *; DEL k");
+    let (mut cluster, index, loaded) = without_a_store();
+    let reader = cluster.client(index);
+    let replies = cluster.ask(index, reader, "GET k; EXISTS k; DBSIZE; KEYS *; DEL k");
     assert_eq!(replies.matches("-CLUSTERDOWN This node is behind").count(), 5, "{replies}");
-    install(&mut cluster, place, loaded);
-    assert_eq!(cluster.ask(place, reader, "GET k"), "$new");
+    install(&mut cluster, index, loaded);
+    assert_eq!(cluster.ask(index, reader, "GET k"), "$new");
 }
 
 /// A follower drops its store while reads wait for their read index. It serves them from the new
@@ -62,15 +62,15 @@ fn node_without_a_store_rejects_requests() {
 #[test]
 fn waiting_reads_are_served_from_the_new_store() {
     let mut cluster = Cluster::new(3);
-    cluster.make_lead(0);
+    cluster.make_leader(0);
     let (writer, reader) = (cluster.client(0), cluster.client(2));
     cluster.wait(300);
-    cluster.cut_off(2);
+    cluster.partition(2);
     cluster.ask(0, writer, "SET k new");
     cluster.send(2, reader, "GET k; EXISTS k");
     cluster.step();
     let loaded = cluster.snapshot(0);
-    cluster.make_room(2, &loaded);
+    cluster.drop_store(2, &loaded);
     cluster.heal();
     cluster.wait(300);
     assert_eq!(cluster.replies(2, reader), "");
@@ -82,19 +82,19 @@ fn waiting_reads_are_served_from_the_new_store() {
 /// entries, but it must not become the leader, although its id is the highest.
 #[test]
 fn node_without_a_store_accepts_but_does_not_lead() {
-    let (mut cluster, place, loaded) = without_a_store();
-    cluster.cut_off(1);
+    let (mut cluster, index, loaded) = without_a_store();
+    cluster.partition(1);
     let writer = cluster.client(0);
     assert_eq!(cluster.ask(0, writer, "SET k 1; INCR k"), "+OK :2");
     cluster.heal();
     cluster.wait(1_000);
-    cluster.cut_off(0);
+    cluster.partition(0);
     assert_eq!(cluster.leader(), 1);
     let writer = cluster.client(1);
     assert_eq!(cluster.ask(1, writer, "INCR k"), ":3");
-    assert!(!cluster.nodes[place].replica.has_store());
+    assert!(!cluster.nodes[index].replica.has_store());
     cluster.heal();
-    install(&mut cluster, place, loaded);
+    install(&mut cluster, index, loaded);
 }
 
 /// A leader is isolated and deposed, and then installs a snapshot from the new leader. The snapshot
@@ -103,15 +103,15 @@ fn node_without_a_store_accepts_but_does_not_lead() {
 #[test]
 fn deposed_leader_resumes_its_requests_with_its_new_store() {
     let mut cluster = Cluster::new(3);
-    cluster.make_lead(0);
+    cluster.make_leader(0);
     let (writer, watching_client) = (cluster.client(0), cluster.client(0));
     assert_eq!(cluster.ask(0, watching_client, "WATCH k; MULTI; INCR k"), "+OK +OK +QUEUED");
-    cluster.cut_off(0);
+    cluster.partition(0);
     cluster.send(0, writer, "APPEND k +own; GET k");
     let (leader, other) = cluster.client_of_leader();
     assert_eq!(cluster.ask(leader, other, "SET k new"), "+OK");
     let loaded = cluster.snapshot(leader);
-    cluster.make_room(0, &loaded);
+    cluster.drop_store(0, &loaded);
     cluster.heal();
     cluster.wait(300);
     cluster.send(0, watching_client, "EXEC");
@@ -152,7 +152,7 @@ impl Machine {
             self.driver.receive(now, from, part, &self.node);
         }
         self.driver.tick(now, &mut self.node, 0);
-        self.node.turn(now, &mut Effects::default());
+        self.node.run_iteration(now, &mut Effects::default());
     }
 }
 

@@ -42,7 +42,7 @@ fn diverged_node_stops_and_refuses_to_restart() {
     // Start the node twice, because an operator, or a supervisor that ignores the exit code, may
     // restart it.
     for starts in 1..=2 {
-        let (code, output) = site.start(3, &[]).ended();
+        let (code, output) = site.start(3, &[]).wait_for_exit();
         assert_eq!(code, Some(EXIT_DATA), "{output}");
         for words in [
             "differs from the data of the other members: after slot 64",
@@ -64,7 +64,7 @@ fn blame_another_release(config: &NodeConfig) {
 }
 
 fn expect_rejected_replay(site: &Site, id: u32) {
-    let (code, output) = site.start(id, &[]).ended();
+    let (code, output) = site.start(id, &[]).wait_for_exit();
     assert_eq!(code, Some(EXIT_DATA), "{output}");
     assert!(!output.contains("node started"), "{output}");
     // A failed rollback is still recognized by its message.
@@ -96,12 +96,14 @@ fn another_release_does_not_load_the_incorrect_snapshot_of_a_diverged_node() {
     let config = &site.configs[2];
     skip_first_write(config, FORMER_MEMBER);
     let alone = site.start(3, &[]);
-    until("a snapshot starts", || site.ask(3, &["admin", "snapshot", "65"]).status.success());
+    until("a snapshot starts", || {
+        site.run_command(3, &["admin", "snapshot", "65"]).status.success()
+    });
     until("a wrong snapshot", || alone.stderr_log().contains("snapshot written"));
     drop(alone);
     let _others = [site.start(1, &[]), site.start(2, &[])];
     until("a write without n3", || site.set("before"));
-    assert_eq!(site.start(3, &[]).ended().0, Some(EXIT_DATA));
+    assert_eq!(site.start(3, &[]).wait_for_exit().0, Some(EXIT_DATA));
 
     std::fs::remove_file(config.data_dir.join("skipped")).unwrap();
     blame_another_release(config);
@@ -116,7 +118,7 @@ mod alone_on_machine {
 
     #[test]
     #[ignore = "needs an idle machine"]
-    fn write_just_before_a_stop_of_all_nodes_is_checked_by_each_replay() {
+    fn write_just_before_a_cluster_shutdown_is_checked_by_each_replay() {
         let site = Site::format();
         let nodes = [1, 2, 3].map(|id| site.start(id, &[]));
         until("all nodes serve", || {
@@ -129,7 +131,7 @@ mod alone_on_machine {
         for node in &nodes {
             node.signal("TERM");
         }
-        assert_eq!(nodes.map(|node| node.ended().0), [Some(0); 3]);
+        assert_eq!(nodes.map(|node| node.wait_for_exit().0), [Some(0); 3]);
         for config in &site.configs {
             let path = config.data_dir.with_file_name("node.toml");
             assert!(node::disaster_recovery::survey(config, &path).unwrap().confirmed_slot > 1);
@@ -143,13 +145,13 @@ mod alone_on_machine {
 /// starting. This proves that n3's data directory is a copy.
 #[test]
 #[ignore = "slow"]
-fn node_that_finds_writes_of_its_clone_stops() {
+fn node_that_finds_writes_from_its_clone_stops() {
     let site = Site::format();
     for config in &site.configs[..2] {
         write_log(config, NodeId(3), b"from the clone");
     }
     let mut others = [site.start(1, &[]), site.start(2, &[])];
-    let (code, output) = site.start(3, &[]).ended();
+    let (code, output) = site.start(3, &[]).wait_for_exit();
     assert_eq!(code, Some(EXIT_DATA), "{output}");
     for words in ["writes from another process of this node", "n3 is fenced"] {
         assert!(output.contains(words), "`{words}` is missing: {output}");
@@ -166,7 +168,7 @@ fn removed_node_and_empty_directory_do_not_start() {
     std::fs::remove_dir_all(&wiped.data_dir).unwrap();
     std::fs::create_dir(&wiped.data_dir).unwrap();
     for (id, words) in [(2, "removed by configuration 7"), (3, "paxosctl member rebuild")] {
-        let (code, output) = site.start(id, &[]).ended();
+        let (code, output) = site.start(id, &[]).wait_for_exit();
         assert_eq!(code, Some(EXIT_NO_NODE), "{output}");
         assert!(output.contains(words), "{output}");
     }

@@ -18,19 +18,19 @@ const NEXT: u64 = CURRENT + 1;
 #[track_caller]
 fn raise(site: &Site, wanted: &str) {
     let words = ["admin", "member", "settings", "--store-version", &NEXT.to_string()];
-    let mut heard = String::new();
+    let mut reply_text = String::new();
     until(wanted, || {
         (1..=3).any(|id| {
-            let reply = site.ask(id, &words);
-            heard = String::from_utf8([reply.stdout, reply.stderr].concat()).unwrap();
-            heard.contains(wanted)
+            let reply = site.run_command(id, &words);
+            reply_text = String::from_utf8([reply.stdout, reply.stderr].concat()).unwrap();
+            reply_text.contains(wanted)
         })
     });
 }
 
 /// Returns the store version in effect, as reported by the node's `/status` endpoint.
 fn in_effect(site: &Site, id: u32) -> Option<u64> {
-    let status = site.ask(id, &["get", "/status"]).stdout;
+    let status = site.run_command(id, &["get", "/status"]).stdout;
     let status: serde_json::Value = serde_json::from_slice(&status).ok()?;
     status["configuration"]["store_version"].as_u64()
 }
@@ -49,19 +49,19 @@ fn store_version_is_raised_when_all_members_support_it() {
         "-ERR 'setnext' needs store version {NEXT}, but the cluster has version {CURRENT}: update \
          all nodes, then run `paxosctl up --finish`"
     );
-    assert!(site.ask_all("SETNEXT k\r\n", &rejection));
+    assert!(site.any_replies_with("SETNEXT k\r\n", &rejection));
 
     drop(old);
     let upgraded = site.start(3, &newer);
     raise(&site, "\"configuration\"");
     until("the next version on all nodes", || (1..=3).all(|id| in_effect(&site, id) == Some(NEXT)));
-    until("the new command", || site.ask_all("SETNEXT next\r\n", "+OK"));
+    until("the new command", || site.any_replies_with("SETNEXT next\r\n", "+OK"));
     until("its effect", || site.has("next"));
 
     // An operator restarts n3 with the older release. It must exit, because it does not support the
     // new store version.
     drop(upgraded);
-    let (code, output) = site.start(3, &[]).ended();
+    let (code, output) = site.start(3, &[]).wait_for_exit();
     assert_eq!(code, Some(1), "{output}");
     let words =
         format!("requires store version {NEXT}, but this release supports only up to {CURRENT}");

@@ -2,12 +2,12 @@
 //! real loopback sockets. Each test has its own addresses in 127.0.0.0/8, so the tests can run in
 //! parallel.
 
+mod cloned_nodes;
 mod denials;
 mod exchange;
 pub(crate) mod fencing;
 mod loss;
 mod restarts;
-mod twins;
 mod unauthenticated;
 mod versions;
 
@@ -23,8 +23,8 @@ use config::{Listen, NodeConfig, PeerSecurity};
 use node::disk::identity::{self, Identity, Process};
 use node::log::time::LogTimeSample;
 use node::peers::{
-    ConnectionLimits, ConnectionSettings, PeerConnections, PeerEvent, PeerEvents, Remembered, Sent,
-    reserve_port,
+    ConnectionLimits, ConnectionSettings, PeerConnections, PeerEvent, PeerEvents, Sent,
+    VotingState, reserve_port,
 };
 use node::wire::{self, Frame, Hello, Lane, Rejection, RejectionCode, Versions, WIRE_VERSION};
 use paxos::{Ballot, BatchId, Configuration, Heartbeat, Member, Message, NodeId, Slot, Value};
@@ -82,14 +82,14 @@ impl Disk {
             listen: self.config.listen.peer,
             security,
             limits: ConnectionLimits::for_window(16 << 20),
-            remembered: Remembered::default(),
+            voting_state: VotingState::default(),
             peer_disks: Vec::new(),
             store_version_newest: 1,
             versions: Versions::OURS,
         }
     }
 
-    fn start(&self, configuration: &Configuration, security: PeerSecurity) -> End {
+    fn start(&self, configuration: &Configuration, security: PeerSecurity) -> Endpoint {
         self.start_as(self.begin_process(), configuration, self.settings(security))
     }
 
@@ -98,10 +98,10 @@ impl Disk {
         process: Process,
         configuration: &Configuration,
         settings: ConnectionSettings,
-    ) -> End {
+    ) -> Endpoint {
         let started = self.try_start(process, configuration, settings);
         let (connections, events) = started.expect("start peer connections");
-        End { connections, events }
+        Endpoint { connections, events }
     }
 
     fn try_start(
@@ -116,12 +116,12 @@ impl Disk {
 }
 
 /// One node's peer connections and their events.
-struct End {
+struct Endpoint {
     connections: PeerConnections,
     events: PeerEvents,
 }
 
-impl End {
+impl Endpoint {
     async fn next(&mut self) -> PeerEvent {
         let event = tokio::time::timeout(TIMEOUT, self.events.recv()).await;
         event.expect("timed out waiting for an event").expect("the event channel was closed")
@@ -157,7 +157,7 @@ impl End {
 
     /// Waits until this node receives a message from `sender`, whose id is `from`. From then on, it
     /// remembers the sender's process.
-    async fn hear(&mut self, sender: &End, (from, to): (u32, u32)) {
+    async fn receive_ping_from(&mut self, sender: &Endpoint, (from, to): (u32, u32)) {
         while sender.send(NodeId(to), &Message::Ping) != Sent::Queued {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -165,7 +165,7 @@ impl End {
     }
 
     /// Closes every connection, as the kernel does when a process exits.
-    async fn end(self) {
+    async fn close(self) {
         self.connections.close().await;
     }
 
@@ -252,13 +252,13 @@ fn hello_of(disk: &Disk, to: NodeId, process: u64) -> Hello {
         promised: Ballot::ZERO,
         last_slot: Slot::ZERO,
         store_version_newest: None,
-        led: None,
+        leader_activity: None,
     }
 }
 
 /// Impersonates a member without TLS: accepts connections on the address of `disk`, and replies to
 /// each hello with `reply`. Returns the open connections.
-fn play(disk: &Disk, reply: impl Fn(Hello) -> Frame + 'static) -> Rc<RefCell<Vec<TcpStream>>> {
+fn fake_peer(disk: &Disk, reply: impl Fn(Hello) -> Frame + 'static) -> Rc<RefCell<Vec<TcpStream>>> {
     let listener = std::net::TcpListener::bind(disk.config.listen.peer).expect("listen");
     listener.set_nonblocking(true).expect("non-blocking");
     let listener = TcpListener::from_std(listener).expect("listener");
@@ -294,7 +294,7 @@ async fn dial(disk: &Disk, hello: Hello) -> (TcpStream, Frame) {
     }
 }
 
-async fn welcomed(disk: &Disk, hello: Hello) -> TcpStream {
+async fn dial_expecting_welcome(disk: &Disk, hello: Hello) -> TcpStream {
     match dial(disk, hello).await {
         (stream, Frame::Welcome(_)) => stream,
         (_, frame) => panic!("{frame:?} instead of a welcome"),

@@ -140,13 +140,13 @@ fn random_rounds(
 
 #[test]
 #[ignore = "needs Redis"]
-fn valid_commands_get_the_replies_of_redis() {
+fn valid_commands_match_redis() {
     random_rounds(12, 1_500, Generator::data_command);
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn malformed_commands_get_the_replies_of_redis() {
+fn malformed_commands_match_redis() {
     random_rounds(8, 1_500, Generator::malformed_command);
 }
 
@@ -154,7 +154,7 @@ fn malformed_commands_get_the_replies_of_redis() {
 /// commands, and `EXEC` or `DISCARD`.
 #[test]
 #[ignore = "needs Redis"]
-fn transactions_get_the_replies_of_redis() {
+fn transactions_match_redis() {
     let Some(real) = Real::start() else { return };
     let mut executed = [0; 2];
     let _hint = RepeatHint::default();
@@ -176,7 +176,7 @@ fn transactions_get_the_replies_of_redis() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn float_commands_get_the_replies_of_redis() {
+fn float_commands_match_redis() {
     random_rounds(4, 2_000, Generator::float_command);
 }
 
@@ -188,7 +188,7 @@ fn patterns_match_the_same_keys_as_in_redis() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn lcs_commands_get_the_replies_of_redis() {
+fn lcs_commands_match_redis() {
     random_rounds(3, 400, Generator::subsequence_command);
 }
 
@@ -204,7 +204,7 @@ fn lcs_of_the_longest_values_takes_little_memory() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn command_sequences_get_the_replies_of_redis() {
+fn command_sequences_match_redis() {
     let Some(real) = Real::start() else { return };
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut pair = Pair::new(&real, protocol);
@@ -446,19 +446,19 @@ fn specs() -> impl Iterator<Item = &'static Spec> {
 }
 
 /// Commands that Redis 8.0 does not have. Some are newer, and the others exist only in our server.
-const YOUNGER: &[&str] = &["delex", "delifeq", "msetex", "setnext", "xackdel", "xdelex"];
+const NOT_IN_REDIS_8_0: &[&str] = &["delex", "delifeq", "msetex", "setnext", "xackdel", "xdelex"];
 
 /// `COMMAND INFO` must reply with the same information as Redis, because client libraries use it to
 /// route commands.
 #[test]
 #[ignore = "needs Redis"]
-fn command_table_equals_that_of_redis() {
+fn command_table_matches_redis() {
     let Some(real) = Real::start() else { return };
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut pair = Pair::new(&real, protocol);
         let mut count = 0;
         for spec in specs() {
-            if !YOUNGER.contains(&spec.name) && !spec.flags.contains("unsupported") {
+            if !NOT_IN_REDIS_8_0.contains(&spec.name) && !spec.flags.contains("unsupported") {
                 pair.check_all(&[&format!("COMMAND INFO {}", spec.name)]);
                 count += 1;
             }
@@ -469,7 +469,7 @@ fn command_table_equals_that_of_redis() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn invalid_requests_get_the_errors_of_redis() {
+fn protocol_errors_match_redis() {
     let Some(real) = Real::start() else { return };
     let big = |byte: &str| byte.repeat(70_000).into_bytes();
     let streams: Vec<Vec<u8>> = vec![

@@ -86,7 +86,7 @@ pub(crate) fn state_is_complete_after_a_crash_at_any_step_of_a_snapshot() {
                 }
                 false => follower.journal_bytes += DUE_BYTES,
             }
-            let lives = (0..100).all(|_| matches!(follower.go_on(), Ok(true)));
+            let lives = (0..100).all(|_| matches!(follower.run_tasks(), Ok(true)));
             let state = follower.state();
             drop(follower);
             let trimmed = segments(&disk) < segments_before;
@@ -132,7 +132,7 @@ fn work(files: &mut Files, write_tasks: Vec<SnapshotTask>) -> Vec<Done> {
 /// PITFALLS 6: a node reads back each new snapshot file, and gives it its final name only if the
 /// state matches. Here the store version differs, although all of the file's checksums are correct.
 #[test]
-pub(crate) fn snapshot_with_a_wrong_state_hash_gets_no_name() {
+pub(crate) fn snapshot_with_a_wrong_state_hash_is_discarded() {
     let disk = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(disk.clone()));
     let done = work(&mut files, write_tasks(10, b"a value", members()));
@@ -185,7 +185,7 @@ pub(crate) fn received_file_that_differs_from_the_offer_is_not_installed() {
 /// after a failed fsync, and kernels that drop them.
 #[test]
 pub(crate) fn data_of_a_failed_sync_is_never_reported_as_durable() {
-    for manner in [FailedSync::KeepsDirty, FailedSync::DropsDirty] {
+    for failure_mode in [FailedSync::KeepsDirty, FailedSync::DropsDirty] {
         let disk = FaultyDisk::new(1);
         let journal = Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).expect("create");
         let mut appender = Appender::new(journal);
@@ -203,14 +203,16 @@ pub(crate) fn data_of_a_failed_sync_is_never_reported_as_durable() {
         };
         let settled = write(1).expect("the disk is healthy");
         assert_eq!(settled.synced, Some(Position(1)));
-        disk.fail_sync_after(0, manner);
+        disk.fail_sync_after(0, failure_mode);
         for position in 2..6 {
             match write(position) {
                 Err(error) => assert!(
                     !error.is_full(),
                     "the failed fsync counts as a full disk, so it would be retried: {error}"
                 ),
-                Ok(settled) => panic!("{:?} is reported as durable, {manner:?}", settled.synced),
+                Ok(settled) => {
+                    panic!("{:?} is reported as durable, {failure_mode:?}", settled.synced)
+                }
             }
         }
     }
@@ -236,10 +238,10 @@ pub(crate) fn snapshot_with_a_failed_sync_is_never_trusted() {
     // A large file is fsynced several times while it is being received, not only at the end, so the
     // test also covers these earlier fsyncs.
     let (file, bytes) = file_of(&vec![b'v'; 3 << 20]);
-    for manner in [FailedSync::KeepsDirty, FailedSync::DropsDirty] {
+    for failure_mode in [FailedSync::KeepsDirty, FailedSync::DropsDirty] {
         for syncs in 0.. {
             let disk = FaultyDisk::new(2);
-            disk.fail_sync_after(syncs, manner);
+            disk.fail_sync_after(syncs, failure_mode);
             let mut files = Files::new(Arc::new(disk.clone()));
             let mut stops = 0;
             loop {
@@ -259,7 +261,11 @@ pub(crate) fn snapshot_with_a_failed_sync_is_never_trusted() {
             disk.crash_keeping_nothing();
             let found = load_newest(&disk).expect("it can be read").newest;
             let below = found.map(|loaded| loaded.below);
-            assert_eq!(below, Some(Slot(50)), "{manner:?} at fsync {syncs}: the state was lost");
+            assert_eq!(
+                below,
+                Some(Slot(50)),
+                "{failure_mode:?} at fsync {syncs}: the state was lost"
+            );
             if stops == 0 {
                 assert!(syncs > 3, "only {syncs} fsyncs");
                 break;
@@ -271,7 +277,7 @@ pub(crate) fn snapshot_with_a_failed_sync_is_never_trusted() {
 /// PITFALLS 2: an fsync fails while the node is writing its own snapshot. The result must report
 /// the failed fsync.
 #[test]
-pub(crate) fn failed_sync_of_an_own_snapshot_is_reported() {
+pub(crate) fn failed_sync_of_a_local_snapshot_is_reported() {
     for syncs in 0.. {
         let disk = FaultyDisk::new(1);
         disk.fail_sync_after(syncs, FailedSync::DropsDirty);
@@ -288,7 +294,7 @@ pub(crate) fn failed_sync_of_an_own_snapshot_is_reported() {
 /// PITFALLS 10: a node persists how many processes have started on each peer's disk. After a
 /// restart, it still rejects a stale copy of such a disk.
 #[test]
-pub(crate) fn older_copy_is_recognized_after_a_restart() {
+pub(crate) fn stale_disk_is_recognized_after_a_restart() {
     let hello = |starts| Hello {
         versions: node::wire::Versions::OURS,
         cluster: [0; 16],
@@ -302,12 +308,12 @@ pub(crate) fn older_copy_is_recognized_after_a_restart() {
         promised: Ballot::ZERO,
         last_slot: Slot::ZERO,
         store_version_newest: None,
-        led: None,
+        leader_activity: None,
     };
     let (before, after) = (DiskHistory::default(), DiskHistory::default());
-    before.met(&hello(5));
-    let journal = for_journal([((NodeId(2), 7), &before)].into_iter()).news;
-    journal.iter().for_each(|disk| after.recall(disk));
+    before.record_process(&hello(5));
+    let journal = for_journal([((NodeId(2), 7), &before)].into_iter()).changed;
+    journal.iter().for_each(|disk| after.restore(disk));
     let rejection = after.check(&hello(4), "here").expect_err("the disk is stale");
     assert!(rejection.to_string().contains("has counted 4 starts"), "{rejection}");
     after.check(&hello(6), "here").expect("the next start is accepted");

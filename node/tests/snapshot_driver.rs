@@ -44,7 +44,7 @@ impl SnapshotDriver {
 
     /// Starts sending the newest snapshot to a peer.
     pub(crate) fn wanted(&mut self, now: Now, peer: NodeId, node: &Engine) {
-        self.snapshots.wanted(now, peer, &node.replica, &self.outbox);
+        self.snapshots.offer_to(now, peer, &node.replica, &self.outbox);
     }
 
     pub(crate) fn receive(&mut self, now: Now, from: NodeId, part: TransferMessage, node: &Engine) {

@@ -13,7 +13,7 @@ mod waiting;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
-use crate::processes::{Process, SOON, Site};
+use crate::processes::{Process, STEP_TIMEOUT, Site};
 use test_support::wait::blocking::until;
 
 const WRITE: &[u8] = b"SET leader found\r\n";
@@ -90,14 +90,14 @@ fn wait_for_leader(site: &Site) -> u32 {
 
 fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(SOON)).unwrap();
+    stream.set_read_timeout(Some(STEP_TIMEOUT)).unwrap();
     stream
 }
 
 /// Sends one line, and returns one line of the reply. Returns `None` if no node is listening yet.
 fn ask(address: SocketAddr, line: &[u8]) -> Option<String> {
     let mut stream = TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(SOON)).ok()?;
+    stream.set_read_timeout(Some(STEP_TIMEOUT)).ok()?;
     stream.write_all(line).ok()?;
     Some(read_line(&mut stream))
 }

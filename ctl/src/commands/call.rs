@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use api::format::sanitize_text;
 use redis_client::resp::Reply;
-use redis_client::{Connection, Lost, REDIRECTS_MAX, Target, find_redirect, is_cut_off, word_of};
+use redis_client::{
+    Connection, Lost, REDIRECTS_MAX, Target, error_code_of, find_redirect, should_switch_node,
+};
 
 use crate::cli::Source;
 use crate::cluster;
@@ -193,11 +195,12 @@ async fn ask(
     let unavailable = |cause: String| Error::new(Kind::Unavailable, address).because(cause);
     // An error reply such as `CLUSTERDOWN` means that the node did not execute the request. Another
     // node may be able to.
-    let fail_if_cut_off = |reply: Reply| match (&reply, word_of(&reply).is_some_and(is_cut_off)) {
-        (Reply::Error(error_text), true) => Err(unavailable(sanitize_text(error_text))),
-        (Reply::Error(error_text), false) => Ok(Reply::Error(sanitize_text(error_text))),
-        _ => Ok(reply),
-    };
+    let fail_if_cut_off =
+        |reply: Reply| match (&reply, error_code_of(&reply).is_some_and(should_switch_node)) {
+            (Reply::Error(error_text), true) => Err(unavailable(sanitize_text(error_text))),
+            (Reply::Error(error_text), false) => Ok(Reply::Error(sanitize_text(error_text))),
+            _ => Ok(reply),
+        };
     if let Some((user, password)) = login {
         let reply = connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await;
         let reply = reply.map_err(|lost| unavailable(explain(&lost)))?;

@@ -153,7 +153,7 @@ pub async fn run(
     let Run { routes, strikes, problems: node_problems, gave_up, .. } = run;
     // Data errors come first, because they show the impact on users.
     let mut problems = story::errors_in_data(&verification, &finished);
-    problems.extend(story::impossible_replies(&mixed_results.strange()));
+    problems.extend(story::impossible_replies(&mixed_results.impossible_replies()));
     problems.extend(story::wrong_delivery(&delivery));
     problems.extend(node_problems);
     problems.extend(comparison::problem(&routes));
@@ -182,7 +182,7 @@ pub async fn run(
         clients,
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
         seconds,
-        varied: mixed_results.varied(),
+        varied: mixed_results.generated(),
         elements: delivery_record.taken_count() as u64,
         messages: delivery_record.message_count() as u64,
         numbers: main_numbers(&verification, mixed_results.writes_ok()),

@@ -92,7 +92,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         Options { seeds, routes: None, listen, socket, http, tls, hold, memory_bytes_max: memory };
     let running = gateway::start(options).map_err(explain_start)?;
     let mut memory_timer = tokio::time::interval(RETURN_MEMORY_EVERY);
-    while !running.has_ended() {
+    while !running.has_exited() {
         tokio::select! {
             () = context.interrupt.requested() => break,
             _ = memory_timer.tick() => return_free_memory(),

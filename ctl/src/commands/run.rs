@@ -387,7 +387,7 @@ impl<'a> Observer<'a> {
             "reads": counts.reads_ok.to_string(),
             "refused": counts.failed.to_string(),
             "unknown": counts.unknown.to_string(),
-            "words": counts.words,
+            "words": counts.error_codes,
             "p50_us": latency(50.0).as_micros() as u64,
             "p99_us": latency(99.0).as_micros() as u64,
             "leader_changes": self.leader_changes.to_string(),
@@ -397,7 +397,7 @@ impl<'a> Observer<'a> {
         });
         let seconds = run_time.as_secs_f64();
         let error_counts: Vec<String> =
-            counts.words.iter().map(|(word, count)| format!("{word} {count}")).collect();
+            counts.error_codes.iter().map(|(word, count)| format!("{word} {count}")).collect();
         let error_counts = if error_counts.is_empty() {
             "".into()
         } else {

@@ -220,7 +220,7 @@ impl Listener {
     fn note(&mut self, reply: Reply) -> bool {
         let Reply::Array(mut message) = reply else {
             // An error reply to the probe does not prove that all changes have arrived.
-            self.changes.are_all |= reply.error_word().is_some();
+            self.changes.are_all |= reply.error_code().is_some();
             return true;
         };
         let (Some(last), Some(Reply::Bulk(kind))) = (message.pop(), message.first()) else {

@@ -52,7 +52,7 @@ impl Mark {
         let value = format!("{}run {:x}", self.description, RandomState::new().hash_one(()));
         target.select(0).await?;
         match target.ask_about_key(&[b"SET", self.key.as_bytes(), value.as_bytes()]).await? {
-            reply if reply.error_word() == Some("NOPERM") => {}
+            reply if reply.error_code() == Some("NOPERM") => {}
             Reply::Error(message) => return Err(Error::ErrorReply(Side::Target, message)),
             _ => self.written = Some(value),
         }

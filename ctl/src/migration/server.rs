@@ -137,7 +137,7 @@ impl<'a> Server<'a> {
             has_expire_time: first.knows(b"PEXPIRETIME").await?,
             has_field_expiry: first.knows(b"HPEXPIRETIME").await?,
             has_member_expiry: first.knows(b"SPEXPIRETIME").await?,
-            has_memory_usage: !matches!(memory_usage.error_word(), Some("ERR" | "NOPERM")),
+            has_memory_usage: !matches!(memory_usage.error_code(), Some("ERR" | "NOPERM")),
             word_bytes_max: bulk_max.and_then(|it| it.parse().ok()).unwrap_or(WORD_BYTES_MAX),
             clock_ahead_ms: first.get(0, &[b"TIME"], replies::unix_ms).await? - local_ms(),
             ..only_endpoint()
@@ -186,7 +186,7 @@ impl<'a> Server<'a> {
             let reply = connection.call(&words).await.map_err(lost)?;
             // A server without a password replies to `AUTH` with `ERR`. Ignore this error, as
             // redis-cli does.
-            if reply.error_word() != Some("ERR") {
+            if reply.error_code() != Some("ERR") {
                 replies::no_error(reply).map_err(rejected)?;
             }
         }
@@ -332,7 +332,7 @@ impl<'a> Server<'a> {
         }
         let replies = self.exchange(pipeline).await.map_err(|lost| Error::Lost(self.side, lost))?;
         let is_fatal =
-            |it: &&Reply| it.error_word().is_some_and(|it| !ERRORS_OF_KEYS.contains(&it));
+            |it: &&Reply| it.error_code().is_some_and(|it| !ERRORS_OF_KEYS.contains(&it));
         match replies.iter().find(is_fatal) {
             Some(Reply::Error(message)) => Err(Error::ErrorReply(self.side, message.clone())),
             _ => Ok(replies),

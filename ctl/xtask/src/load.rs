@@ -47,7 +47,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         return Ok(());
     }
     // The most frequent error is the likeliest reason that no request succeeded.
-    let word = counts.words.into_iter().max_by_key(|(_, count)| *count);
+    let word = counts.error_codes.into_iter().max_by_key(|(_, count)| *count);
     let word = word.map_or_else(String::new, |(word, _)| word);
     let unavailable = |cause: &str| {
         Error::new(Kind::Unavailable, "the cluster did not execute any request")

@@ -22,11 +22,11 @@ use rustc_hash::FxHashMap;
 use crate::connection::{Buffers, Connection};
 use crate::listener::{Listener, Stream};
 use crate::misconfiguration::{Misconfiguration, OwnAddress};
-use crate::names::Names;
 use crate::new_upstreams::NewUpstreams;
 use crate::options::{Options, Update};
 use crate::os;
 use crate::report::Report;
+use crate::resolver::Resolver;
 
 const LISTENER: Token = Token(usize::MAX);
 const EVENTS_MAX: usize = 32 << 10;
@@ -47,10 +47,10 @@ const QUIET_TICKS: u64 = 3;
 /// A closed client is removed after this long even if it is still sending. It then gets a TCP
 /// reset.
 const CLOSED_TICKS_MAX: u64 = 100;
-const STOP_WITHIN: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request from another thread. The event loop handles it between ticks.
-pub(crate) enum Order {
+pub(crate) enum ControlRequest {
     Update(Update),
     Accept,
     Drain,
@@ -62,7 +62,7 @@ pub(crate) struct EventLoop {
     poll: Poll,
     /// Empty while the gateway is draining or stopping.
     listeners: Vec<Listener>,
-    /// False until [`Order::Accept`].
+    /// False until [`ControlRequest::Accept`].
     may_accept: bool,
     own_address: SocketAddr,
     has_new_clients: bool,
@@ -71,14 +71,14 @@ pub(crate) struct EventLoop {
     queue: VecDeque<Socket>,
     /// Heartbeat connections that are waiting for DNS, with their `host:port`.
     unresolved: FxHashMap<Socket, String>,
-    names: Names,
+    resolver: Resolver,
     new_upstreams: NewUpstreams,
     tls: Option<Arc<rustls::ClientConfig>>,
     buffers: Buffers,
     /// Number of client entries, open or closed (everything except [`Peer::Node`]).
     client_count: usize,
     client_count_max: usize,
-    began: Instant,
+    started_at: Instant,
     now_us: u64,
     tick: u64,
 }
@@ -134,14 +134,14 @@ impl EventLoop {
             entries: FxHashMap::default(),
             queue: VecDeque::new(),
             unresolved: FxHashMap::default(),
-            names: Names::new(options.routes),
+            resolver: Resolver::new(options.routes),
             new_upstreams: NewUpstreams::default(),
             tls: options.tls,
             buffers: Buffers::default(),
             client_count: 0,
             // Each client needs a second file descriptor for its upstream connection.
             client_count_max: os::raise_file_limit().saturating_sub(RESERVED_FILES) / 2,
-            began: Instant::now(),
+            started_at: Instant::now(),
             now_us: 0,
             tick: 0,
         })
@@ -152,7 +152,7 @@ impl EventLoop {
     pub(crate) fn run(
         mut self,
         must_stop: &AtomicBool,
-        orders: &Receiver<Order>,
+        requests: &Receiver<ControlRequest>,
     ) -> Result<(), Vec<Misconfiguration>> {
         tracing::info!(
             clients_max = self.client_count_max,
@@ -163,14 +163,14 @@ impl EventLoop {
         while !must_stop.load(Relaxed) && (!self.listeners.is_empty() || self.has_clients()) {
             self.run_one_tick(&mut events);
             self.report.check_seeds(&self.gateway)?;
-            for order in orders.try_iter() {
-                match order {
-                    Order::Update(Update { seeds, tls }) => {
+            for request in requests.try_iter() {
+                match request {
+                    ControlRequest::Update(Update { seeds, tls }) => {
                         self.gateway.set_seeds(seeds);
                         self.tls = tls;
                     }
-                    Order::Accept => self.may_accept = true,
-                    Order::Drain => self.close_listeners(),
+                    ControlRequest::Accept => self.may_accept = true,
+                    ControlRequest::Drain => self.close_listeners(),
                 }
             }
         }
@@ -178,7 +178,7 @@ impl EventLoop {
         self.close_listeners();
         self.report.begin_stop(&self.gateway);
         self.gateway.stop();
-        let deadline = Instant::now() + STOP_WITHIN;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         while self.has_clients() && Instant::now() < deadline {
             self.run_one_tick(&mut events);
         }
@@ -204,10 +204,10 @@ impl EventLoop {
         let end_us = self.read_clock() + TICK_US;
         while self.now_us < end_us {
             self.gateway.flush();
-            self.follow_outputs();
+            self.process_outputs();
             while let Some((upstream, address)) = self.new_upstreams.take_next() {
                 self.connect(upstream, address);
-                self.follow_outputs();
+                self.process_outputs();
             }
             let has_work =
                 self.has_new_clients || !self.queue.is_empty() || self.gateway.needs_flush();
@@ -220,15 +220,15 @@ impl EventLoop {
             }
             for _ in 0..self.queue.len() {
                 let socket = self.queue.pop_front().expect("only this loop shortens the queue");
-                self.take_turn(socket);
+                self.service_socket(socket);
             }
-            self.follow_outputs();
+            self.process_outputs();
             self.read_clock();
         }
     }
 
     fn read_clock(&mut self) -> u64 {
-        self.now_us = self.began.elapsed().as_micros() as u64;
+        self.now_us = self.started_at.elapsed().as_micros() as u64;
         self.now_us
     }
 
@@ -261,8 +261,9 @@ impl EventLoop {
             self.check(socket);
         }
         self.gateway.tick(self.now_us);
-        self.follow_outputs();
-        self.names.retain(|address| self.gateway.conditions().any(|(known, _)| known == address));
+        self.process_outputs();
+        self.resolver
+            .retain(|address| self.gateway.conditions().any(|(known, _)| known == address));
         self.report.tick(&self.gateway);
         // Retry accepting, because there will be no new event for the connections that
         // `accept_some` left in the backlog.
@@ -343,9 +344,12 @@ impl EventLoop {
     }
 
     fn try_connect(&mut self, socket: Socket, address: &str) -> io::Result<()> {
-        let previous = self.names.chosen(address);
-        let chosen =
-            if self.gateway.is_heartbeat(socket) { self.names.choose(address)? } else { previous };
+        let previous = self.resolver.chosen(address);
+        let chosen = if self.gateway.is_heartbeat(socket) {
+            self.resolver.choose(address)?
+        } else {
+            previous
+        };
         let Some(target) = chosen else {
             self.unresolved.insert(socket, address.to_owned());
             return Ok(());
@@ -359,7 +363,7 @@ impl EventLoop {
                 );
             }
         }
-        if os::leads_to(target, self.own_address) {
+        if os::reaches_listener(target, self.own_address) {
             return Err(io::Error::other(OwnAddress));
         }
         let mut connection = Connection::new(Stream::Tcp(os::connect(target)?));
@@ -389,7 +393,7 @@ impl EventLoop {
         }
     }
 
-    fn take_turn(&mut self, socket: Socket) {
+    fn service_socket(&mut self, socket: Socket) {
         let Some(entry) = self.entries.get_mut(&socket) else { return };
         entry.is_queued = false;
         if entry.must_read(socket, &self.gateway) {
@@ -411,7 +415,7 @@ impl EventLoop {
             }
         }
         self.write(socket);
-        self.follow_outputs();
+        self.process_outputs();
     }
 
     fn write(&mut self, socket: Socket) {
@@ -429,7 +433,7 @@ impl EventLoop {
         self.enqueue(socket);
     }
 
-    fn follow_outputs(&mut self) {
+    fn process_outputs(&mut self) {
         while let Some(output) = self.gateway.next_output() {
             match output {
                 Output::Connect { socket, address } => match self.gateway.is_heartbeat(socket) {
@@ -459,7 +463,7 @@ impl EventLoop {
         self.new_upstreams.forget(socket);
         let Some(entry) = self.entries.get_mut(&socket) else { return };
         let may_send_more = matches!(entry.peer, Peer::Client) && !entry.connection.has_ended();
-        if !may_send_more || entry.connection.stream().end_output().is_err() {
+        if !may_send_more || entry.connection.stream().shutdown_write().is_err() {
             return self.remove(socket);
         }
         entry.peer = Peer::Closed { at_tick: self.tick };

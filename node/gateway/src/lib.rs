@@ -10,11 +10,11 @@ mod event_loop;
 mod listener;
 mod metrics;
 mod misconfiguration;
-mod names;
 mod new_upstreams;
 mod options;
 mod os;
 mod report;
+mod resolver;
 mod running;
 
 pub use endpoints::Endpoints;

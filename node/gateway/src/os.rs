@@ -90,7 +90,7 @@ fn tcp_info(stream: &impl AsRawFd) -> [u8; TCP_INFO_BYTES] {
 }
 
 /// Whether a connection to `address` would reach the listener bound to `own`.
-pub(crate) fn leads_to(address: SocketAddr, own: SocketAddr) -> bool {
+pub(crate) fn reaches_listener(address: SocketAddr, own: SocketAddr) -> bool {
     // For a local address, the kernel uses that same address as the source. Connecting a UDP socket
     // reveals the source address without sending a packet.
     let source = || {

@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 use monitoring::http::server::HttpResponse;
 
 use crate::endpoints::{self, Endpoints};
-use crate::event_loop::{EventLoop, Order};
+use crate::event_loop::{ControlRequest, EventLoop};
 use crate::listener::Listener;
 use crate::metrics::{Health, Metrics};
 use crate::misconfiguration::Misconfiguration;
@@ -37,7 +37,7 @@ pub struct Running {
     address: SocketAddr,
     metrics: Arc<Metrics>,
     must_stop: Arc<AtomicBool>,
-    orders: Sender<Order>,
+    requests: Sender<ControlRequest>,
     thread: Option<JoinHandle<Result<(), Vec<Misconfiguration>>>>,
     _endpoints: Option<Endpoints>,
 }
@@ -85,11 +85,18 @@ pub fn start_at(
         EventLoop::new(options, listeners, address, Report::new(Arc::clone(&metrics)))?;
     let must_stop = Arc::new(AtomicBool::new(false));
     let signal = Arc::clone(&must_stop);
-    let (orders, ordered) = mpsc::channel();
+    let (requests, receiver) = mpsc::channel();
     let thread = thread::Builder::new()
         .name("gateway".to_owned())
-        .spawn(move || event_loop.run(&signal, &ordered))?;
-    Ok(Running { address, metrics, must_stop, orders, thread: Some(thread), _endpoints: endpoints })
+        .spawn(move || event_loop.run(&signal, &receiver))?;
+    Ok(Running {
+        address,
+        metrics,
+        must_stop,
+        requests,
+        thread: Some(thread),
+        _endpoints: endpoints,
+    })
 }
 
 impl Running {
@@ -100,7 +107,7 @@ impl Running {
 
     /// Whether at least one node can serve.
     pub fn is_ready(&self) -> bool {
-        !self.has_ended() && self.metrics.health().readiness.is_ok()
+        !self.has_exited() && self.metrics.health().readiness.is_ok()
     }
 
     /// Returns the body of the `/metrics` endpoint.
@@ -120,27 +127,27 @@ impl Running {
     }
 
     pub fn update(&self, update: Update) {
-        self.order(Order::Update(update));
+        self.request(ControlRequest::Update(update));
     }
 
     pub fn accept_clients(&self) {
-        self.order(Order::Accept);
+        self.request(ControlRequest::Accept);
     }
 
     /// Closes the listeners. The gateway serves its existing clients until they disconnect, and
     /// then exits.
     pub fn drain(&self) {
-        self.order(Order::Drain);
+        self.request(ControlRequest::Drain);
     }
 
-    fn order(&self, order: Order) {
+    fn request(&self, request: ControlRequest) {
         // This fails only if the event loop has exited.
-        let _ = self.orders.send(order);
+        let _ = self.requests.send(request);
     }
 
     /// Whether the gateway has exited, because it finished draining or its startup failed.
     /// [`Running::stop`] returns the reasons for a failed startup.
-    pub fn has_ended(&self) -> bool {
+    pub fn has_exited(&self) -> bool {
         self.thread.as_ref().is_none_or(JoinHandle::is_finished)
     }
 

@@ -43,7 +43,7 @@ impl Active {
     /// `room` bytes of records. `first` is the number of the oldest segment that is still needed.
     ///
     /// The file is renamed to its segment name only after its header and checkpoint are fsynced.
-    pub(crate) fn begin(
+    pub(crate) fn create(
         pool: &mut Pool,
         purpose: Purpose,
         previous: Option<&Segment>,
@@ -63,8 +63,8 @@ impl Active {
             owner: disk.owner(),
         };
         let mut bytes = header.encode();
-        let place = header.place(SEGMENT_HEADER_BYTES);
-        frame::encode(&mut bytes, place, SEGMENT_HEADER_BYTES, (Kind::Checkpoint, 0), |body| {
+        let location = header.location(SEGMENT_HEADER_BYTES);
+        frame::encode(&mut bytes, location, SEGMENT_HEADER_BYTES, (Kind::Checkpoint, 0), |body| {
             body.extend_from_slice(checkpoint);
         });
         assert_eq!(bytes.len() as u64, end, "the checkpoint group does not have the expected size");
@@ -73,7 +73,7 @@ impl Active {
         let file = disk.open(&spare).map_err(disk.spare_error("open", &spare))?;
         if let Err(error) = write(&*disk, (&spare, &*file), 0, &bytes) {
             if error.is_full() {
-                pool.give_back(taken)?;
+                pool.put_back(taken)?;
             }
             return Err(error);
         }
@@ -136,7 +136,7 @@ impl Active {
     /// Returns whether a control record of this size fits in the segment, leaving room for the
     /// final one that announces the next segment. A control record is a group that the journal
     /// writes for its own bookkeeping, such as a trim.
-    pub(crate) fn has_room_for_note(&self, bytes: u64) -> bool {
+    pub(crate) fn has_room_for_control_record(&self, bytes: u64) -> bool {
         bytes + GROUP_HEADER_BYTES <= self.free_bytes()
     }
 
@@ -146,13 +146,13 @@ impl Active {
         self.segment.max_label = labels.fold(self.segment.max_label, u64::max);
     }
 
-    pub(crate) fn add_note(&mut self, kind: Kind, body: &[u8]) {
+    pub(crate) fn add_control_record(&mut self, kind: Kind, body: &[u8]) {
         self.add(kind, 0, |out| out.extend_from_slice(body));
     }
 
     fn add(&mut self, kind: Kind, record_count: usize, put_body: impl FnOnce(&mut Vec<u8>)) {
-        let place = self.segment.header.place(self.end());
-        frame::encode(&mut self.buffer, place, self.synced, (kind, record_count), put_body);
+        let location = self.segment.header.location(self.end());
+        frame::encode(&mut self.buffer, location, self.synced, (kind, record_count), put_body);
         self.needs_seal = kind != Kind::Seal;
         self.unechoed = (kind == Kind::Seal).then_some(self.synced);
     }
@@ -166,7 +166,7 @@ impl Active {
         let mut bytes = Vec::new();
         frame::encode(
             &mut bytes,
-            self.segment.header.place(offset),
+            self.segment.header.location(offset),
             synced,
             (Kind::Seal, 0),
             |_| (),

@@ -87,7 +87,7 @@ pub trait DiskFile: Send {
     fn sync_data(&self) -> io::Result<()>;
     /// Returns true if another process holds a read lock on the file, in which case the caller must
     /// not modify it.
-    fn is_read_elsewhere(&self) -> io::Result<bool> {
+    fn is_locked_by_reader(&self) -> io::Result<bool> {
         Ok(false)
     }
 
@@ -437,7 +437,7 @@ impl DiskFile for RealFile {
         self.0.sync_data()
     }
 
-    fn is_read_elsewhere(&self) -> io::Result<bool> {
+    fn is_locked_by_reader(&self) -> io::Result<bool> {
         match flock(&self.0, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => flock(&self.0, FlockOperation::Unlock).map(|()| false).map_err(Into::into),
             Err(Errno::WOULDBLOCK) => Ok(true),
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn files_keep_what_is_written() {
+    fn file_operations_preserve_written_data() {
         let directory = tempfile::tempdir().unwrap();
         let disk = RealDisk::create(directory.path().join("a/b")).unwrap();
         let file = disk.create("x").unwrap();

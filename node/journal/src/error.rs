@@ -84,7 +84,7 @@ impl Error {
 
 /// Treats a disk-full error as success. Use this only for work that is retried later, or for a
 /// control record that replay does not depend on.
-pub fn unless_full<T: Default>(result: Result<T>) -> Result<T> {
+pub fn ignore_disk_full<T: Default>(result: Result<T>) -> Result<T> {
     match result {
         Err(Error::Full { .. }) => Ok(T::default()),
         result => result,

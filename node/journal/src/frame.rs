@@ -49,7 +49,7 @@ impl Kind {
 /// The location of a group. The header checksum covers the location, so a copy of the group is
 /// invalid anywhere else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Location {
     pub(crate) segment: u64,
     pub(crate) salt: u64,
     pub(crate) offset: u64,
@@ -74,13 +74,13 @@ pub(crate) struct GroupHeader {
 }
 
 impl GroupHeader {
-    /// Returns the header, or `None` if the bytes are not a valid header for `place`.
-    pub(crate) fn decode(place: Place, bytes: &[u8]) -> Option<GroupHeader> {
+    /// Returns the header, or `None` if the bytes are not a valid header for `location`.
+    pub(crate) fn decode(location: Location, bytes: &[u8]) -> Option<GroupHeader> {
         assert!(bytes.len() as u64 >= GROUP_HEADER_BYTES, "the buffer is shorter than a header");
-        if u32_at(bytes, 0) != MAGIC || u32_at(bytes, 44) != header_crc(place.salt, bytes) {
+        if u32_at(bytes, 0) != MAGIC || u32_at(bytes, 44) != header_crc(location.salt, bytes) {
             return None;
         }
-        if u64_at(bytes, 16) != place.segment || u64_at(bytes, 24) != place.offset {
+        if u64_at(bytes, 16) != location.segment || u64_at(bytes, 24) != location.offset {
             return None;
         }
         let kind = Kind::ALL.into_iter().find(|kind| *kind as u8 == bytes[4])?;
@@ -119,16 +119,20 @@ pub(crate) fn put_records(out: &mut Vec<u8>, records: &[(u64, &[u8])]) {
     }
 }
 
-/// Encodes a group that is valid only at `place`. `put_body` appends the group's body.
+/// Encodes a group that is valid only at `location`. `put_body` appends the group's body.
 pub(crate) fn encode(
     out: &mut Vec<u8>,
-    place: Place,
+    location: Location,
     synced: u64,
     (kind, record_count): (Kind, usize),
     put_body: impl FnOnce(&mut Vec<u8>),
 ) {
-    assert!(place.offset.is_multiple_of(ALIGNMENT), "a group at {} is not aligned", place.offset);
-    assert!(synced <= place.offset, "the synced position is after the start of the group");
+    assert!(
+        location.offset.is_multiple_of(ALIGNMENT),
+        "a group at {} is not aligned",
+        location.offset
+    );
+    assert!(synced <= location.offset, "the synced position is after the start of the group");
     let start = out.len();
     let body_start = start + GROUP_HEADER_BYTES as usize;
     out.resize(body_start, 0);
@@ -142,11 +146,11 @@ pub(crate) fn encode(
     header[4] = kind as u8;
     header[8..12].copy_from_slice(&body_bytes.to_le_bytes());
     header[12..16].copy_from_slice(&(record_count as u32).to_le_bytes());
-    header[16..24].copy_from_slice(&place.segment.to_le_bytes());
-    header[24..32].copy_from_slice(&place.offset.to_le_bytes());
+    header[16..24].copy_from_slice(&location.segment.to_le_bytes());
+    header[24..32].copy_from_slice(&location.offset.to_le_bytes());
     header[32..40].copy_from_slice(&synced.to_le_bytes());
     header[40..44].copy_from_slice(&body_crc.to_le_bytes());
-    let crc = header_crc(place.salt, header);
+    let crc = header_crc(location.salt, header);
     header[44..48].copy_from_slice(&crc.to_le_bytes());
 }
 
@@ -187,20 +191,20 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
 mod tests {
     use super::*;
 
-    const PLACE: Place = Place { segment: 7, salt: 0x5eed, offset: 4096 };
+    const LOCATION: Location = Location { segment: 7, salt: 0x5eed, offset: 4096 };
 
     fn sample() -> Vec<u8> {
         let mut bytes = Vec::new();
-        encode(&mut bytes, PLACE, 4000, (Kind::Records, 3), |out| {
+        encode(&mut bytes, LOCATION, 4000, (Kind::Records, 3), |out| {
             put_records(out, &[(3, b"three"), (0, b""), (9, b"nine!")]);
         });
         bytes
     }
 
     #[test]
-    fn a_group_comes_back_as_it_was_written() {
+    fn group_round_trips() {
         let bytes = sample();
-        let header = GroupHeader::decode(PLACE, &bytes).unwrap();
+        let header = GroupHeader::decode(LOCATION, &bytes).unwrap();
         assert_eq!((header.kind, header.synced), (Kind::Records, 4000));
         assert_eq!(header.group_bytes(), bytes.len() as u64);
         let body = &bytes[48..48 + header.body_bytes as usize];
@@ -213,34 +217,34 @@ mod tests {
     // PITFALLS 3 and 4: flipping any single bit in a group of records makes the journal reject the
     // group.
     #[test]
-    fn no_flipped_bit_is_believed() {
+    fn every_bit_flip_is_detected() {
         let good = sample();
-        let body_bytes = GroupHeader::decode(PLACE, &good).unwrap().body_bytes as usize;
+        let body_bytes = GroupHeader::decode(LOCATION, &good).unwrap().body_bytes as usize;
         for bit in 0..(48 + body_bytes) * 8 {
             let mut bytes = good.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            let is_intact = GroupHeader::decode(PLACE, &bytes)
+            let is_intact = GroupHeader::decode(LOCATION, &bytes)
                 .is_some_and(|header| header.body_is_intact(&bytes[48..48 + body_bytes]));
             assert!(!is_intact, "bit {bit} was flipped, but the group was accepted");
         }
     }
 
     #[test]
-    fn a_group_belongs_to_one_place() {
+    fn group_is_invalid_at_any_other_location() {
         let bytes = sample();
-        for place in [
-            Place { segment: 8, ..PLACE },
-            Place { salt: 0x5eee, ..PLACE },
-            Place { offset: 4104, ..PLACE },
+        for location in [
+            Location { segment: 8, ..LOCATION },
+            Location { salt: 0x5eee, ..LOCATION },
+            Location { offset: 4104, ..LOCATION },
         ] {
-            assert_eq!(GroupHeader::decode(place, &bytes), None);
+            assert_eq!(GroupHeader::decode(location, &bytes), None);
         }
     }
 
     #[test]
-    fn a_body_that_does_not_add_up_is_an_error_and_not_a_panic() {
+    fn inconsistent_body_is_rejected_without_panicking() {
         let bytes = sample();
-        let header = GroupHeader::decode(PLACE, &bytes).unwrap();
+        let header = GroupHeader::decode(LOCATION, &bytes).unwrap();
         let body = &bytes[48..48 + header.body_bytes as usize];
         for cut in 0..body.len() {
             assert_eq!(entries(&header, &body[..cut]), None, "body truncated to {cut} bytes");

@@ -9,7 +9,7 @@ use rules::rule;
 
 use crate::active::Active;
 use crate::disk::Disk;
-use crate::error::{Error, Result, unless_full};
+use crate::error::{Error, Result, ignore_disk_full};
 use crate::frame::{GROUP_HEADER_BYTES, Kind, TRIM_BODY_BYTES, group_bytes, records_body_bytes};
 use crate::pool::{Options, Pool, Purpose};
 use crate::reader::Reader;
@@ -42,7 +42,7 @@ pub struct Stats {
 /// the disk is nearly full. It excludes the reserve's spare files, but may include the free part of
 /// an active segment that was created from one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leeway {
+pub struct Headroom {
     /// Space for urgent records, without which the node cannot make progress.
     pub urgent_bytes: u64,
     /// Space for records that can be deferred. They must leave room for urgent records.
@@ -97,7 +97,7 @@ impl Journal {
     /// Creates a journal whose first segment starts with `checkpoint`. Fails if a journal with
     /// records already exists, but overwrites what an interrupted creation left behind.
     pub fn create(disk: Arc<dyn Disk>, options: Options, checkpoint: &[u8]) -> Result<Journal> {
-        match replay::survey(&*disk, &mut Strict(&mut |_| Ok(()))) {
+        match replay::scan(&*disk, &mut Strict(&mut |_| Ok(()))) {
             Err(Error::NotCreated { .. }) => {}
             Err(error) => return Err(error),
             Ok(found) => {
@@ -112,7 +112,7 @@ impl Journal {
         let mut pool = Pool::open(Arc::clone(&disk), options)?;
         pool.add_missing()?;
         pool.fill(options.segment_bytes)?;
-        Active::begin(&mut pool, Purpose::Ordinary, None, 1, checkpoint, 0)?;
+        Active::create(&mut pool, Purpose::Ordinary, None, 1, checkpoint, 0)?;
         Ok(Journal::open(disk, options, &mut |_| Ok(()))?.0)
     }
 
@@ -123,17 +123,17 @@ impl Journal {
         options: Options,
         visit: &mut Visit<'_>,
     ) -> Result<(Journal, ReplaySummary)> {
-        Journal::open_for(disk, options, &mut Strict(visit))
+        Journal::open_with_replayer(disk, options, &mut Strict(visit))
     }
 
     /// Like [`Journal::open`], but `replayer` decides whether to open the journal despite
     /// corruption.
-    pub fn open_for(
+    pub fn open_with_replayer(
         disk: Arc<dyn Disk>,
         options: Options,
         replayer: &mut dyn Replayer,
     ) -> Result<(Journal, ReplaySummary)> {
-        let found = replay::survey(&*disk, replayer)?;
+        let found = replay::scan(&*disk, replayer)?;
         let file = found.repair(&*disk)?;
         let reader = Reader::new(Arc::clone(&disk), found.index);
         let mut pool = Pool::open(disk, options)?;
@@ -158,7 +158,7 @@ impl Journal {
             written_bytes: 0,
         };
         journal.fill_holes()?;
-        unless_full(journal.seal())?;
+        ignore_disk_full(journal.seal())?;
         Ok((journal, found.summary))
     }
 
@@ -194,10 +194,10 @@ impl Journal {
         self.guarded(|journal| {
             journal.sync_active()?;
             let active = &journal.active;
-            if !active.needs_seal || !active.has_room_for_note(GROUP_HEADER_BYTES) {
+            if !active.needs_seal || !active.has_room_for_control_record(GROUP_HEADER_BYTES) {
                 return Ok(false);
             }
-            journal.active.add_note(Kind::Seal, &[]);
+            journal.active.add_control_record(Kind::Seal, &[]);
             journal.sync_active()?;
             Ok(true)
         })
@@ -228,8 +228,8 @@ impl Journal {
             let has_recycled = journal.recycle(1)?;
             let pool = &mut journal.pool;
             Ok(has_recycled
-                || unless_full(pool.add_missing())?
-                || unless_full(pool.fill(budget_bytes))?)
+                || ignore_disk_full(pool.add_missing())?
+                || ignore_disk_full(pool.fill(budget_bytes))?)
         })
     }
 
@@ -254,19 +254,19 @@ impl Journal {
             let active = file_name(SEGMENT, self.active.segment.header.number);
             let filled = self.pool.fill_holes(&active).and_then(|()| self.pool.allocate_spares());
             self.has_holes = filled.is_err();
-            unless_full(filled)?;
+            ignore_disk_full(filled)?;
         }
         Ok(())
     }
 
-    pub fn leeway(&self) -> Leeway {
+    pub fn headroom(&self) -> Headroom {
         let ordinary_bytes = self.pool.ordinary_bytes();
         // The reserve can be short of files even though `is_in_reserve` is false, if the disk
         // filled up right after the first start or an ordinary segment took one of its files. Do
         // not subtract the missing files in that case. Otherwise the node could not write the
         // records of in-flight requests, which would then block all later ones, even deletions.
         let spare_bytes = if self.is_in_reserve { ordinary_bytes } else { ordinary_bytes.max(0) };
-        Leeway {
+        Headroom {
             urgent_bytes: self.room_above(1, spare_bytes),
             deferrable_bytes: self.room_above(2, spare_bytes),
         }
@@ -331,18 +331,18 @@ impl Journal {
         if !self.active.has_room_for_records(bytes) || condition == Condition::FileLost {
             self.roll(group.checkpoint, bytes, purpose)?;
         } else if condition == Condition::Corrupt {
-            unless_full(self.roll(group.checkpoint, bytes, Purpose::Ordinary))?;
+            ignore_disk_full(self.roll(group.checkpoint, bytes, Purpose::Ordinary))?;
         }
         let start = self.active.end();
         self.active.add_records(group.records);
         let end = self.active.end();
         self.unindexed.extend(group.records.iter().map(|(label, _)| (start..end, *label)));
         if self.active.buffered_bytes() >= FLUSH_BYTES {
-            unless_full(self.flush())?;
+            ignore_disk_full(self.flush())?;
         }
         // Replenish the reserve here too, because a busy node may never be idle.
         if self.active.free_bytes() < self.pool.options.segment_bytes / 2 {
-            unless_full(self.pool.add_missing())?;
+            ignore_disk_full(self.pool.add_missing())?;
         }
         Ok(())
     }
@@ -372,14 +372,14 @@ impl Journal {
         self.sync_active()?;
         let closed = self.active.segment;
         let first = self.closed.front().unwrap_or(&closed).header.number;
-        let next = Active::begin(&mut self.pool, purpose, Some(&closed), first, checkpoint, room)?;
+        let next = Active::create(&mut self.pool, purpose, Some(&closed), first, checkpoint, room)?;
         self.written_bytes += next.segment.end;
         let mut old = std::mem::replace(&mut self.active, next);
         self.is_in_reserve = purpose == Purpose::MustWrite;
-        old.add_note(Kind::Followed, &[]);
+        old.add_control_record(Kind::Followed, &[]);
         // The `Followed` record lets replay detect that the next segment's file is missing. The
         // journal works without it, so ignore a disk-full error.
-        unless_full(old.flush(&*self.pool.disk))?;
+        ignore_disk_full(old.flush(&*self.pool.disk))?;
         old.sync(&*self.pool.disk)?;
         self.closed.push_back(closed);
         Ok(())
@@ -406,14 +406,14 @@ impl Journal {
         let count = self.closed.iter().position(is_needed).unwrap_or(self.closed.len());
         // Skip the trim if the active segment has no room for the trim record. A new segment will
         // start soon, so a later call can do it.
-        if count == 0 || !self.active.has_room_for_note(group_bytes(TRIM_BODY_BYTES)) {
+        if count == 0 || !self.active.has_room_for_control_record(group_bytes(TRIM_BODY_BYTES)) {
             return Ok(0);
         }
         let first = self.closed.get(count).unwrap_or(&self.active.segment).header.number;
         // Fsync the trim record before deleting any file, or replay would report the missing
         // segments as data loss. The record also tells replay to ignore deleted files that reappear
         // after a crash.
-        self.active.add_note(Kind::Trim, &first.to_le_bytes());
+        self.active.add_control_record(Kind::Trim, &first.to_le_bytes());
         self.sync_active()?;
         self.reader.index().trim(first);
         self.trimmed.extend(self.closed.drain(..count));

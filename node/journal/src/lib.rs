@@ -62,9 +62,9 @@ mod segment;
 mod segment_reader;
 
 pub use disk::{Disk, DiskFile, FileStat, RealDisk, is_full};
-pub use error::{Error, is_unreadable, unless_full};
+pub use error::{Error, ignore_disk_full, is_unreadable};
 pub use frame::Entry;
-pub use journal::{Group, Journal, Leeway, Stats};
+pub use journal::{Group, Headroom, Journal, Stats};
 pub use owner::Owner;
 pub use pool::Options;
 pub use reader::Reader;

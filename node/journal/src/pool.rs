@@ -288,7 +288,7 @@ impl Pool {
     }
 
     /// Puts back a file from `take` that the caller could not use.
-    pub(crate) fn give_back(&mut self, spare: Spare) -> Result<()> {
+    pub(crate) fn put_back(&mut self, spare: Spare) -> Result<()> {
         if spare.file_bytes == self.options.segment_bytes {
             self.ready.insert(0, spare);
             return Ok(());

@@ -44,14 +44,14 @@ impl Reader {
         self.disk.is_in_place()
     }
 
-    /// Checks that replay could read this segment. Calls `has_read` with the size of each chunk it
-    /// reads.
+    /// Checks that replay could read this segment. Calls `on_progress` with the size of each chunk
+    /// it reads.
     ///
     /// After an error, new records go to a later segment, so that a trim can remove this one. A
     /// segment that is trimmed during the call is treated as intact.
-    pub fn verify(&self, number: u64, has_read: &mut dyn FnMut(u64)) -> Result<()> {
+    pub fn verify(&self, number: u64, on_progress: &mut dyn FnMut(u64)) -> Result<()> {
         let Some(end) = self.index().synced_ends.get(&number).copied() else { return Ok(()) };
-        let Err(error) = verify(&*self.disk, number, end, has_read) else { return Ok(()) };
+        let Err(error) = verify(&*self.disk, number, end, on_progress) else { return Ok(()) };
         let mut index = self.index();
         if !index.synced_ends.contains_key(&number) {
             return Ok(());
@@ -76,11 +76,11 @@ impl Reader {
         labels: RangeInclusive<u64>,
         mut visit: impl FnMut(&[u8]) -> std::result::Result<(), Rejection>,
     ) -> Result<()> {
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         for (number, span) in self.index().spans(&labels) {
-            places.push((number, span.offsets.clone()));
+            locations.push((number, span.offsets.clone()));
         }
-        for (number, offsets) in places {
+        for (number, offsets) in locations {
             let read = read_span(&*self.disk, number, offsets, &mut |entry| match entry {
                 Entry::Record { label, bytes } if labels.contains(&label) => visit(bytes),
                 _ => Ok(()),

@@ -84,11 +84,11 @@ pub struct ReplaySummary {
     /// Total size of all records and checkpoints.
     pub bytes: u64,
     /// The file and offset at which replay discarded a torn write, if any.
-    pub cut: Option<String>,
+    pub truncated_at: Option<String>,
 }
 
 /// The result of scanning the entire journal.
-pub(crate) struct Survey {
+pub(crate) struct Scan {
     /// All segments, oldest first. New records are appended to the last one.
     pub(crate) segments: Vec<Segment>,
     pub(crate) tail: Tail,
@@ -116,7 +116,7 @@ pub(crate) struct Tail {
 /// Reads a journal without modifying it. Intended for tools that run while no process owns the
 /// journal.
 pub fn read(disk: &dyn Disk, visit: &mut Visit<'_>) -> Result<ReplaySummary> {
-    Ok(survey(disk, &mut Strict(visit))?.summary)
+    Ok(scan(disk, &mut Strict(visit))?.summary)
 }
 
 /// Reads every intact group, even if other groups are corrupt or missing. A node must never start
@@ -169,12 +169,12 @@ pub(crate) fn read_span(
 }
 
 /// Verifies a segment's groups below the offset `end`, and checks that the rest of the file is
-/// readable. Calls `has_read` with the size of each chunk it reads.
+/// readable. Calls `on_progress` with the size of each chunk it reads.
 pub(crate) fn verify(
     disk: &dyn Disk,
     number: u64,
     end: u64,
-    has_read: &mut dyn FnMut(u64),
+    on_progress: &mut dyn FnMut(u64),
 ) -> Result<()> {
     let mut reader = SegmentReader::open(disk, number)?;
     let mut offset = SEGMENT_HEADER_BYTES;
@@ -186,7 +186,7 @@ pub(crate) fn verify(
             reader.bytes(offset, WINDOW_BYTES.min(reader.header.file_bytes - offset))?.len() as u64
         };
         offset += bytes;
-        has_read(bytes);
+        on_progress(bytes);
     }
     reader.check_readable(0..offset)
 }
@@ -200,57 +200,57 @@ fn segment_numbers(disk: &dyn Disk) -> Result<Vec<u64>> {
     Ok(numbers)
 }
 
-pub(crate) fn survey(disk: &dyn Disk, replayer: &mut dyn Replayer) -> Result<Survey> {
+pub(crate) fn scan(disk: &dyn Disk, replayer: &mut dyn Replayer) -> Result<Scan> {
     let numbers = segment_numbers(disk)?;
     let Some(newest) = numbers.last().copied() else {
         return Err(Error::NotCreated { directory: disk.path("") });
     };
     let mut reader = SegmentReader::open(disk, newest)?;
     let tail = find_tail(disk, &mut reader)?;
-    let cut = format!("{} at byte {}", reader.path.display(), tail.end);
-    let cut = (!tail.stale.is_empty()).then_some(cut);
-    let mut survey = Survey {
+    let truncated_at = format!("{} at byte {}", reader.path.display(), tail.end);
+    let truncated_at = (!tail.stale.is_empty()).then_some(truncated_at);
+    let mut scan = Scan {
         segments: Vec::new(),
         index: Index::default(),
         leftovers: numbers.iter().copied().filter(|number| *number < tail.first).collect(),
-        summary: ReplaySummary { cut, ..ReplaySummary::default() },
+        summary: ReplaySummary { truncated_at, ..ReplaySummary::default() },
         tail,
     };
     let open = |number| match numbers.binary_search(&number) {
         Ok(_) => SegmentReader::open(disk, number),
         Err(_) => Err(missing(disk, number, newest)),
     };
-    for number in survey.tail.first..newest {
+    for number in scan.tail.first..newest {
         let replayed = open(number).and_then(|closed| {
             let end = open(number + 1)?.header.previous_end;
-            survey.replay(closed, end, replayer)
+            scan.replay(closed, end, replayer)
         });
         match replayed {
             Err(error) if error.is_corruption() => {
-                survey.skip_corruption(number, error, replayer)?;
-                survey.add(Segment::unreadable(number));
+                scan.skip_corruption(number, error, replayer)?;
+                scan.add(Segment::unreadable(number));
             }
             replayed => replayed?,
         }
     }
-    survey.replay(reader, survey.tail.end, replayer)?;
+    scan.replay(reader, scan.tail.end, replayer)?;
     let lost_label = replayer.finish()?;
-    for segment in &mut survey.segments {
+    for segment in &mut scan.segments {
         if rule!(
             CorruptSegmentWaitsForItsLabels,
-            segment.header.number <= survey.index.newest_corrupt
+            segment.header.number <= scan.index.newest_corrupt
         ) {
             segment.max_label = segment.max_label.max(lost_label);
         }
     }
-    Ok(survey)
+    Ok(scan)
 }
 
 fn missing(disk: &dyn Disk, number: u64, by: u64) -> Error {
     Error::Missing { file: disk.path(&file_name(SEGMENT, number)), by: file_name(SEGMENT, by) }
 }
 
-impl Survey {
+impl Scan {
     pub(crate) fn newest(&self) -> &Segment {
         self.segments.last().expect("a journal has at least one segment")
     }
@@ -331,7 +331,7 @@ impl Survey {
         let file = disk.open(&name).map_err(disk.error("open", &name))?;
         let write = |offset, bytes: &[u8]| disk.write((&name, &*file), offset, bytes);
         for offset in &self.tail.stale {
-            rule!(CutGroupsAreErased, write(*offset, &[0; GROUP_HEADER_BYTES as usize])?);
+            rule!(DiscardedGroupsAreErased, write(*offset, &[0; GROUP_HEADER_BYTES as usize])?);
         }
         let mut offset = self.tail.claimed;
         let mut chunk = vec![0; WINDOW_BYTES as usize];
@@ -358,7 +358,7 @@ fn find_tail(disk: &dyn Disk, reader: &mut SegmentReader) -> Result<Tail> {
     loop {
         let corrupt_offset = tail.end;
         let shows_sync = |(_, group): &(u64, GroupHeader)| {
-            required!(UnfinishedWriteIsCutOff, group.synced > corrupt_offset)
+            required!(TornWriteIsDiscarded, group.synced > corrupt_offset)
         };
         let is_checkpoint = corrupt_offset == SEGMENT_HEADER_BYTES;
         if !is_checkpoint && !rule!(CorruptSyncedGroupIsError, later.iter().any(shows_sync)) {

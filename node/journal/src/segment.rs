@@ -14,7 +14,7 @@
 
 use rules::rule;
 
-use crate::frame::{Place, u32_at, u64_at};
+use crate::frame::{Location, u32_at, u64_at};
 use crate::owner::Owner;
 
 /// The header occupies a page of its own, so that a torn write of a group cannot corrupt it.
@@ -66,9 +66,9 @@ impl Segment {
 }
 
 impl SegmentHeader {
-    pub(crate) fn place(&self, offset: u64) -> Place {
+    pub(crate) fn location(&self, offset: u64) -> Location {
         let (segment, salt) = rule!(GroupBelongsToItsSegment, (self.number, self.salt));
-        Place { segment, salt, offset }
+        Location { segment, salt, offset }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_as_they_are_written() {
+    fn file_names_round_trip() {
         for (kind, number) in [(SEGMENT, 1), (SPARE, 42), (FILLING, u64::MAX)] {
             assert_eq!(file_number(kind, &file_name(kind, number)), Some(number));
         }

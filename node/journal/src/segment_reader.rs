@@ -92,8 +92,8 @@ impl SegmentReader {
         if offset + GROUP_HEADER_BYTES > self.header.file_bytes {
             return Ok(None);
         }
-        let place = self.header.place(offset);
-        let group = GroupHeader::decode(place, self.bytes(offset, GROUP_HEADER_BYTES)?);
+        let location = self.header.location(offset);
+        let group = GroupHeader::decode(location, self.bytes(offset, GROUP_HEADER_BYTES)?);
         Ok(group.filter(|group| offset + group.group_bytes() <= self.header.file_bytes))
     }
 

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn script_is_captured_again_only_after_the_cache_was_full() {
+    fn script_is_recaptured_only_after_the_cache_overflows() {
         let mut images = Images::default();
         let mut is_captured = |id| {
             let mut is_captured = false;

@@ -14,14 +14,14 @@ pub(crate) fn truncate(number: f64) -> i64 {
 }
 
 /// Truncates `text` at the first NUL byte, as Redis does with messages.
-pub(crate) fn before_zero(text: &[u8]) -> &[u8] {
+pub(crate) fn until_nul(text: &[u8]) -> &[u8] {
     text.split(|&byte| byte == 0).next().unwrap_or_default()
 }
 
 /// Returns `{err = message}`. A single-word message gets the error code `ERR`.
 pub(crate) fn error_table<'a>(lua: Lua<'a>, message: &[u8]) -> Value<'a> {
     lua.spend(message.len());
-    let message = before_zero(message);
+    let message = until_nul(message);
     let (code, mut rest) = match message.iter().position(|&byte| byte == b' ') {
         Some(space) => (&message[..space], &message[space + 1..]),
         None => (&b"ERR"[..], message),
@@ -188,9 +188,9 @@ impl<'a> Encoder<'a> {
     fn table(&mut self, table: Table<'a>, depth: usize) {
         let lua = self.lua;
         if let Value::Text(message) = lua.field(table, "err") {
-            self.line(b'-', before_zero(message.bytes()));
+            self.line(b'-', until_nul(message.bytes()));
         } else if let Value::Text(status) = lua.field(table, "ok") {
-            self.line(b'+', before_zero(status.bytes()));
+            self.line(b'+', until_nul(status.bytes()));
         } else if let Value::Number(number) = lua.field(table, "double") {
             let mut digits = lua.buffer();
             digits.push_double(number);
@@ -222,7 +222,7 @@ impl<'a> Encoder<'a> {
 
     fn verbatim(&mut self, format: &[u8], text: &[u8]) {
         self.header(b'=', text.len() + 4);
-        let format = before_zero(&format[..format.len().min(3)]);
+        let format = until_nul(&format[..format.len().min(3)]);
         self.output.extend(format);
         self.output.extend(&b"   :"[format.len()..]);
         self.output.extend(text);

@@ -282,14 +282,14 @@ fn describe_error(lua: Lua) -> usize {
         }
     }
     let description = lua.table(2);
-    lua.set_element(description, 1, lua.string(replies::before_zero(message.as_slice())));
+    lua.set_element(description, 1, lua.string(replies::until_nul(message.as_slice())));
     if let Some((source, line)) = lua.error_position() {
         let mut position = lua.buffer();
         position.extend(source);
         write!(position, ":{line}");
         lua.set_element(description, 2, lua.string(position.as_slice()));
     }
-    lua.give(Value::Table(description))
+    lua.push(Value::Table(description))
 }
 
 fn error_message<'a>(lua: Lua<'a>, error: Value<'a>, name: &str) -> &'a [u8] {

@@ -18,7 +18,7 @@ use crate::message::{Accepted, PromisedEntry, Value};
 use crate::settings::Limits;
 
 /// Maximum number of entries that `hole_count` scans. The log may hold a million entries.
-const HOLES_SOUGHT_AMONG: usize = 1 << 16;
+const HOLE_SCAN_ENTRIES_MAX: usize = 1 << 16;
 /// Number of entries that `check_invariants` inspects at each end of the undelivered part of the
 /// log.
 const ENTRIES_CHECKED: usize = 8;
@@ -69,12 +69,12 @@ pub(crate) enum PrepareReply {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum AcceptReply {
     /// The acceptor accepted the entry, which must now be written to the journal.
-    Taken,
+    NewlyAccepted,
     /// The acceptor has already accepted this value under this ballot, or knows that it is chosen.
     /// The value does not have to be journaled again, but a new promise does.
-    Held,
+    AlreadyAccepted,
     /// A different value is already chosen in this slot. The proposer must learn that value.
-    ChosenOtherwise(Value),
+    OtherValueChosen(Value),
     /// The acceptor has promised a higher ballot.
     Reject,
     /// The acceptor has trimmed the slot.
@@ -187,11 +187,11 @@ impl Acceptor {
                 chunk_start = slot;
                 bytes = 0;
             }
-            let held_there = match entry.accepted {
+            let candidate_has_value = match entry.accepted {
                 Accepted::Under(ballot) => holds.binary_search(&(slot, ballot)).is_ok(),
                 Accepted::Chosen => false,
             };
-            let value = (!held_there).then(|| entry.value.clone());
+            let value = (!candidate_has_value).then(|| entry.value.clone());
             bytes += 32 + value.as_ref().map_or(0, Value::len_bytes);
             entries.push(PromisedEntry { slot, accepted: entry.accepted, value });
         }
@@ -228,10 +228,10 @@ impl Acceptor {
         match self.entries.get(&slot) {
             Some(Entry { accepted: Accepted::Chosen, value: chosen }) => {
                 if chosen != value {
-                    return AcceptReply::ChosenOtherwise(chosen.clone());
+                    return AcceptReply::OtherValueChosen(chosen.clone());
                 }
                 self.raise(ballot);
-                return AcceptReply::Held;
+                return AcceptReply::AlreadyAccepted;
             }
             Some(Entry { accepted: Accepted::Under(held), value: held_value })
                 if rule!(
@@ -244,7 +244,7 @@ impl Acceptor {
                     held_value == value,
                     "ballot {ballot} has two different values for slot {slot}"
                 );
-                return AcceptReply::Held;
+                return AcceptReply::AlreadyAccepted;
             }
             _ => {}
         }
@@ -252,7 +252,7 @@ impl Acceptor {
         let is_chosen = self.chosen_below.0 == ballot && slot < self.chosen_below.1;
         let accepted = if is_chosen { Accepted::Chosen } else { Accepted::Under(ballot) };
         self.insert(slot, Entry { accepted, value: value.clone() });
-        AcceptReply::Taken
+        AcceptReply::NewlyAccepted
     }
 
     /// Handles a leader's report that all slots below `below` are chosen. Marks only the entries
@@ -327,7 +327,7 @@ impl Acceptor {
 
     /// Returns the number of gaps: slots that are not known to be chosen although a higher slot is.
     pub(crate) fn hole_count(&self, first_unchosen: Slot) -> u64 {
-        let entries = self.entries.range(first_unchosen..).take(HOLES_SOUGHT_AMONG);
+        let entries = self.entries.range(first_unchosen..).take(HOLE_SCAN_ENTRIES_MAX);
         let chosen = entries.filter(|(_, entry)| entry.accepted == Accepted::Chosen);
         let (known, last) = chosen.fold((0, None), |(known, _), (slot, _)| (known + 1, Some(slot)));
         last.map_or(0, |last| last.0 + 1 - first_unchosen.0 - known)

@@ -160,7 +160,7 @@ pub enum ChangeRejection {
     #[error("another membership change is in progress: try again in a moment")]
     UnderWay,
     #[error("this node is transferring leadership to {to}: ask {to} in a moment")]
-    HandingOver { to: NodeId },
+    TransferringLeadership { to: NodeId },
     #[error("{0} is not a member: add it first")]
     NotAMember(NodeId),
     #[error("{0} is already a member")]
@@ -177,7 +177,7 @@ pub enum ChangeRejection {
         "{node} and {by} would both have the {what} {which}: give {node} a different one. Two \
          members can share it only while a learner replaces a voter (`paxosctl member replace`)"
     )]
-    Taken { node: NodeId, by: NodeId, what: &'static str, which: String },
+    AlreadyInUse { node: NodeId, by: NodeId, what: &'static str, which: String },
     #[error("this change would leave the cluster without a voter: add another voter first")]
     NoVoterLeft,
     #[error("the cluster would have {voters} voters, but at most {voters_max} are allowed")]
@@ -186,8 +186,8 @@ pub enum ChangeRejection {
     /// cannot accept proposals.
     #[error("{0} is unreachable or cannot accept writes: check that it is running")]
     Unreachable(NodeId),
-    #[error("{node} is {behind_slots} slots behind: wait until it has caught up")]
-    NotCaughtUp { node: NodeId, behind_slots: u64 },
+    #[error("{node} is {lag_slots} slots behind: wait until it has caught up")]
+    NotCaughtUp { node: NodeId, lag_slots: u64 },
     #[error(
         "the new configuration would not have a quorum: {able} of its voters can be reached and \
          can accept writes, but a quorum needs {needed}; unavailable: {}",
@@ -215,16 +215,16 @@ pub enum ChangeRejection {
              running a current release and is connected"
         ),
     })]
-    CannotDo { node: NodeId, newest: Option<u32>, store_version: u32 },
+    UnsupportedStoreVersion { node: NodeId, newest: Option<u32>, store_version: u32 },
     #[error(
         "a lease of {} ms does not fit the timing in this node's settings file, which allows {} to \
          {} ms. These limits are derived from heartbeat_ms, phase1_ms and silence_ms: change those \
          on all nodes first",
         .lease_us / 1_000,
-        .least_us.div_ceil(1_000),
-        .most_us / 1_000
+        .min_us.div_ceil(1_000),
+        .max_us / 1_000
     )]
-    LeaseOutOfBounds { lease_us: u64, least_us: u64, most_us: u64 },
+    LeaseOutOfBounds { lease_us: u64, min_us: u64, max_us: u64 },
     #[error(
         "a clock drift of {drift_percent}% is out of range: use 1% to {}%. If NTP adjusts the \
          clocks, use at least {}%",
@@ -236,15 +236,15 @@ pub enum ChangeRejection {
 
 impl ChangeRejection {
     /// True if retrying the same change later may succeed.
-    pub fn passes(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         matches!(
             self,
             ChangeRejection::NotLeading { .. }
                 | ChangeRejection::UnderWay
-                | ChangeRejection::HandingOver { .. }
+                | ChangeRejection::TransferringLeadership { .. }
                 | ChangeRejection::Unreachable(_)
                 | ChangeRejection::NotCaughtUp { .. }
-                | ChangeRejection::CannotDo { newest: None, .. }
+                | ChangeRejection::UnsupportedStoreVersion { newest: None, .. }
                 | ChangeRejection::NoQuorum { .. }
         )
     }
@@ -289,8 +289,8 @@ impl Configuration {
                         false => ChangeRejection::NotAMember(old),
                     });
                 }
-                self.check_untaken(*node, member, *in_place_of)?;
-                self.check_can_do(*node, *store_version)?;
+                self.check_name_and_addresses_unique(*node, member, *in_place_of)?;
+                self.check_store_version(*node, *store_version)?;
                 next.members.insert(*node, Member { role: Role::Learner, ..member.clone() });
             }
             Change::Promote(node) => next.promote(*node)?,
@@ -317,7 +317,7 @@ impl Configuration {
         // but they must be unique once it becomes a voter.
         for (node, member) in &next.members {
             if next.is_voter(*node) && !self.is_voter(*node) {
-                next.check_untaken(*node, member, None)?;
+                next.check_name_and_addresses_unique(*node, member, None)?;
             }
         }
         match next.voters().count() {
@@ -340,14 +340,14 @@ impl Configuration {
         if moved == *member {
             return Err(ChangeRejection::AddressesUnchanged(node));
         }
-        self.check_untaken(node, &moved, None)?;
+        self.check_name_and_addresses_unique(node, &moved, None)?;
         self.members.insert(node, moved);
         Ok(())
     }
 
     /// Returns an error if another member, apart from `except`, already has the name or one of the
     /// addresses of `member`.
-    fn check_untaken(
+    fn check_name_and_addresses_unique(
         &self,
         node: NodeId,
         member: &Member,
@@ -358,7 +358,7 @@ impl Configuration {
             for ((what, own), (_, theirs)) in member.labels().into_iter().zip(other.labels()) {
                 if own == theirs && !own.is_empty() {
                     let (by, which) = (*by, own.to_owned());
-                    return Err(ChangeRejection::Taken { node, by, what, which });
+                    return Err(ChangeRejection::AlreadyInUse { node, by, what, which });
                 }
             }
         }
@@ -367,14 +367,14 @@ impl Configuration {
 
     /// Returns an error if `node` does not support the store version in effect. `newest` is the
     /// newest version that it supports. `None` means unknown, which is acceptable only for version 1.
-    pub(crate) fn check_can_do(
+    pub(crate) fn check_store_version(
         &self,
         node: NodeId,
         newest: Option<u32>,
     ) -> Result<(), ChangeRejection> {
         let store_version = self.store_version;
         if newest.unwrap_or(1) < store_version {
-            return Err(ChangeRejection::CannotDo { node, newest, store_version });
+            return Err(ChangeRejection::UnsupportedStoreVersion { node, newest, store_version });
         }
         Ok(())
     }

@@ -15,10 +15,10 @@
 //! node becomes leader if it receives no heartbeat from a node with a higher id for two heartbeat
 //! intervals. A node that cannot reach a quorum cannot lead, so the others do not wait for it.
 
+mod connectivity;
 mod deciding;
 mod heartbeats;
 mod peer;
-mod reach;
 mod slowness;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,12 +29,12 @@ use rules::rule;
 use crate::ballot::{Ballot, NodeId};
 use crate::message::Heartbeat;
 use crate::output::Deposed;
-use crate::settings::{ElectionStrategy, Settings, travel_us};
+use crate::settings::{ElectionStrategy, Settings, transmit_us};
 
 use heartbeats::Heartbeats;
 pub(crate) use peer::{Peer, Sent};
+pub use slowness::ResourceUsage;
 use slowness::Slowness;
-pub use slowness::Work;
 
 #[derive(Clone, Copy, Debug)]
 struct Followed {
@@ -76,7 +76,7 @@ pub(crate) struct Health {
 /// Election backoff: how long this node waits before its next candidacy, and how many times phase 1
 /// has failed.
 #[derive(Clone, Copy, Debug, Default)]
-struct BackOff {
+struct Backoff {
     /// This node does not start an election before this time. Set when its own candidacy or
     /// leadership ends, and cleared when a new leader is elected.
     own_until_us: u64,
@@ -105,7 +105,7 @@ pub(crate) struct Election {
     followed: Option<Followed>,
     pub(crate) heartbeats: Heartbeats,
     pub(crate) slowness: Slowness,
-    back_off: BackOff,
+    backoff: Backoff,
     history: History,
     started_us: u64,
     pub(crate) last_tick_us: u64,
@@ -119,7 +119,7 @@ pub(crate) struct Election {
     elected_us: Option<u64>,
     /// The time since which another voter has been able to reach more members than this leader.
     /// `None` if no voter can.
-    pub(crate) outreached_since_us: Option<u64>,
+    pub(crate) better_connected_since_us: Option<u64>,
     /// Random jitter that is added to the `silence_us` timeout. Regenerated after each election.
     jitter_us: u64,
     random: u64,
@@ -151,7 +151,7 @@ impl Election {
             followed: None,
             heartbeats: Heartbeats::default(),
             slowness: Slowness::default(),
-            back_off: BackOff::default(),
+            backoff: Backoff::default(),
             history: History::default(),
             started_us: now_us,
             last_tick_us: now_us,
@@ -159,11 +159,11 @@ impl Election {
             quorum_connected_us: now_us,
             last_accept_us: now_us,
             elected_us: None,
-            outreached_since_us: None,
+            better_connected_since_us: None,
             jitter_us: 0,
             random: settings.seed,
         };
-        election.jitter_us = election.draw(settings.timing.silence_jitter_us);
+        election.jitter_us = election.random_up_to(settings.timing.silence_jitter_us);
         election
     }
 
@@ -174,15 +174,15 @@ impl Election {
     // ---- heartbeats ---------------------------------------------------------------------------
 
     /// Returns true if a heartbeat is due, and schedules the next one.
-    pub(crate) fn heartbeat_is_due(&mut self, now_us: u64, is_undisturbed: bool) -> bool {
-        let pause_us = if is_undisturbed { self.idle_pause_us(now_us) } else { 0 };
+    pub(crate) fn heartbeat_is_due(&mut self, now_us: u64, is_steady_state: bool) -> bool {
+        let pause_us = if is_steady_state { self.idle_delay_us(now_us) } else { 0 };
         self.heartbeats.is_due(now_us, self.settings.timing.heartbeat_us + pause_us)
     }
 
     /// Returns the extra time to add to the heartbeat interval. While there are no writes, the
     /// interval is doubled to save CPU time. A short lease may then expire between two heartbeats,
     /// in which case the next read needs a quorum round.
-    fn idle_pause_us(&self, now_us: u64) -> u64 {
+    fn idle_delay_us(&self, now_us: u64) -> u64 {
         let interval_us = self.settings.timing.heartbeat_us;
         let may_wait = self.settings.election == ElectionStrategy::Ballot
             && 2 * interval_us <= IDLE_INTERVAL_US_MAX;
@@ -193,16 +193,16 @@ impl Election {
     pub(crate) fn on_accept(&mut self, now_us: u64) {
         // Ticks were further apart while this node was idle. Advance the time of the last tick, so
         // that `detect_pause` does not mistake the longer interval for a process pause.
-        self.last_tick_us += self.idle_pause_us(now_us);
+        self.last_tick_us += self.idle_delay_us(now_us);
         self.last_accept_us = now_us;
     }
 
     /// Returns when this node next has to act if no message arrives. Call this only if
-    /// `Replica::is_undisturbed` returns true. Returns `now_us` if the leader's heartbeat is
+    /// `Replica::is_steady_state` returns true. Returns `now_us` if the leader's heartbeat is
     /// overdue, so that a leader failure is detected promptly.
     pub(crate) fn next_due_us(&self, now_us: u64) -> u64 {
         let interval_us = self.settings.timing.heartbeat_us;
-        let pause_us = self.idle_pause_us(now_us);
+        let pause_us = self.idle_delay_us(now_us);
         let next_us = self.heartbeats.next_us(interval_us + pause_us);
         let Some(Followed { heard_us, .. }) = self.followed else { return next_us };
         let missed_us = heard_us + 2 * interval_us + pause_us;
@@ -237,8 +237,8 @@ impl Election {
         let peer = self.peer_or_new(from);
         if let Some(echoed_us) = echoed_us {
             peer.echoed_us = peer.echoed_us.max(Some(echoed_us));
-            let there_and_back_us = now_us.saturating_sub(echoed_us);
-            peer.note_round_trip(there_and_back_us.saturating_sub(heartbeat.echo_age_us));
+            let round_trip_us = now_us.saturating_sub(echoed_us);
+            peer.record_round_trip(round_trip_us.saturating_sub(heartbeat.echo_age_us));
         }
         peer.received_us = Some(now_us);
         peer.first_unchosen = heartbeat.first_unchosen;
@@ -264,8 +264,8 @@ impl Election {
         // Stop waiting for a candidate once there is a leader with the same or a higher ballot. A
         // delayed message from an earlier leader with a lower ballot says nothing about the
         // candidate.
-        if leader.ballot >= self.back_off.candidate {
-            self.back_off.candidate_until_us = leader.heard_us;
+        if leader.ballot >= self.backoff.candidate {
+            self.backoff.candidate_until_us = leader.heard_us;
         }
         self.followed = Some(leader);
     }
@@ -278,11 +278,11 @@ impl Election {
     pub(crate) fn on_promised(&mut self, ballot: Ballot, now_us: u64) {
         if ballot.node != self.settings.id {
             self.followed = self.followed.filter(|followed| followed.ballot >= ballot);
-            self.back_off.candidate_until_us = now_us + self.settings.timing.phase1_us;
-            self.back_off.candidate = ballot;
+            self.backoff.candidate_until_us = now_us + self.settings.timing.phase1_us;
+            self.backoff.candidate = ballot;
         }
         if ballot > self.history.newest {
-            self.back_off.attempts += 1;
+            self.backoff.attempts += 1;
         }
     }
 
@@ -292,8 +292,8 @@ impl Election {
         self.peers.retain(|node, _| members.contains(node));
         self.followed = None;
         if led {
-            self.back_off.candidate = Ballot::ZERO;
-            self.back_off.candidate_until_us = now_us + self.settings.timing.phase1_us;
+            self.backoff.candidate = Ballot::ZERO;
+            self.backoff.candidate_until_us = now_us + self.settings.timing.phase1_us;
         }
     }
 
@@ -321,7 +321,7 @@ impl Election {
         self.followed = None;
         self.quorum_connected_us = now_us;
         self.elected_us = Some(now_us);
-        self.outreached_since_us = None;
+        self.better_connected_since_us = None;
         if self.is_new_leadership(ballot) {
             self.count_election(now_us);
         }
@@ -341,9 +341,9 @@ impl Election {
             Deposed::OwnPromise
             | Deposed::HigherId
             | Deposed::NewConfiguration
-            | Deposed::HandedOver => {}
+            | Deposed::TransferredLeadership => {}
             Deposed::Nacked | Deposed::Superseded | Deposed::GaveUp => {
-                let attempts = self.back_off.attempts;
+                let attempts = self.backoff.attempts;
                 // This node's phase 1 failed, but another node may succeed, for example because it
                 // already holds large values. Back off long enough for another node to start and
                 // finish an attempt. The backoff is short after a first Nack, which usually just
@@ -354,10 +354,10 @@ impl Election {
                     !led && !is_first_nack && self.settings.election == ElectionStrategy::Ballot;
                 let delay_us = if lets_others_try {
                     // Use a large jitter, so that two waiting nodes do not start at the same time.
-                    self.phase1_us() + 2 * timing.silence_us + self.draw(timing.phase1_us)
+                    self.phase1_us() + 2 * timing.silence_us + self.random_up_to(timing.phase1_us)
                 } else {
                     let failed = attempts.saturating_sub(1).min(10);
-                    self.draw((timing.takeover_rank_us << failed).min(timing.phase1_us))
+                    self.random_up_to((timing.takeover_rank_us << failed).min(timing.phase1_us))
                 };
                 self.wait_until(now_us + delay_us);
             }
@@ -365,13 +365,13 @@ impl Election {
     }
 
     pub(crate) fn wait_until(&mut self, until_us: u64) {
-        self.back_off.own_until_us = self.back_off.own_until_us.max(until_us);
+        self.backoff.own_until_us = self.backoff.own_until_us.max(until_us);
     }
 
     /// Returns the timeout for the next phase 1 attempt. It doubles with each failed attempt.
     pub(crate) fn phase1_us(&self) -> u64 {
         let first_us = self.settings.timing.phase1_us;
-        first_us.saturating_mul(1 << self.back_off.attempts.min(20)).min(self.longest_phase1_us())
+        first_us.saturating_mul(1 << self.backoff.attempts.min(20)).min(self.longest_phase1_us())
     }
 
     /// Returns the maximum phase 1 timeout. It is long enough to receive the largest possible
@@ -379,7 +379,7 @@ impl Election {
     /// earlier messages of the same size.
     pub(crate) fn longest_phase1_us(&self) -> u64 {
         let Settings { timing, limits, .. } = &self.settings;
-        timing.phase1_us_max + travel_us(2 * limits.window_bytes.max(VALUE_BYTES_MAX))
+        timing.phase1_us_max + transmit_us(2 * limits.window_bytes.max(VALUE_BYTES_MAX))
     }
 
     /// Called when this node sees that the leader of `ballot` is active. Returns true if that
@@ -390,8 +390,8 @@ impl Election {
         }
         let continues = self.continues_leadership(ballot);
         self.history.newest = ballot;
-        self.back_off.attempts = 0;
-        self.back_off.own_until_us = 0;
+        self.backoff.attempts = 0;
+        self.backoff.own_until_us = 0;
         !continues
     }
 
@@ -407,14 +407,14 @@ impl Election {
         while times_us.front().is_some_and(|at| now_us.saturating_sub(*at) > MINUTE_US) {
             times_us.pop_front();
         }
-        self.jitter_us = self.draw(self.settings.timing.silence_jitter_us);
+        self.jitter_us = self.random_up_to(self.settings.timing.silence_jitter_us);
     }
 
     // ---- the known leader ---------------------------------------------------------------------
 
     /// Returns the leader that this node follows, if it was heard from recently and can reach a
     /// quorum.
-    pub(crate) fn happy_with(&self, now_us: u64) -> Option<NodeId> {
+    pub(crate) fn working_leader(&self, now_us: u64) -> Option<NodeId> {
         let followed = self.followed?;
         let silent_us = now_us.saturating_sub(followed.heard_us);
         let works = match self.settings.election {
@@ -445,7 +445,7 @@ impl Election {
         } else {
             silence_us
         };
-        base_us + self.jitter_us + self.idle_pause_us(now_us)
+        base_us + self.jitter_us + self.idle_delay_us(now_us)
     }
 
     // ---- time ---------------------------------------------------------------------------------
@@ -459,7 +459,7 @@ impl Election {
     /// elapses between two calls.
     pub(crate) fn detect_pause(&mut self, now_us: u64) -> u64 {
         let since_tick_us = now_us.saturating_sub(self.last_tick_us);
-        let interval_us = self.settings.timing.heartbeat_us + self.idle_pause_us(now_us);
+        let interval_us = self.settings.timing.heartbeat_us + self.idle_delay_us(now_us);
         let pause_us = rule!(OwnPauseIsNoSilence, since_tick_us.saturating_sub(interval_us));
         if pause_us == 0 {
             return 0;
@@ -479,7 +479,7 @@ impl Election {
     }
 
     /// Returns a pseudo-random number in `0..=bound` (SplitMix64).
-    fn draw(&mut self, bound: u64) -> u64 {
+    fn random_up_to(&mut self, bound: u64) -> u64 {
         self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.random;
         z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_marks_give_the_size_from_any_slot() {
+    fn sparse_marks_estimate_the_size_from_any_slot() {
         let mut evicted = Evicted::new(Slot(1)..Slot(101), 100_000);
         for below in 102..=10_001 {
             evicted.extend(Slot(below), 1_000);

@@ -32,7 +32,7 @@ pub(crate) const MARGIN_US: u64 = 1_000;
 pub(crate) const HASHED_MAX: u64 = 2;
 
 /// Returns how long the leader may rely on a grant, measured from when it sent its heartbeat.
-pub(crate) fn counted_us(length_us: u64, drift_percent: u32) -> u64 {
+pub(crate) fn usable_us(length_us: u64, drift_percent: u32) -> u64 {
     let drift_us = rule!(DriftIsSubtracted, length_us * u64::from(drift_percent) / 100);
     (length_us - drift_us).saturating_sub(MARGIN_US)
 }
@@ -74,7 +74,7 @@ impl Granter {
 
     /// True if messages for `ballot` must wait until the lease grant expires. A new ballot from the
     /// same leader does not have to wait, because that leader has ended its old lease.
-    pub(crate) fn binds(&self, ballot: Ballot, now_us: u64) -> bool {
+    pub(crate) fn blocks(&self, ballot: Ballot, now_us: u64) -> bool {
         self.granted.is_some_and(|granted| {
             let is_of_other_node = ballot.node != granted.ballot.node;
             now_us < granted.until_us
@@ -101,9 +101,9 @@ impl Granter {
     /// For the model checker: hashes the lease grant and its remaining time. `last` is the highest
     /// ballot in this model checker run, so a grant to `last` cannot block any other ballot.
     pub(crate) fn hash_at<H: Hasher>(&self, now_us: u64, last: Option<Ballot>, hasher: &mut H) {
-        let binds = |granted: &Granted| granted.until_us > now_us && Some(granted.ballot) != last;
-        let binding = self.granted.filter(binds);
-        binding.map(|granted| (granted.ballot, granted.until_us - now_us)).hash(hasher);
+        let blocks = |granted: &Granted| granted.until_us > now_us && Some(granted.ballot) != last;
+        let blocking = self.granted.filter(blocks);
+        blocking.map(|granted| (granted.ballot, granted.until_us - now_us)).hash(hasher);
         (&self.queue, self.candidacy_waits).hash(hasher);
     }
 
@@ -125,14 +125,14 @@ impl Granter {
     }
 
     /// Removes and returns the next queued message that is no longer blocked.
-    pub(crate) fn take_free(&mut self, now_us: u64) -> Option<(NodeId, Message)> {
-        let at = self.queue.iter().position(|(_, ballot, _)| !self.binds(*ballot, now_us))?;
+    pub(crate) fn take_unblocked(&mut self, now_us: u64) -> Option<(NodeId, Message)> {
+        let at = self.queue.iter().position(|(_, ballot, _)| !self.blocks(*ballot, now_us))?;
         let (from, _, message) = self.queue.remove(at)?;
         self.queued_bytes -= value_bytes(&message);
         Some((from, message))
     }
 
-    pub(crate) fn keeps_waiting(&self) -> bool {
+    pub(crate) fn has_waiters(&self) -> bool {
         self.candidacy_waits || !self.queue.is_empty()
     }
 }
@@ -192,7 +192,7 @@ impl Holder {
     }
 
     /// True if this leader is collecting grants for `ballot`. Grants for other ballots are ignored.
-    pub(crate) fn takes(&self, ballot: Ballot) -> bool {
+    pub(crate) fn is_for(&self, ballot: Ballot) -> bool {
         required!(LeaseBelongsToOneBallot, self.ballot == ballot)
     }
 
@@ -225,7 +225,7 @@ impl Holder {
                     grant.length_us,
                     instead_of = self.terms.lease_us
                 );
-                grant.sent_us + counted_us(length_us, drift_percent)
+                grant.sent_us + usable_us(length_us, drift_percent)
             })
             .collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));
@@ -254,7 +254,7 @@ impl Holder {
         self.expires_us.saturating_sub(now_us)
     }
 
-    pub(crate) fn without_us(&self, now_us: u64) -> u64 {
+    pub(crate) fn without_lease_us(&self, now_us: u64) -> u64 {
         now_us.saturating_sub(self.without_since_us.max(self.expires_us))
     }
 
@@ -286,53 +286,56 @@ mod tests {
     }
 
     #[test]
-    fn a_fifth_and_a_millisecond_are_taken_off() {
-        assert_eq!(counted_us(L, 20), 79_000);
-        assert_eq!(counted_us(0, 20), 0);
-        assert_eq!(counted_us(500, 20), 0);
+    fn drift_and_margin_are_subtracted_from_a_grant() {
+        assert_eq!(usable_us(L, 20), 79_000);
+        assert_eq!(usable_us(0, 20), 0);
+        assert_eq!(usable_us(500, 20), 0);
     }
 
     /// With a clock drift ρ of 35% instead of 20%, the leader relies on a grant for a shorter time.
     #[test]
-    fn a_larger_drift_takes_off_more() {
-        assert_eq!(counted_us(L, 35), 64_000);
+    fn larger_drift_shortens_the_usable_time() {
+        assert_eq!(usable_us(L, 35), 64_000);
     }
 
     /// PITFALLS 105: after the lease length L is reduced, an acceptor must still honor an earlier,
     /// longer grant until it expires.
     #[test]
-    fn a_shorter_grant_does_not_shorten_the_one_before() {
+    fn shorter_grant_does_not_shorten_an_earlier_one() {
         let mut granter = Granter::default();
         granter.grant(ballot(5, 1), L);
         granter.grant(ballot(7, 1), 10 + L / 2);
-        assert!(granter.binds(ballot(8, 2), L - 1));
-        assert!(!granter.binds(ballot(8, 2), L));
+        assert!(granter.blocks(ballot(8, 2), L - 1));
+        assert!(!granter.blocks(ballot(8, 2), L));
     }
 
     #[test]
-    fn a_grant_binds_others_and_only_above_and_only_so_long() {
+    fn grant_blocks_only_higher_ballots_of_other_nodes_until_it_expires() {
         let mut granter = Granter::default();
         granter.grant(ballot(5, 1), L);
-        assert!(granter.binds(ballot(6, 2), L - 1));
-        assert!(!granter.binds(ballot(6, 2), L), "the grant has expired");
-        assert!(!granter.binds(ballot(6, 1), 0), "the grant does not block the node that holds it");
-        assert!(!granter.binds(ballot(4, 2), 0), "a lower ballot is rejected, not queued");
+        assert!(granter.blocks(ballot(6, 2), L - 1));
+        assert!(!granter.blocks(ballot(6, 2), L), "the grant has expired");
+        assert!(
+            !granter.blocks(ballot(6, 1), 0),
+            "the grant does not block the node that holds it"
+        );
+        assert!(!granter.blocks(ballot(4, 2), 0), "a lower ballot is rejected, not queued");
         granter.release(ballot(4, 1));
-        assert!(granter.binds(ballot(6, 2), 0), "releasing another ballot has no effect");
+        assert!(granter.blocks(ballot(6, 2), 0), "releasing another ballot has no effect");
         granter.release(ballot(5, 1));
-        assert!(!granter.binds(ballot(6, 2), 0));
+        assert!(!granter.blocks(ballot(6, 2), 0));
     }
 
     #[test]
-    fn after_a_start_the_promise_counts_as_granted() {
+    fn promised_ballot_is_assumed_granted_after_a_restart() {
         let granter = Granter::after_start(ballot(5, 1), L, 7);
-        assert!(granter.binds(ballot(6, 2), L + 6));
-        assert!(!granter.binds(ballot(6, 2), L + 7));
-        assert!(!Granter::after_start(Ballot::ZERO, L, 7).binds(ballot(6, 2), 7));
+        assert!(granter.blocks(ballot(6, 2), L + 6));
+        assert!(!granter.blocks(ballot(6, 2), L + 7));
+        assert!(!Granter::after_start(Ballot::ZERO, L, 7).blocks(ballot(6, 2), 7));
     }
 
     #[test]
-    fn what_is_queued_comes_out_in_order_and_in_bounds() {
+    fn queue_is_bounded_and_preserves_order() {
         let mut granter = Granter::default();
         let limits = Limits { window_slots: 1, window_bytes: 10, chunk_bytes: 10 };
         granter.grant(ballot(5, 1), L);
@@ -340,9 +343,9 @@ mod tests {
             let confirm = Message::Confirm { ballot: ballot(6, 2), round };
             granter.queue(NodeId(2), ballot(6, 2), confirm, limits);
         }
-        assert!(granter.take_free(L - 1).is_none());
+        assert!(granter.take_unblocked(L - 1).is_none());
         let rounds =
-            std::iter::from_fn(|| granter.take_free(L)).map(|(_, message)| match message {
+            std::iter::from_fn(|| granter.take_unblocked(L)).map(|(_, message)| match message {
                 Message::Confirm { round, .. } => round,
                 other => panic!("{other:?} was never queued"),
             });
@@ -350,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lease_runs_from_the_newest_heartbeat_that_a_quorum_has_reached() {
+    fn lease_starts_at_the_newest_heartbeat_granted_by_a_quorum() {
         let configuration = three_voters();
         let mut holder = Holder::default();
         holder.begin(ballot(5, 1), TERMS, L, 0);
@@ -373,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shorter_grant_counts_for_as_long_as_it_was_given() {
+    fn each_grant_counts_only_for_its_own_length() {
         let configuration = three_voters();
         let mut holder = Holder::default();
         holder.begin(ballot(5, 1), TERMS, L, 0);

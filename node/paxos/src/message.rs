@@ -102,7 +102,7 @@ pub struct Heartbeat {
     /// The working leader as far as the sender knows, or the sender's successor during a leadership
     /// transfer. A candidate whose phase 1 is taking a long time names itself, so that no other
     /// node starts an election.
-    pub happy_with: Option<NodeId>,
+    pub working_leader: Option<NodeId>,
     /// True if the sender can currently accept proposals. False while its disk is stalled, for
     /// example.
     pub can_accept: bool,
@@ -136,7 +136,7 @@ pub struct Heartbeat {
     /// The length of the sender's lease grants in microseconds, or 0 if it does not grant leases.
     pub lease_us: u64,
     /// True if the sender is the leader and requests a lease grant from the recipient.
-    pub asks_grant: bool,
+    pub requests_grant: bool,
     /// True if the sender is the leader and its election was unplanned. Used only for monitoring.
     pub is_failover: bool,
     /// Encoded separately in `node/src/wire.rs`, because release 0.2 does not have this field.

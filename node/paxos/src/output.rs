@@ -149,7 +149,7 @@ pub enum Deposed {
     /// A newer configuration took effect, which ends all ballots of the older one.
     NewConfiguration,
     /// The leader transferred leadership to another node.
-    HandedOver,
+    TransferredLeadership,
 }
 
 /// The work that the event loop must do after one or more calls into the replica. Once `records`

@@ -15,8 +15,8 @@ impl Tally {
         if rule!(EachNodeVotesOnce, self.contains(node)) {
             return;
         }
-        let place = self.0.partition_point(|other| *other < node);
-        self.0.insert(place, node);
+        let index = self.0.partition_point(|other| *other < node);
+        self.0.insert(index, node);
     }
 
     pub(crate) fn contains(&self, node: NodeId) -> bool {

@@ -29,7 +29,7 @@ pub(crate) enum Requester {
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct ReadIndex {
     round: u64,
-    under_way: Option<Round>,
+    in_progress: Option<Round>,
     waiting: Vec<Read>,
 }
 
@@ -57,7 +57,7 @@ impl ReadIndex {
             leads || !has_reads,
             "reads are waiting for a quorum round, but this node is not the leader"
         );
-        match self.under_way {
+        match self.in_progress {
             Some(_) => {
                 assert!(has_reads, "a quorum round is in progress, but no read is waiting for it")
             }
@@ -72,23 +72,23 @@ impl ReadIndex {
     /// Starts a quorum round for all waiting reads and returns its number. Returns `None` if a
     /// round is already in progress or no reads are waiting.
     pub(crate) fn start(&mut self, own: NodeId, next_slot: Slot, now_us: u64) -> Option<u64> {
-        if self.under_way.is_some() || self.waiting.is_empty() {
+        if self.in_progress.is_some() || self.waiting.is_empty() {
             return None;
         }
         self.round += 1;
         let mut tally = Tally::default();
         tally.add(own);
-        self.under_way = Some(Round { started_us: now_us, from_slot: next_slot, tally });
+        self.in_progress = Some(Round { started_us: now_us, from_slot: next_slot, tally });
         Some(self.round)
     }
 
     /// Abandons a round that a quorum did not confirm in time. Its reads wait for the next round.
-    pub(crate) fn give_up_round(&mut self, now_us: u64, resend_us: u64) {
-        self.under_way.take_if(|round| now_us.saturating_sub(round.started_us) >= resend_us);
+    pub(crate) fn expire_round(&mut self, now_us: u64, resend_us: u64) {
+        self.in_progress.take_if(|round| now_us.saturating_sub(round.started_us) >= resend_us);
     }
 
     pub(crate) fn on_confirmed(&mut self, from: NodeId, number: u64) {
-        if let Some(round) = self.under_way.as_mut().filter(|_| self.round == number) {
+        if let Some(round) = self.in_progress.as_mut().filter(|_| self.round == number) {
             round.tally.add(from);
         }
     }
@@ -97,7 +97,7 @@ impl ReadIndex {
     /// the round started. Such an Accepted proves that this leader's ballot was still the sender's
     /// promised ballot.
     pub(crate) fn on_accepted(&mut self, from: NodeId, slot: Slot) {
-        if let Some(round) = self.under_way.as_mut().filter(|round| slot >= round.from_slot) {
+        if let Some(round) = self.in_progress.as_mut().filter(|round| slot >= round.from_slot) {
             round.tally.add(from);
         }
     }
@@ -107,11 +107,11 @@ impl ReadIndex {
         &mut self,
         configuration: &Configuration,
     ) -> Option<Vec<(Requester, Slot)>> {
-        let round = self.under_way.as_ref()?;
+        let round = self.in_progress.as_ref()?;
         if !required!(ReadNeedsQuorum, round.tally.reached(configuration)) {
             return None;
         }
-        self.under_way = None;
+        self.in_progress = None;
         let is_confirmed =
             |read: &mut Read| required!(ReadNeedsLaterRound, read.first_round <= self.round);
         let confirmed = self.waiting.extract_if(.., is_confirmed);
@@ -120,7 +120,7 @@ impl ReadIndex {
 
     /// Removes and returns all waiting reads. Called when this node is no longer the leader.
     pub(crate) fn take_all(&mut self) -> Vec<Requester> {
-        self.under_way = None;
+        self.in_progress = None;
         std::mem::take(&mut self.waiting).into_iter().map(|read| read.requester).collect()
     }
 }

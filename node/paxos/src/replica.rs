@@ -31,7 +31,7 @@ use rules::{required, rule};
 use crate::acceptor::{Acceptor, Trimmed};
 use crate::ballot::{Ballot, NodeId, Slot};
 use crate::configuration::Configuration;
-use crate::election::{Election, Work};
+use crate::election::{Election, ResourceUsage};
 use crate::evicted::Evicted;
 use crate::learner::Learner;
 use crate::lease::{Granter, Holder};
@@ -164,7 +164,7 @@ impl Replica {
             assert!(to == own, "a message for {to} reached {own}");
             // Ignore most messages from non-members, so that they cannot disrupt the cluster.
             // (Paxos is safe without this check.)
-            if required!(BallotNeedsCurrentQuorum, replica.listens_to(from, &message)) {
+            if required!(BallotNeedsCurrentQuorum, replica.should_process(from, &message)) {
                 replica.dispatch(from, message);
             } else if replica.configuration.removed.contains(&from) {
                 replica.on_removed_member(from, &message);
@@ -181,14 +181,14 @@ impl Replica {
             replica.election.compare_paces(now.mono_us, &replica.configuration);
             replica.run_election();
             replica.continue_transfer();
-            let is_undisturbed = replica.is_undisturbed(now);
-            if replica.election.heartbeat_is_due(now.mono_us, is_undisturbed) {
+            let is_steady_state = replica.is_steady_state(now);
+            if replica.election.heartbeat_is_due(now.mono_us, is_steady_state) {
                 replica.send_heartbeats();
             }
             replica.resend_unacknowledged();
             replica.deliver_chosen();
             replica.resend_read_requests();
-            replica.ask_for_missing();
+            replica.request_missing();
             replica.announce_removal();
             if replica.since_us(replica.journal.chosen_checked_us)
                 >= replica.settings.timing.resend_us
@@ -270,7 +270,7 @@ impl Replica {
         self.election.health.can_accept = can_accept;
     }
 
-    /// Sets whether the disk is nearly full. See [`Replica::is_needed`].
+    /// Sets whether the disk is nearly full. See [`Replica::is_needed_for_quorum`].
     pub fn set_full(&mut self, full: bool) {
         self.election.health.disk_full = full;
     }
@@ -300,8 +300,8 @@ impl Replica {
 
     /// Sets the resources that this process has used since it started. Call this several times per
     /// second. A heavily loaded leader keeps its leadership even if it is slow.
-    pub fn set_work(&mut self, work: Work) {
-        self.election.slowness.work = work;
+    pub fn set_resource_usage(&mut self, usage: ResourceUsage) {
+        self.election.slowness.usage = usage;
     }
 
     /// Call this when a connection to `peer` closes. If `peer` was the leader, this node
@@ -328,7 +328,7 @@ impl Replica {
     }
 
     /// Records the newest store version that the binary on `peer` supports, if known.
-    pub fn introduced(&mut self, peer: NodeId, store_version_newest: Option<u32>) {
+    pub fn set_peer_store_version(&mut self, peer: NodeId, store_version_newest: Option<u32>) {
         self.membership.store_versions.insert(peer, store_version_newest);
     }
 
@@ -371,7 +371,7 @@ impl Replica {
     /// Call this before the event loop replaces its store with a durable snapshot from a peer.
     /// Until [`Replica::install`], this node still votes and learns chosen entries, but it does not
     /// act as leader or deliver entries to the event loop.
-    pub fn give_up_store(&mut self, now: Now, output: &mut Output) {
+    pub fn discard_store(&mut self, now: Now, output: &mut Output) {
         self.call(now, output, |replica| {
             replica.end_ballot(Deposed::Superseded);
             replica.learner.has_store = false;

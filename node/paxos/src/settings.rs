@@ -69,7 +69,7 @@ const LINK_BYTES_PER_MS_MIN: usize = 1 << 10;
 
 /// Returns the extra time that a message of `bytes` bytes may take to reach a peer. 0 for small
 /// messages.
-pub(crate) fn travel_us(bytes: usize) -> u64 {
+pub(crate) fn transmit_us(bytes: usize) -> u64 {
     rule!(LargeValuesTakeTime, (bytes / LINK_BYTES_PER_MS_MIN) as u64 * 1_000)
 }
 
@@ -87,7 +87,7 @@ impl Limits {
     /// having already delivered `values` values totaling `bytes` bytes. Delivering too many in one
     /// step would delay its heartbeats. The limit allows for all the values that a leader can have
     /// in flight, and for one full `Chosen` message.
-    pub(crate) fn is_piece(&self, values: usize, bytes: usize) -> bool {
+    pub(crate) fn may_deliver_more(&self, values: usize, bytes: usize) -> bool {
         let is_window = values < 2 * self.window_slots as usize && bytes <= self.window_bytes;
         is_window || values * Value::CHOSEN_OVERHEAD_BYTES + bytes < 2 * self.chunk_bytes
     }

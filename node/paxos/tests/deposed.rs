@@ -14,30 +14,30 @@ const LATER_MS: u64 = 3_000;
 
 /// One way for n1 to lose leadership: a description, and a function that triggers it while n1 is
 /// still waiting for replies.
-type End = (&'static str, fn(&mut Cluster));
+type Deposition = (&'static str, fn(&mut Cluster));
 
-const ENDS: [End; 8] = [
+const DEPOSITIONS: [Deposition; 8] = [
     ("its acceptor promises a higher ballot", |cluster| {
         let from_slot = Slot::FIRST;
         let prepare =
             Message::Prepare { ballot: higher(), from_slot, holds: Vec::new(), release: None };
         // An old lease grant may delay the promise, so let it expire.
         cluster.time_us += 110 * MS;
-        arrive(cluster, prepare);
+        deliver_from_peer(cluster, prepare);
     }),
     ("a peer rejects its ballot", |cluster| {
         let ballot = ballot_of(cluster);
-        arrive(cluster, Message::Nack { ballot, promised: higher() });
+        deliver_from_peer(cluster, Message::Nack { ballot, promised: higher() });
     }),
     ("it is superseded", |cluster| {
         let replica = cluster.replica(LEADER).expect("the node is running");
         let first = replica.first_unchosen();
-        arrive(cluster, Message::Chosen { first, values: vec![Value::Noop] });
+        deliver_from_peer(cluster, Message::Chosen { first, values: vec![Value::Noop] });
     }),
-    ("it cannot reach any other node", |cluster| alone(cluster, 800)),
+    ("it cannot reach any other node", |cluster| run_isolated(cluster, 800)),
     ("its disk is full, and no other node can take over", |cluster| {
         cluster.set_can_accept(LEADER, false);
-        alone(cluster, 300);
+        run_isolated(cluster, 300);
     }),
     ("a snapshot shows that another leader was active", |cluster| {
         let configuration = cluster.configuration.clone();
@@ -49,45 +49,49 @@ const ENDS: [End; 8] = [
 
 #[test]
 fn deposed_leader_sends_and_counts_nothing_for_its_old_ballot() {
-    for (name, end) in ENDS {
+    for (name, depose) in DEPOSITIONS {
         for lease_ms in [0, 100] {
-            let wrong = outlives(end, lease_ms);
-            assert!(wrong.is_none(), "{name}, lease {lease_ms}: {}", wrong.unwrap_or_default());
+            let violation = activity_after_deposition(depose, lease_ms);
+            assert!(
+                violation.is_none(),
+                "{name}, lease {lease_ms}: {}",
+                violation.unwrap_or_default()
+            );
         }
     }
 }
 
-/// If the rule `TimersEndWithBallot` is broken, `outlives` must report an error.
+/// If the rule `TimersEndWithBallot` is broken, `activity_after_deposition` must report an error.
 #[cfg(debug_assertions)]
 #[test]
 fn timers_that_continue_after_their_ballot_are_detected() {
-    for (name, end) in ENDS {
+    for (name, depose) in DEPOSITIONS {
         paxos::break_rules(&[paxos::Rule::TimersEndWithBallot]);
-        let wrong = std::panic::catch_unwind(|| outlives(end, 0));
+        let violation = std::panic::catch_unwind(|| activity_after_deposition(depose, 0));
         paxos::break_rules(&[]);
-        // The mutant is detected if `outlives` reports an error or the core panics. There is one
-        // exception: when an operator asks n1 to take over again, n1 replaces its old ballot
-        // anyway, so the broken rule has no effect.
-        let is_noticed = !matches!(wrong, Ok(None)) || name.starts_with("an operator");
+        // The mutant is detected if `activity_after_deposition` reports an error or the core
+        // panics. There is one exception: when an operator asks n1 to take over again, n1 replaces
+        // its old ballot anyway, so the broken rule has no effect.
+        let is_noticed = !matches!(violation, Ok(None)) || name.starts_with("an operator");
         assert!(is_noticed, "{name}");
     }
 }
 
 /// Deposes n1, then checks that it sends no messages under its old ballot and ignores late replies
 /// to that ballot. Returns a description of the first violation, or `None`.
-fn outlives(end: fn(&mut Cluster), lease_ms: u64) -> Option<String> {
-    let mut cluster = leader_with_much_to_do(lease_ms);
+fn activity_after_deposition(depose: fn(&mut Cluster), lease_ms: u64) -> Option<String> {
+    let mut cluster = leader_with_pending_work(lease_ms);
     let old = ballot_of(&cluster);
     let settled = cluster.replica(LEADER).expect("the node is running").first_unchosen();
-    end(&mut cluster);
+    depose(&mut cluster);
     let leading = cluster.replica(LEADER).expect("the node is running").leading();
     if leading == Some(old) {
         return Some("n1 still leads under its old ballot".to_owned());
     }
     cluster.outbox.clear();
-    alone(&mut cluster, LATER_MS);
+    run_isolated(&mut cluster, LATER_MS);
     let sent = std::mem::take(&mut cluster.outbox);
-    let late = sent.iter().find(|envelope| speaks_for(&envelope.message, old));
+    let late = sent.iter().find(|envelope| is_from_leader_of(&envelope.message, old));
     if let Some(Envelope { to, message, .. }) = late {
         return Some(format!("n1 sent {to} a message under its old ballot: {message:?}"));
     }
@@ -126,7 +130,7 @@ fn outlives(end: fn(&mut Cluster), lease_ms: u64) -> Option<String> {
 }
 
 /// Returns true if `message` can only come from the leader of ballot `old`.
-fn speaks_for(message: &Message, old: Ballot) -> bool {
+fn is_from_leader_of(message: &Message, old: Ballot) -> bool {
     match message {
         Message::Prepare { ballot, .. }
         | Message::Accept { ballot, .. }
@@ -139,7 +143,7 @@ fn speaks_for(message: &Message, old: Ballot) -> bool {
 
 /// Returns a three-node cluster whose leader n1 has proposed two slots and started a quorum read.
 /// None of the resulting messages has been delivered yet.
-fn leader_with_much_to_do(lease_ms: u64) -> Cluster {
+fn leader_with_pending_work(lease_ms: u64) -> Cluster {
     let mut cluster = Cluster::three_nodes(lease_ms);
     cluster.take_over(LEADER);
     cluster.run(100, 5, &[]);
@@ -151,7 +155,7 @@ fn leader_with_much_to_do(lease_ms: u64) -> Cluster {
 }
 
 /// Advances time for n1 only, without delivering any messages to it.
-fn alone(cluster: &mut Cluster, ms: u64) {
+fn run_isolated(cluster: &mut Cluster, ms: u64) {
     for _ in 0..ms / 5 {
         cluster.time_us += 5 * MS;
         cluster.sync_all(LEADER);
@@ -159,7 +163,7 @@ fn alone(cluster: &mut Cluster, ms: u64) {
     }
 }
 
-fn arrive(cluster: &mut Cluster, message: Message) {
+fn deliver_from_peer(cluster: &mut Cluster, message: Message) {
     cluster.deliver(Envelope { from: PEER, to: LEADER, message });
 }
 

@@ -16,39 +16,39 @@ const TO: NodeId = NodeId(2);
 
 /// Identifies a message of a transfer: kind, sender, receiver, and the number of earlier messages
 /// with the same kind, sender and receiver.
-type Place = (&'static str, NodeId, NodeId, usize);
+type MessageId = (&'static str, NodeId, NodeId, usize);
 
 #[derive(Clone, Copy, Debug)]
-enum Wrong {
+enum MessageFault {
     Lost,
     /// The message arrives `ms` milliseconds late.
     Late {
         ms: u64,
     },
-    Twice {
+    Duplicated {
         second_ms: u64,
     },
 }
 
-const WRONGS: [Wrong; 7] = [
-    Wrong::Lost,
-    Wrong::Late { ms: 50 },
-    Wrong::Late { ms: 130 },
-    Wrong::Late { ms: 400 },
-    Wrong::Twice { second_ms: 0 },
-    Wrong::Twice { second_ms: 130 },
-    Wrong::Twice { second_ms: 400 },
+const MESSAGE_FAULTS: [MessageFault; 7] = [
+    MessageFault::Lost,
+    MessageFault::Late { ms: 50 },
+    MessageFault::Late { ms: 130 },
+    MessageFault::Late { ms: 400 },
+    MessageFault::Duplicated { second_ms: 0 },
+    MessageFault::Duplicated { second_ms: 130 },
+    MessageFault::Duplicated { second_ms: 400 },
 ];
 
 #[derive(Clone, Copy, Debug)]
 struct Plan {
     lease_ms: u64,
     sync_ms: u64,
-    wrong: Option<(Place, Wrong)>,
+    fault: Option<(MessageId, MessageFault)>,
 }
 
 /// A three-node cluster that advances in steps of one millisecond.
-struct Desk {
+struct TransferTest {
     cluster: Cluster,
     plan: Plan,
     /// Messages in flight, each with its arrival time in microseconds.
@@ -57,17 +57,17 @@ struct Desk {
     /// position that it covers.
     syncs: BTreeMap<NodeId, (u64, usize)>,
     /// Messages sent since the leader was asked to transfer its leadership. `None` before that.
-    sent: Option<Vec<Place>>,
+    sent: Option<Vec<MessageId>>,
     /// Number of ballots started before the transfer.
     begun: usize,
 }
 
-impl Desk {
-    fn new(plan: Plan, is_told: bool) -> Desk {
+impl TransferTest {
+    fn new(plan: Plan, records_trace: bool) -> TransferTest {
         let mut cluster = Cluster::three_nodes(plan.lease_ms);
-        cluster.trace.enabled = is_told;
+        cluster.trace.enabled = records_trace;
         let (network, syncs) = (Vec::new(), BTreeMap::new());
-        Desk { cluster, plan, network, syncs, sent: None, begun: 0 }
+        TransferTest { cluster, plan, network, syncs, sent: None, begun: 0 }
     }
 
     fn run(&mut self, ms: u64) {
@@ -77,13 +77,13 @@ impl Desk {
     }
 
     fn step(&mut self) {
-        self.pick_up();
+        self.collect_sent();
         self.cluster.time_us += MS;
         let now_us = self.cluster.time_us;
         for id in self.cluster.ids() {
             self.sync(id);
         }
-        self.pick_up();
+        self.collect_sent();
         let waiting = std::mem::take(&mut self.network);
         let (due, left): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|(at, _)| *at <= now_us);
         self.network = left;
@@ -113,14 +113,16 @@ impl Desk {
         }
     }
 
-    fn pick_up(&mut self) {
+    fn collect_sent(&mut self) {
         let arrives_us = self.cluster.time_us + MS;
         for envelope in std::mem::take(&mut self.cluster.outbox) {
-            match self.fate(&envelope) {
+            match self.fault_for(&envelope) {
                 None => self.network.push((arrives_us, envelope)),
-                Some(Wrong::Lost) => {}
-                Some(Wrong::Late { ms }) => self.network.push((arrives_us + MS * ms, envelope)),
-                Some(Wrong::Twice { second_ms }) => {
+                Some(MessageFault::Lost) => {}
+                Some(MessageFault::Late { ms }) => {
+                    self.network.push((arrives_us + MS * ms, envelope))
+                }
+                Some(MessageFault::Duplicated { second_ms }) => {
                     self.network.push((arrives_us, envelope.clone()));
                     self.network.push((arrives_us + MS * second_ms, envelope));
                 }
@@ -128,18 +130,20 @@ impl Desk {
         }
     }
 
-    fn fate(&mut self, envelope: &Envelope) -> Option<Wrong> {
+    fn fault_for(&mut self, envelope: &Envelope) -> Option<MessageFault> {
         let sent = self.sent.as_mut()?;
         let (kind, from, to) = (envelope.message.kind(), envelope.from, envelope.to);
-        let alike = |place: &&Place| (place.0, place.1, place.2) == (kind, from, to);
-        let place = (kind, from, to, sent.iter().filter(alike).count());
-        sent.push(place);
-        let (struck, wrong) = self.plan.wrong?;
-        (struck == place).then_some(wrong)
+        let alike = |message_id: &&MessageId| {
+            (message_id.0, message_id.1, message_id.2) == (kind, from, to)
+        };
+        let message_id = (kind, from, to, sent.iter().filter(alike).count());
+        sent.push(message_id);
+        let (target, fault) = self.plan.fault?;
+        (target == message_id).then_some(fault)
     }
 
     /// Makes `FROM` the leader.
-    fn begin(&mut self) {
+    fn elect_first_leader(&mut self) {
         self.run(300);
         let (first, _) = *self.cluster.leaders().first().expect("a leader has been elected by now");
         if first != FROM {
@@ -152,7 +156,7 @@ impl Desk {
 
     /// Starts the transfer while a batch is in flight.
     fn start_transfer(&mut self) {
-        self.begun = self.cluster.checker.begun_count();
+        self.begun = self.cluster.checker.started_ballot_count();
         self.sent = Some(Vec::new());
         self.cluster.propose(FROM, "x");
         let result = self.cluster.transfer_leadership(FROM, Some(TO));
@@ -161,7 +165,7 @@ impl Desk {
 
     /// Checks the cluster after the transfer. Returns an error message if something is wrong.
     fn end(&mut self) -> Result<(), String> {
-        let begun = self.cluster.checker.begun_count() - self.begun;
+        let begun = self.cluster.checker.started_ballot_count() - self.begun;
         if begun > BALLOTS_MAX {
             return Err(format!("{begun} ballots"));
         }
@@ -189,31 +193,31 @@ const SETTLED_MS: u64 = 700;
 
 /// Simulates one leadership transfer. `breaks` is called once the cluster has a leader, and may
 /// break a protocol rule. Returns the result and the trace.
-fn play(plan: Plan, is_told: bool, breaks: impl Fn()) -> (Result<(), String>, Vec<String>) {
-    let mut desk = Desk::new(plan, is_told);
-    desk.begin();
+fn play(plan: Plan, records_trace: bool, breaks: impl Fn()) -> (Result<(), String>, Vec<String>) {
+    let mut test = TransferTest::new(plan, records_trace);
+    test.elect_first_leader();
     breaks();
-    desk.start_transfer();
-    desk.run(SETTLED_MS);
-    let end = desk.end();
+    test.start_transfer();
+    test.run(SETTLED_MS);
+    let end = test.end();
     #[cfg(debug_assertions)]
     paxos::break_rules(&[]);
-    (end, desk.cluster.trace.lines.drain(..).collect())
+    (end, test.cluster.trace.lines.drain(..).collect())
 }
 
 /// Returns the messages of a fault-free transfer. Recording stops shortly after the new leader
 /// obtains its first lease or, if leases are disabled, shortly after it can serve reads.
-fn messages(plan: Plan) -> Vec<Place> {
-    let mut desk = Desk::new(plan, false);
-    desk.begin();
-    desk.start_transfer();
+fn messages(plan: Plan) -> Vec<MessageId> {
+    let mut test = TransferTest::new(plan, false);
+    test.elect_first_leader();
+    test.start_transfer();
     for _ in 0..SETTLED_MS {
-        desk.step();
-        let now = desk.cluster.now(TO);
-        let next = desk.cluster.replica(TO).expect("the node is running");
+        test.step();
+        let now = test.cluster.now(TO);
+        let next = test.cluster.replica(TO).expect("the node is running");
         if next.is_ready_to_serve() && (plan.lease_ms == 0 || next.lease_remaining_us(now) > 0) {
-            desk.run(2 * plan.sync_ms + 30);
-            return desk.sent.unwrap_or_default();
+            test.run(2 * plan.sync_ms + 30);
+            return test.sent.unwrap_or_default();
         }
     }
     panic!("the fault-free transfer did not finish");
@@ -224,32 +228,37 @@ fn messages(plan: Plan) -> Vec<Place> {
 fn cluster_recovers_if_one_transfer_message_is_lost_late_or_duplicated() {
     let mut plays = 0;
     let failures: Vec<(Plan, String)> =
-        every_play(|| {}).inspect(|_| plays += 1).filter_map(failure).collect();
+        run_all_faults(|| {}).inspect(|_| plays += 1).filter_map(failure).collect();
     println!("{plays} leadership transfers, {} failed", failures.len());
     if let Some((plan, _)) = failures.first() {
-        let (_, told) = play(*plan, true, || {});
+        let (_, trace) = play(*plan, true, || {});
         let texts: Vec<String> =
             failures.iter().map(|(plan, text)| format!("{plan:?}: {text}")).collect();
-        panic!("{}\n\ntrace of the first failure:\n{}", texts.join("\n"), told.join("\n"));
+        panic!("{}\n\ntrace of the first failure:\n{}", texts.join("\n"), trace.join("\n"));
     }
 }
 
 /// Simulates many leadership transfers, each with one lost, delayed or duplicated message. `breaks`
 /// may break a protocol rule.
-fn every_play(breaks: impl Fn() + Copy) -> impl Iterator<Item = (Plan, Result<(), String>)> {
-    let well = [(0, 0), (100, 0), (0, 20), (100, 20)].map(|(lease_ms, sync_ms)| Plan {
+fn run_all_faults(breaks: impl Fn() + Copy) -> impl Iterator<Item = (Plan, Result<(), String>)> {
+    let fault_free = [(0, 0), (100, 0), (0, 20), (100, 20)].map(|(lease_ms, sync_ms)| Plan {
         lease_ms,
         sync_ms,
-        wrong: None,
+        fault: None,
     });
-    let plans = well.into_iter().flat_map(|well| {
-        let messages = messages(well);
+    let plans = fault_free.into_iter().flat_map(|fault_free| {
+        let messages = messages(fault_free);
         for kind in ["accept", "accepted", "release", "prepare", "promise", "heartbeat"] {
-            assert!(messages.iter().any(|place| place.0 == kind), "no {kind}: {messages:?}");
+            assert!(
+                messages.iter().any(|message_id| message_id.0 == kind),
+                "no {kind}: {messages:?}"
+            );
         }
-        let has_grant = messages.iter().any(|place| place.0 == "grant");
-        assert!(well.lease_ms == 0 || has_grant, "{messages:?}");
-        let with = move |place| WRONGS.map(|wrong| Plan { wrong: Some((place, wrong)), ..well });
+        let has_grant = messages.iter().any(|message_id| message_id.0 == "grant");
+        assert!(fault_free.lease_ms == 0 || has_grant, "{messages:?}");
+        let with = move |message_id| {
+            MESSAGE_FAULTS.map(|fault| Plan { fault: Some((message_id, fault)), ..fault_free })
+        };
         messages.into_iter().flat_map(with)
     });
     plans.map(move |plan| (plan, play(plan, false, breaks).0))
@@ -267,7 +276,7 @@ fn failure((plan, result): (Plan, Result<(), String>)) -> Option<(Plan, String)>
 fn broken_transfer_rules_are_detected() {
     use paxos::{Rule, break_rules};
     for rule in [Rule::ReleaseEndsBallot, Rule::LeaseEndsWithBallot, Rule::WorkingLeaderIsKept] {
-        let noticed = every_play(|| break_rules(&[rule])).find_map(failure);
+        let noticed = run_all_faults(|| break_rules(&[rule])).find_map(failure);
         println!("{rule:?}: {noticed:?}");
         assert!(noticed.is_some(), "no message fault reveals that {rule:?} is broken");
     }

@@ -3,16 +3,16 @@
 
 mod deposed;
 mod harness;
-mod lateness;
 mod leadership_transfer;
 mod liveness;
 mod model;
 mod models;
 #[cfg(debug_assertions)]
 mod mutants;
+mod pauses;
 mod removed_members;
 mod scripts;
 mod simulator;
 mod slowness;
-mod starts;
+mod startup;
 mod trimming;

@@ -8,20 +8,20 @@ use crate::model::search::{Report, explore, search};
 
 /// Maximum number of states per model in `cargo test`. `cargo xtask model` runs the complete
 /// search.
-const STATES_IN_A_HURRY: usize = 30_000;
+const STATES_QUICK: usize = 30_000;
 
 #[expect(clippy::print_stderr, reason = "shows what the search has covered")]
-fn hold(models: &[Model]) {
+fn check_models(models: &[Model]) {
     let wanted = std::env::var("STATES").ok();
     let only = std::env::var("ONLY").unwrap_or_default();
     for Model { bounds, states_max } in models.iter().filter(|m| m.bounds.name.contains(&only)) {
         let states_max = match wanted.as_deref() {
             Some("full") => *states_max,
             Some(states) => states.parse().expect("STATES must be a number or `full`"),
-            None => STATES_IN_A_HURRY,
+            None => STATES_QUICK,
         };
         let report = search(bounds, states_max);
-        eprintln!("model {}\n  {}\n  {report}", bounds.name, bounds.words());
+        eprintln!("model {}\n  {}\n  {report}", bounds.name, bounds.description());
         assert!(
             report.violation.is_none(),
             "{}:\n{}",
@@ -46,19 +46,19 @@ fn row(bounds: &Bounds, report: &Report) -> String {
 #[test]
 #[ignore = "slow"]
 fn paxos_models_have_no_violation() {
-    hold(PAXOS);
+    check_models(PAXOS);
 }
 
 #[test]
 #[ignore = "slow"]
 fn membership_models_have_no_violation() {
-    hold(MEMBERSHIP);
+    check_models(MEMBERSHIP);
 }
 
 #[test]
 #[ignore = "slow"]
 fn lease_models_have_no_violation() {
-    hold(LEASES);
+    check_models(LEASES);
 }
 
 /// The normal search ignores state that can no longer have an effect, such as old messages and the
@@ -69,27 +69,30 @@ fn lease_models_have_no_violation() {
 fn reduced_search_finds_the_same_states_as_full_search() {
     for bounds in COMPARED {
         let full = Bounds { reduced: false, ..bounds.clone() };
-        let [(small, met), (large, to_meet)] = [bounds, &full].map(|bounds| {
-            let mut met = HashSet::new();
-            let report = explore(bounds, 0, |world, lab| {
-                met.insert(world.seen_from_outside(lab));
+        let [(small, reduced_states), (large, full_states)] = [bounds, &full].map(|bounds| {
+            let mut reduced_states = HashSet::new();
+            let report = explore(bounds, 0, |world, table| {
+                reduced_states.insert(world.visible_state_hash(table));
             });
             assert!(report.exhausted, "{}: {:?}", bounds.name, report.violation);
-            (report, met)
+            (report, reduced_states)
         });
         eprintln!(
             "{}: {} states, {} in the full search; {} externally visible",
             bounds.name,
             small.states,
             large.states,
-            met.len()
+            reduced_states.len()
         );
         assert!(
             small.states < large.states,
             "{}: the reduced search visits as many states as the full one",
             bounds.name
         );
-        let (missed, more) = (to_meet.difference(&met).count(), met.difference(&to_meet).count());
+        let (missed, more) = (
+            full_states.difference(&reduced_states).count(),
+            reduced_states.difference(&full_states).count(),
+        );
         assert_eq!(
             (missed, more),
             (0, 0),

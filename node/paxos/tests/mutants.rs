@@ -46,12 +46,12 @@ const SEEDS_FIRST: [u64; 18] =
 const SEEDS_MAX: u64 = 20_000;
 /// Number of simulator seeds to try for a mutant that changes some script's output without
 /// violating an invariant there.
-const SEEDS_OF_NOTICED: u64 = 100;
+const SEEDS_IF_OUTPUT_CHANGED: u64 = 100;
 
 #[derive(Clone, Copy, Debug)]
-enum Broken {
+enum Mutant {
     Core(Rule),
-    Shell(HarnessBug),
+    Harness(HarnessBug),
 }
 
 /// Two rules that prevent the same failure. A violation occurs only if both are broken.
@@ -92,19 +92,19 @@ struct ModelResult {
 }
 
 impl Catch {
-    fn is_harm(&self) -> bool {
+    fn is_caught(&self) -> bool {
         let is_violated = |model: &ModelResult| model.violation.is_some();
-        !self.scripts.harmed.is_empty()
+        !self.scripts.violated.is_empty()
             || self.seed.is_some()
             || self.model.as_ref().is_some_and(is_violated)
     }
 
     /// Returns this mutant's line for `mutants.txt`, which names the fastest test that catches it.
     fn known_catch(&self) -> Option<String> {
-        let known_catch = match (self.scripts.harmed.first(), &self.seed) {
+        let known_catch = match (self.scripts.violated.first(), &self.seed) {
             (Some(script), _) => format!("script {script}"),
             (None, Some((seed, _))) => format!("seed {seed}"),
-            (None, None) if self.is_harm() => "model".to_owned(),
+            (None, None) if self.is_caught() => "model".to_owned(),
             (None, None) => return None,
         };
         Some(format!("{} {known_catch}\n", self.name))
@@ -116,24 +116,24 @@ impl Catch {
 #[derive(Debug, Default)]
 struct Scripts {
     /// Scripts in which the checker reports a violation or the replica panics.
-    harmed: Vec<String>,
+    violated: Vec<String>,
     /// Scripts without a violation whose output differs from the recorded one.
     changed: Vec<String>,
 }
 
 /// Returns true if the mutant's name starts with one of the comma-separated prefixes in `only`. The
 /// list comes from the environment variable `ONLY`, for example `Lease,NoCheckpoint`.
-fn is_wanted(broken: &Broken, only: &str) -> bool {
+fn is_wanted(broken: &Mutant, only: &str) -> bool {
     let name = match broken {
-        Broken::Core(rule) => format!("{rule:?}"),
-        Broken::Shell(bug) => format!("{bug:?}"),
+        Mutant::Core(rule) => format!("{rule:?}"),
+        Mutant::Harness(bug) => format!("{bug:?}"),
     };
     only.split(',').any(|start| name.starts_with(start))
 }
 
 thread_local! {
     /// The source file of this thread's last panic.
-    static STOPPED_AT: RefCell<String> = const { RefCell::new(String::new()) };
+    static LAST_PANIC_FILE: RefCell<String> = const { RefCell::new(String::new()) };
     static IS_BROKEN: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -142,12 +142,12 @@ thread_local! {
 fn with_broken_rules<T>(rules: &[Rule], act: impl FnOnce() -> T) -> T {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let tell = std::panic::take_hook();
+        let default_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |stop| {
             let place = stop.location().map(|place| place.file().to_owned()).unwrap_or_default();
-            STOPPED_AT.set(place);
+            LAST_PANIC_FILE.set(place);
             if !IS_BROKEN.get() {
-                tell(stop);
+                default_hook(stop);
             }
         }));
     });
@@ -163,15 +163,15 @@ fn with_broken_rules<T>(rules: &[Rule], act: impl FnOnce() -> T) -> T {
 #[ignore = "slow"]
 fn every_mutant_is_caught() {
     let only = std::env::var("ONLY").unwrap_or_default();
-    let all = Rule::ALL.map(Broken::Core).into_iter().chain(HarnessBug::ALL.map(Broken::Shell));
-    let mutants: Vec<Broken> = all.filter(|broken| is_wanted(broken, &only)).collect();
+    let all = Rule::ALL.map(Mutant::Core).into_iter().chain(HarnessBug::ALL.map(Mutant::Harness));
+    let mutants: Vec<Mutant> = all.filter(|broken| is_wanted(broken, &only)).collect();
     let catches = Mutex::new(Vec::new());
     let next = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
                 while let Some(broken) = mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let catch = hunt(*broken);
+                    let catch = catch_mutant(*broken);
                     catches.lock().expect("the lock is not poisoned").push(catch);
                 }
             });
@@ -180,7 +180,7 @@ fn every_mutant_is_caught() {
     let mut catches = catches.into_inner().expect("the lock is not poisoned");
     catches.sort_by(|a, b| a.name.cmp(&b.name));
     catches.iter().for_each(|catch| eprintln!("{}", line(catch)));
-    let uncaught = catches.iter().filter(|catch| !catch.is_harm() && !is_paired(&catch.name));
+    let uncaught = catches.iter().filter(|catch| !catch.is_caught() && !is_paired(&catch.name));
     let alive: Vec<&Catch> = uncaught.collect();
     assert!(
         alive.is_empty(),
@@ -200,7 +200,7 @@ fn every_mutant_is_caught() {
 /// Checks that each rule for configuration changes (the stop sign, DESIGN §3) has a model. With
 /// `ALL_PROOFS`, the test `every_mutant_is_caught` also checks that this model catches the mutant.
 #[test]
-fn every_rule_of_the_stop_sign_has_a_model() {
+fn every_stop_sign_rule_has_a_model() {
     let missing: Vec<Rule> =
         STOP_SIGN.into_iter().filter(|rule| model_for(*rule).is_none()).collect();
     assert!(missing.is_empty(), "no model for {missing:?}");
@@ -208,22 +208,23 @@ fn every_rule_of_the_stop_sign_has_a_model() {
 
 #[test]
 #[ignore = "slow"]
-fn paired_rules_do_harm_only_if_both_are_broken() {
+fn paired_rules_cause_a_violation_only_if_both_are_broken() {
     for Pair { rules, why } in EITHER_IS_ENOUGH {
         for rule in rules {
-            let harmed = with_broken_rules(&[rule], || play_scripts(None, true, |_| true)).harmed;
-            assert!(harmed.is_empty(), "breaking only {rule:?} causes a violation: {harmed:?}");
+            let violated =
+                with_broken_rules(&[rule], || play_scripts(None, true, |_| true)).violated;
+            assert!(violated.is_empty(), "breaking only {rule:?} causes a violation: {violated:?}");
         }
-        let harmed = with_broken_rules(&rules, || play_scripts(None, true, |_| true)).harmed;
-        assert!(!harmed.is_empty(), "no script shows a violation when {rules:?} are broken");
-        eprintln!("{rules:?}: violation in {harmed:?}\n  {why}");
+        let violated = with_broken_rules(&rules, || play_scripts(None, true, |_| true)).violated;
+        assert!(!violated.is_empty(), "no script shows a violation when {rules:?} are broken");
+        eprintln!("{rules:?}: violation in {violated:?}\n  {why}");
     }
 }
 
 /// Each schedule is made safe by certain rules. Breaking them must change the output of the
 /// schedule's script. The test `every_mutant_is_caught` checks for the violation itself.
 #[test]
-fn every_schedule_has_another_output_without_its_rule() {
+fn every_schedule_changes_its_output_without_its_rule() {
     let mut untouched = Vec::new();
     for (schedule, name, broken) in SCHEDULES {
         let rules = Rule::ALL.into_iter().filter(|rule| broken.contains(&&*format!("{rule:?}")));
@@ -232,8 +233,8 @@ fn every_schedule_has_another_output_without_its_rule() {
         assert_eq!(rules.len() + usize::from(bug.is_some()), broken.len(), "{broken:?}");
         let path = format!("{}/tests/scripts/{name}.txt", env!("CARGO_MANIFEST_DIR"));
         let recorded = std::fs::read_to_string(&path).expect("read the script");
-        let fate = with_broken_rules(&rules, || play_one(&recorded, bug));
-        if matches!(fate, Fate::AsRecorded) && !broken.is_empty() {
+        let result = with_broken_rules(&rules, || play_one(&recorded, bug));
+        if matches!(result, ScriptResult::AsRecorded) && !broken.is_empty() {
             untouched.push(format!("{schedule}: {name} without {broken:?}"));
         }
     }
@@ -244,14 +245,14 @@ fn every_schedule_has_another_output_without_its_rule() {
 /// recorded output.
 #[test]
 #[ignore = "slow"]
-fn runs_and_scripts_report_no_harm_without_a_mutant() {
+fn runs_and_scripts_report_no_violation_without_a_mutant() {
     break_rules(&[]);
     for seed in 0..50 {
         let outcome = run(Run { seed, ..Run::default() });
         assert!(outcome.violation.is_none(), "seed {seed}: {:?}", outcome.violation);
     }
     let scripts = play_scripts(None, true, |_| true);
-    assert!(scripts.harmed.is_empty() && scripts.changed.is_empty(), "{scripts:?}");
+    assert!(scripts.violated.is_empty() && scripts.changed.is_empty(), "{scripts:?}");
 }
 
 #[test]
@@ -286,18 +287,18 @@ fn updates_known_catches() -> bool {
     std::env::var_os("UPDATE_PROOFS").is_some()
 }
 
-fn hunt(broken: Broken) -> Catch {
+fn catch_mutant(broken: Mutant) -> Catch {
     match broken {
-        Broken::Core(rule) => with_broken_rules(&[rule], || hunt_broken(broken)),
-        Broken::Shell(_) => with_broken_rules(&[], || hunt_broken(broken)),
+        Mutant::Core(rule) => with_broken_rules(&[rule], || find_violation(broken)),
+        Mutant::Harness(_) => with_broken_rules(&[], || find_violation(broken)),
     }
 }
 
 /// Searches for a test that catches this mutant.
-fn hunt_broken(broken: Broken) -> Catch {
+fn find_violation(broken: Mutant) -> Catch {
     let (name, bug, model) = match broken {
-        Broken::Core(rule) => (format!("{rule:?}"), None, model_for(rule)),
-        Broken::Shell(bug) => (format!("{bug:?} (shell)"), Some(bug), None),
+        Mutant::Core(rule) => (format!("{rule:?}"), None, model_for(rule)),
+        Mutant::Harness(bug) => (format!("{bug:?} (shell)"), Some(bug), None),
     };
     let is_caught = |seed: u64| {
         let violation = run(Run { seed, bug, ..Run::default() }).violation?;
@@ -322,20 +323,20 @@ fn hunt_broken(broken: Broken) -> Catch {
             Some(_) => catch.model = model.map(search_model),
             None => {}
         }
-        if catch.is_harm() {
+        if catch.is_caught() {
             return catch;
         }
     }
     catch.scripts = play_scripts(bug, wants_all, |_| true);
-    if wants_all || !catch.is_harm() {
+    if wants_all || !catch.is_caught() {
         catch.seed = SEEDS_FIRST.into_iter().find_map(is_caught);
     }
-    if wants_all || !catch.is_harm() {
+    if wants_all || !catch.is_caught() {
         catch.model = model.map(search_model);
     }
-    if !catch.is_harm() && !is_paired(&catch.name) {
+    if !catch.is_caught() && !is_paired(&catch.name) {
         let is_noticed = !catch.scripts.changed.is_empty();
-        let seeds = if is_noticed { SEEDS_OF_NOTICED } else { SEEDS_MAX };
+        let seeds = if is_noticed { SEEDS_IF_OUTPUT_CHANGED } else { SEEDS_MAX };
         catch.seed = (0..seeds).find_map(is_caught);
     }
     catch
@@ -365,33 +366,35 @@ fn play_scripts(
     let mut scripts = Scripts::default();
     for (name, text) in recorded {
         match play_one(&text, bug) {
-            Fate::AsRecorded => {}
-            Fate::Changed => scripts.changed.push(name),
-            Fate::Harmed => scripts.harmed.push(name),
+            ScriptResult::AsRecorded => {}
+            ScriptResult::Changed => scripts.changed.push(name),
+            ScriptResult::Violated => scripts.violated.push(name),
         }
-        if !plays_all && !scripts.harmed.is_empty() {
+        if !plays_all && !scripts.violated.is_empty() {
             break;
         }
     }
-    scripts.harmed.sort();
+    scripts.violated.sort();
     scripts.changed.sort();
     scripts
 }
 
-enum Fate {
+enum ScriptResult {
     AsRecorded,
     Changed,
-    Harmed,
+    Violated,
 }
 
-fn play_one(recorded: &str, bug: Option<HarnessBug>) -> Fate {
+fn play_one(recorded: &str, bug: Option<HarnessBug>) -> ScriptResult {
     match std::panic::catch_unwind(|| script::play(&script::parse(recorded), bug)) {
-        Ok((_, Some(_violation))) => Fate::Harmed,
-        Ok((played, None)) if script::write(&played) == recorded => Fate::AsRecorded,
+        Ok((_, Some(_violation))) => ScriptResult::Violated,
+        Ok((played, None)) if script::write(&played) == recorded => ScriptResult::AsRecorded,
         // A panic in the replica counts as a violation. A panic in the harness does not: it may
         // only mean that an expected message is missing, for example.
-        Err(_) if STOPPED_AT.with_borrow(|place| !place.contains("tests/")) => Fate::Harmed,
-        Ok(_) | Err(_) => Fate::Changed,
+        Err(_) if LAST_PANIC_FILE.with_borrow(|place| !place.contains("tests/")) => {
+            ScriptResult::Violated
+        }
+        Ok(_) | Err(_) => ScriptResult::Changed,
     }
 }
 
@@ -399,16 +402,16 @@ fn line(catch: &Catch) -> String {
     let seed = catch.seed.as_ref().map_or(String::new(), |(seed, violation)| {
         format!("; seed {seed}: {}", violation.chars().take(100).collect::<String>())
     });
-    let told = |how: &str, scripts: &[String]| match scripts {
+    let summarize = |how: &str, scripts: &[String]| match scripts {
         [] => String::new(),
         [one] => format!("; {how} {one}"),
         [first, rest @ ..] => format!("; {how} {first} and {} more", rest.len()),
     };
-    let harmed = told("violation in script", &catch.scripts.harmed);
-    let changed = told("changed output in", &catch.scripts.changed);
+    let violated = summarize("violation in script", &catch.scripts.violated);
+    let changed = summarize("changed output in", &catch.scripts.changed);
     let model = catch.model.as_ref().and_then(|ModelResult { name, violation }| {
         violation.as_ref().map(|violation| format!("; model {name}: {violation}"))
     });
-    let found = [harmed, changed, seed, model.unwrap_or_default()].concat();
+    let found = [violated, changed, seed, model.unwrap_or_default()].concat();
     format!("mutant: {:36} {}", catch.name, found.trim_start_matches("; "))
 }

@@ -9,7 +9,7 @@ use paxos::{
 /// An attacker with the key of the removed node n2 forges a chosen write, a leader, and a
 /// leadership transfer.
 #[test]
-fn nothing_that_a_removed_member_says_is_believed() {
+fn messages_from_a_removed_member_are_ignored() {
     let members = [1, 3].map(|id| (NodeId(id), Member::default())).into();
     let removed = [NodeId(2)].into();
     let configuration =
@@ -21,7 +21,7 @@ fn nothing_that_a_removed_member_says_is_believed() {
     let heartbeat = Heartbeat {
         promised: newer,
         leading: Some(ballot),
-        happy_with: Some(NodeId(2)),
+        working_leader: Some(NodeId(2)),
         can_accept: true,
         quorum_connected: true,
         ..Heartbeat::default()

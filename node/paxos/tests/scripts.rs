@@ -19,7 +19,7 @@ fn every_schedule_has_a_script() {
 }
 
 #[test]
-fn every_script_gives_its_recorded_output() {
+fn every_script_produces_its_recorded_output() {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts");
     let mut paths: Vec<_> = std::fs::read_dir(directory)
         .expect("read the scripts directory")

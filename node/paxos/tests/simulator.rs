@@ -6,41 +6,41 @@
 
 use crate::harness::coverage::Rare;
 use crate::harness::harness_bug::HarnessBug;
-use crate::harness::seeds::{Less, Simulator, check, describe, shrink};
-use crate::harness::simulation::{Run, TRAITS, run};
+use crate::harness::seeds::{Omissions, Simulator, describe, shrink, violation_kind};
+use crate::harness::simulation::{FEATURES, Run, run};
 
 const SEEDS_QUICK: u64 = 300;
 /// With at least this many seeds, every rare event must occur at least once.
-const SEEDS_OF_FULL_COVERAGE: u64 = 2_000;
+const SEEDS_FULL_COVERAGE: u64 = 2_000;
 /// Number of trace lines that a replay shows, counted from the end.
 const TRACE_LINES: usize = 200;
 
 const SIMULATOR: Simulator<Rare> = Simulator {
     name: "protocol",
     package: "paxos",
-    traits: &TRAITS,
-    run: |seed, less, trace_lines_max| {
-        run(Run { seed, less: less.clone(), trace_lines_max, ..Run::default() })
+    features: &FEATURES,
+    run: |seed, omissions, trace_lines_max| {
+        run(Run { seed, omissions: omissions.clone(), trace_lines_max, ..Run::default() })
     },
     too_rare: &[],
 };
 
 #[test]
 fn seeds() {
-    SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_OF_FULL_COVERAGE);
+    SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_FULL_COVERAGE);
 }
 
 /// Regression seeds, each of which once failed in a long run. Changing the simulator may make them
 /// take a different path.
 #[test]
-fn rare_runs_pass() {
-    for (seed, course) in [
+fn regression_seeds_pass() {
+    for (seed, scenario) in [
         (179_877_006_800_040, "a snapshot is ahead of the journal, and the configuration changes"),
         (179_877_006_800_508, "a pause delays the notification of a closed connection"),
         (179_877_006_816_178, "the first Accept of the highest id precedes its heartbeat"),
         (179_877_006_846_331, "only snapshots know that a slot is chosen"),
     ] {
-        assert_eq!(run(Run { seed, ..Run::default() }).violation, None, "seed {seed}: {course}");
+        assert_eq!(run(Run { seed, ..Run::default() }).violation, None, "seed {seed}: {scenario}");
     }
 }
 
@@ -51,21 +51,23 @@ fn replay() {
 
 /// After a failing run is shrunk, it must still fail, and in the same check.
 #[test]
-fn failing_run_is_shortened_and_still_fails() {
-    let life = |seed, less: &Less| {
+fn failing_run_is_shrunk_and_still_fails() {
+    let outcome = |seed, omissions: &Omissions| {
         let bug = Some(HarnessBug::SpeakBeforeSync);
-        run(Run { seed, bug, less: less.clone(), ..Run::default() })
+        run(Run { seed, bug, omissions: omissions.clone(), ..Run::default() })
     };
     let (seed, long) = (0..200)
-        .map(|seed| (seed, life(seed, &Less::default())))
-        .find(|(_, life)| life.violation.is_some() && life.strikes.len() > 1)
+        .map(|seed| (seed, outcome(seed, &Omissions::default())))
+        .find(|(_, outcome)| outcome.violation.is_some() && outcome.injected_faults.len() > 1)
         .expect("one of these seeds fails");
-    let (less, short) = shrink(&TRAITS, |less| life(seed, less)).expect("the run fails");
-    eprintln!("{}", describe("paxos", seed, &less, &short));
-    assert!(short.strikes.len() < long.strikes.len());
-    let read_back = Less::parse(&less.to_string()).expect("the printed omissions can be parsed");
-    let again = life(seed, &read_back);
+    let (omissions, short) =
+        shrink(&FEATURES, |omissions| outcome(seed, omissions)).expect("the run fails");
+    eprintln!("{}", describe("paxos", seed, &omissions, &short));
+    assert!(short.injected_faults.len() < long.injected_faults.len());
+    let read_back =
+        Omissions::parse(&omissions.to_string()).expect("the printed omissions can be parsed");
+    let again = outcome(seed, &read_back);
     assert_eq!(again.violation, short.violation);
-    let of = |violation: Option<String>| check(&violation.unwrap_or_default());
+    let of = |violation: Option<String>| violation_kind(&violation.unwrap_or_default());
     assert_eq!(of(short.violation), of(long.violation));
 }

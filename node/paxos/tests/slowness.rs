@@ -11,10 +11,10 @@ fn simulate(write: impl Fn(&mut Chance, u64) -> String) {
     for seed in 0..SEEDS {
         let mut chance = Chance::new(seed);
         let nodes = *chance.pick(&[3, 3, 4, 5]);
-        let calm_ms = chance.between(3_000, 7_000);
+        let healthy_ms = chance.between(3_000, 7_000);
         let script = format!(
             "cluster nodes={nodes} leader=1 lease=100 priority=1:5 speeds=1000000,930000,1070000
-             run {calm_ms}ms
+             run {healthy_ms}ms
              {}",
             write(&mut chance, nodes)
         );
@@ -55,15 +55,15 @@ fn slow_follower_causes_no_leader_change() {
 
 #[test]
 #[ignore = "slow"]
-fn slowness_that_all_nodes_share_causes_no_change() {
+fn slowness_on_all_nodes_causes_no_leader_change() {
     simulate(|chance, nodes| {
         let mut script = String::new();
         for _ in 0..4 {
             for node in 1..=nodes {
                 script += &format!("slow {node} {}\n", chance.between(8, 18));
             }
-            let [slow_ms, calm_ms] = [8_000, 2_000].map(|most| chance.between(500, most));
-            script += &format!("run {slow_ms}ms\nheal\nrun {calm_ms}ms\n");
+            let [slow_ms, healthy_ms] = [8_000, 2_000].map(|most| chance.between(500, most));
+            script += &format!("run {slow_ms}ms\nheal\nrun {healthy_ms}ms\n");
         }
         script + "expect ballots 1"
     });
@@ -74,8 +74,8 @@ fn slowness_that_all_nodes_share_causes_no_change() {
 fn nodes_that_are_slow_one_after_another_lead_at_most_once() {
     simulate(|chance, nodes| {
         let mut script = String::new();
-        for turn in 0..2 * nodes {
-            script += &slowdown(chance, 1 + turn % nodes);
+        for round in 0..2 * nodes {
+            script += &slowdown(chance, 1 + round % nodes);
             script += "run 8000ms\nheal\n";
         }
         script + &format!("expect ballots {nodes}")

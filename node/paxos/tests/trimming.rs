@@ -39,14 +39,15 @@ fn a_trim_after_a_restart_is_recorded() {
     assert_eq!(output.records.len(), count, "the same trim is recorded twice");
 }
 
-const PIECE_MAX: usize = 64;
+const CHUNK_SLOTS_MAX: usize = 64;
 const NOW: Now = Now { mono_us: 10_000_000, wall_ms: 0 };
 
-/// Returns a follower with an empty log. It passes at most `PIECE_MAX` chosen slots to its store at
-/// a time.
+/// Returns a follower with an empty log. It passes at most `CHUNK_SLOTS_MAX` chosen slots to its
+/// store at a time.
 fn follower() -> Replica {
     let mut settings = Settings::new(NodeId(1), 7, 7);
-    (settings.limits.window_slots, settings.limits.chunk_bytes) = (PIECE_MAX as u64 / 2, 1_000);
+    (settings.limits.window_slots, settings.limits.chunk_bytes) =
+        (CHUNK_SLOTS_MAX as u64 / 2, 1_000);
     let now = Now { mono_us: 0, wall_ms: 0 };
     Replica::start(settings, members(), OnDisk::default(), now, &mut Output::default())
 }
@@ -66,7 +67,7 @@ fn learn(replica: &mut Replica, slots: std::ops::Range<u64>, output: &mut Output
 /// to the store in chunks, because applying them all in one iteration would take seconds, during
 /// which the node would send no messages. The same applies when a gap in the log is filled.
 #[test]
-fn slots_chosen_after_a_snapshot_are_handed_out_in_pieces() {
+fn slots_chosen_after_a_snapshot_are_delivered_in_chunks() {
     let (mut replica, mut output) = (follower(), Output::default());
     learn(&mut replica, 60..2_000, &mut output);
     assert!(output.applicable.is_empty(), "the lower slots are still unknown");
@@ -80,9 +81,9 @@ fn slots_chosen_after_a_snapshot_are_handed_out_in_pieces() {
         // must not pass more slots to the store.
         replica.deliver_next_chunk(NOW, &mut output);
         replica.tick(NOW, &mut output);
-        let piece = std::mem::take(&mut output.applicable);
-        assert!((1..=PIECE_MAX).contains(&piece.len()), "{} at once", piece.len());
-        for (slot, _) in piece {
+        let chunk = std::mem::take(&mut output.applicable);
+        assert!((1..=CHUNK_SLOTS_MAX).contains(&chunk.len()), "{} at once", chunk.len());
+        for (slot, _) in chunk {
             assert_eq!(slot, Slot(next));
             next += 1;
         }
@@ -95,7 +96,7 @@ fn slots_chosen_after_a_snapshot_are_handed_out_in_pieces() {
 /// A candidate first passes all slots that it knows to be chosen to its store, and starts its
 /// ballot above them. Otherwise the other nodes would resend these entries to it.
 #[test]
-fn candidate_begins_its_ballot_above_all_known_chosen_slots() {
+fn candidate_starts_its_ballot_above_all_known_chosen_slots() {
     let (mut replica, mut output) = (follower(), Output::default());
     learn(&mut replica, 2..2_000, &mut output);
     learn(&mut replica, 1..2, &mut output);
@@ -127,12 +128,12 @@ struct LogRange {
 #[ignore = "slow"]
 fn node_that_is_behind_catches_up_from_any_trimmed_log() {
     let log_ranges = |known| (1..=known).map(move |kept| LogRange { known, kept });
-    let (mut met, mut had) = (0, BTreeSet::new());
+    let (mut case_count, mut seen_ranges) = (0, BTreeSet::new());
     for source in log_ranges(END) {
         for behind in (1..=END).flat_map(log_ranges) {
             for candidate in [SOURCE, BEHIND] {
                 let names = format!("{candidate} leads: {source:?}, {behind:?}");
-                let mut cluster = left_behind(source, behind);
+                let mut cluster = cluster_after_leader_crash(source, behind);
                 for (id, log_range) in [(SOURCE, source), (BEHIND, behind)] {
                     let replica = cluster.replica(id).expect("the node is running");
                     let (known, kept) = (replica.first_unchosen().0, replica.first_kept().0);
@@ -145,7 +146,7 @@ fn node_that_is_behind_catches_up_from_any_trimmed_log() {
                         known == log_range.known && (kept == log_range.kept || keeps_last),
                         "{id} {has:?}, {names}"
                     );
-                    had.insert((id, known, kept));
+                    seen_ranges.insert((id, known, kept));
                 }
                 cluster.take_over(candidate);
                 cluster.run(1_500, 5, &[]);
@@ -156,15 +157,18 @@ fn node_that_is_behind_catches_up_from_any_trimmed_log() {
                     .expect("the node is leader");
                 cluster.run(100, 5, &[]);
                 assert_eq!(cluster.checker.violation, None, "{names}");
-                assert!(cluster.is_level() && cluster.checker.last_chosen().0 > END, "{names}");
-                met += 1;
+                assert!(
+                    cluster.has_converged() && cluster.checker.last_chosen().0 > END,
+                    "{names}"
+                );
+                case_count += 1;
             }
         }
     }
-    assert_eq!(met, 2 * END * END * (END + 1) / 2);
+    assert_eq!(case_count, 2 * END * END * (END + 1) / 2);
     // Each tested combination of `known` and `kept` must have occurred, except one: a log with a
     // single slot is never trimmed completely.
-    assert_eq!(had.len(), 26, "{had:?}");
+    assert_eq!(seen_ranges.len(), 26, "{seen_ranges:?}");
 }
 
 /// The leader has failed, and the node with the highest id is missing 3 or 10 log entries. The
@@ -200,13 +204,13 @@ fn candidate_missing_much_of_the_log_catches_up_first() {
         cluster.propose(leader, "more").expect("the node is running").expect("the node is leader");
         cluster.run(100, 5, &[]);
         assert_eq!(cluster.checker.violation, None, "{name}");
-        assert!(cluster.is_level(), "{name}");
+        assert!(cluster.has_converged(), "{name}");
     }
 }
 
 /// Returns a cluster whose leader n1 has crashed. The arguments specify how much of the log n2 and
 /// n3 know and keep.
-fn left_behind(source: LogRange, behind: LogRange) -> Cluster {
+fn cluster_after_leader_crash(source: LogRange, behind: LogRange) -> Cluster {
     let mut cluster = Cluster::new((3, 0, 0), |id| Settings::new(id, 0, u64::from(id.0)));
     cluster.ids().into_iter().for_each(|id| cluster.start(id));
     let mut isolated = Vec::new();

@@ -132,7 +132,7 @@ struct Round {
     pushes: Vec<Push>,
     pops: Vec<Pop>,
     /// The elements left in the queues at the end of the run.
-    left: Vec<(Queue, Element)>,
+    remaining: Vec<(Queue, Element)>,
 }
 
 impl Round {
@@ -142,8 +142,8 @@ impl Round {
         taken.filter(move |(from, _)| *from == queue).map(|(_, element)| element)
     }
 
-    fn left_in(&self, queue: Queue) -> impl Iterator<Item = Element> {
-        self.left.iter().filter(move |(place, _)| *place == queue).map(|(_, element)| *element)
+    fn remaining_in(&self, queue: Queue) -> impl Iterator<Item = Element> {
+        self.remaining.iter().filter(move |(place, _)| *place == queue).map(|(_, element)| *element)
     }
 }
 
@@ -181,7 +181,7 @@ pub struct Record {
     publishes: Vec<Publish>,
     subscribers: Vec<Subscriber>,
     /// Describes the first reply that its command cannot produce.
-    strange: Option<String>,
+    impossible_reply: Option<String>,
     is_ending: bool,
 }
 

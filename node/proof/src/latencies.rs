@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_those_of_all_that_was_recorded() {
+    fn percentiles_cover_merged_histograms() {
         let mut latencies = Latencies::default();
         assert_eq!(latencies.percentile(50.0), Duration::ZERO);
         let mut other = Latencies::default();

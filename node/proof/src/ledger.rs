@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_there_once() {
+    fn tokens_must_appear_once() {
         let mut ledger = Ledger::default();
         let marks = [OK, Outcome::Unknown, Outcome::Failed, OK];
         (1..).zip(&marks).for_each(|(number, mark)| ledger.record(&KEY, &APPEND, number, mark));

@@ -177,7 +177,8 @@ struct Intent {
 impl Worker {
     async fn run(mut self, stopping: Arc<AtomicBool>) -> (Ledger, History) {
         while !stopping.load(Ordering::SeqCst) {
-            let intents: Vec<Intent> = (0..self.spec.pipeline).map(|_| self.intend()).collect();
+            let intents: Vec<Intent> =
+                (0..self.spec.pipeline).map(|_| self.next_intent()).collect();
             let commands: Vec<Command> = intents
                 .iter()
                 .map(|intent| commands::command(&intent.key, &intent.action))
@@ -188,7 +189,7 @@ impl Worker {
             let rejected =
                 results.iter().any(|result| matches!(result, CommandResult::Rejected(_)));
             for (intent, result) in intents.into_iter().zip(results) {
-                self.write_down(intent, result, invoked_ns, returned_ns);
+                self.record_result(intent, result, invoked_ns, returned_ns);
             }
             if rejected {
                 tokio::time::sleep(PAUSE_AFTER_REJECTION).await;
@@ -201,14 +202,14 @@ impl Worker {
 
     /// Chooses the next operation. Falls back to a `SET` on one of the client's own keys if it has
     /// run out of tokens or the history is full.
-    fn intend(&mut self) -> Intent {
+    fn next_intent(&mut self) -> Intent {
         let Mix { set, incr, append, get, register } = self.spec.mix;
         let draw = self.rng.random_range(0..incr + append + get + register + set);
         let (prefix, index) = (&self.spec.prefix, self.index);
         let unique_key = |number| format!("{prefix}:u:{index}:{}", number % UNIQUE_KEYS);
         let is_in = |before: u32, share: u32| (before..before + share).contains(&draw);
         let (key, action, number, is_recorded) = if is_in(0, incr) {
-            let is_recorded = self.take_history();
+            let is_recorded = self.reserve_history();
             let kind = if is_recorded { "c" } else { "d" };
             let counter = self.rng.random_range(0..RECORDED_COUNTERS);
             (format!("{prefix}:{kind}:{counter}"), Action::Incr, 0, is_recorded)
@@ -219,7 +220,7 @@ impl Worker {
             (key, Action::Append(format!("{number};").into()), number, false)
         } else if is_in(incr + append, get) {
             (unique_key(self.rng.random_range(0..UNIQUE_KEYS)), Action::Get, 0, false)
-        } else if is_in(incr + append + get, register) && self.take_history() {
+        } else if is_in(incr + append + get, register) && self.reserve_history() {
             let key = format!("{prefix}:r:{}", self.rng.random_range(0..RECORDED_REGISTERS));
             let action = match self.rng.random_range(0..20) {
                 0 => Action::Del,
@@ -237,12 +238,12 @@ impl Worker {
     }
 
     /// Reserves space for one more operation in the history. Returns false if it is full.
-    fn take_history(&self) -> bool {
+    fn reserve_history(&self) -> bool {
         let take = |left: u64| left.checked_sub(1);
         self.history_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take).is_ok()
     }
 
-    fn write_down(
+    fn record_result(
         &mut self,
         Intent { key, action, number, is_recorded }: Intent,
         result: CommandResult,

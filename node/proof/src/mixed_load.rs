@@ -12,7 +12,7 @@ use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use redis_client::resp::Reply;
-use redis_client::{Client, CommandResult, Connection, may_pass, result_of};
+use redis_client::{Client, CommandResult, Connection, is_transient, result_of};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
@@ -20,13 +20,13 @@ use crate::commands;
 use crate::disconnect;
 use crate::encodings::{self, COUNTERS, Encoding, REGISTERS};
 use crate::history::{Action, History, Operation, Outcome, Response};
+use crate::random_commands::CommandGenerator;
 use crate::routes::{IncidentKind, Route, Routes};
 use crate::transactions;
-use crate::variety::Variety;
 
 /// After this time, the clients switch to new keys.
-const KEYS_LAST: Duration = Duration::from_secs(5);
-const THINKS_MS: u64 = 20;
+const KEY_LIFETIME: Duration = Duration::from_secs(5);
+const THINK_TIME_MAX_MS: u64 = 20;
 /// After a short run, a client sends the commands that have not been covered yet. It stops after
 /// `LATE_REQUESTS_MAX` requests, or after `LATE_FAILURES_MAX` requests without a reply.
 const LATE_REQUESTS_MAX: usize = 5_000;
@@ -43,7 +43,7 @@ enum Kind {
     Transactions,
     Pipelines,
     Followers,
-    /// Counters and registers in all [`encodings`], and the commands of [`Variety`].
+    /// Counters and registers in all [`encodings`], and the commands of [`CommandGenerator`].
     AllTypes,
     Disconnecting,
 }
@@ -65,10 +65,10 @@ pub struct Shared {
     stopping: AtomicBool,
     writes_ok: AtomicU64,
     /// Replies that their command cannot produce. Each one is a bug in the cluster.
-    strange: Mutex<Vec<String>>,
+    impossible_replies: Mutex<Vec<String>>,
     /// Number of successful reads from a randomly chosen node, which may be a follower.
-    followed: AtomicU64,
-    variety: Mutex<Variety>,
+    follower_reads: AtomicU64,
+    generator: Mutex<CommandGenerator>,
     /// Number of acknowledged writes per encoding, keyed by suffix.
     encoded: Mutex<BTreeMap<&'static str, u64>>,
 }
@@ -83,12 +83,12 @@ impl Shared {
     }
 
     /// Number of successful reads from a randomly chosen node, which may be a follower.
-    pub fn followed(&self) -> u64 {
-        self.followed.load(SeqCst)
+    pub fn follower_reads(&self) -> u64 {
+        self.follower_reads.load(SeqCst)
     }
 
-    pub fn strange(&self) -> Vec<String> {
-        lock(&self.strange).clone()
+    pub fn impossible_replies(&self) -> Vec<String> {
+        lock(&self.impossible_replies).clone()
     }
 
     /// Returns the number of acknowledged writes per encoding, keyed by suffix.
@@ -96,25 +96,25 @@ impl Shared {
         lock(&self.encoded).clone()
     }
 
-    /// Returns the number of requests from [`Variety`] that had an effect.
-    pub fn varied(&self) -> u64 {
-        lock(&self.variety).effects()
+    /// Returns the number of requests from [`CommandGenerator`] that had an effect.
+    pub fn generated(&self) -> u64 {
+        lock(&self.generator).effects()
     }
 
-    /// Lists the encodings and [`Variety`] commands that have had no effect yet, and that the run
-    /// therefore has not tested.
+    /// Lists the encodings and [`CommandGenerator`] commands that have had no effect yet, and that
+    /// the run therefore has not tested.
     pub fn missing(&self) -> Vec<String> {
         let encoded = self.encoded();
         let unused = encodings::all().filter(|encoding| !encoded.contains_key(encoding.suffix));
-        let mut missing = lock(&self.variety).missing();
+        let mut missing = lock(&self.generator).missing();
         missing.extend(
             unused.map(|encoding| format!("a write to a key with the suffix {}", encoding.suffix)),
         );
         missing
     }
 
-    fn age(&self) -> u64 {
-        self.now_ns() / KEYS_LAST.as_nanos() as u64
+    fn key_generation(&self) -> u64 {
+        self.now_ns() / KEY_LIFETIME.as_nanos() as u64
     }
 }
 
@@ -126,7 +126,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// rejected `EXEC` always gets `EXECABORT`, but an invalid command in a transaction gets its own
 /// error first.
 fn is_caused_by_fault(word: &str) -> bool {
-    may_pass(word)
+    is_transient(word)
         || matches!(word, "CLOSED" | "TIMEOUT" | "BROKEN" | "BUSY" | "EXECABORT" | ABORTED)
 }
 
@@ -153,9 +153,9 @@ impl Clients {
             routes: routes.clone(),
             stopping: AtomicBool::new(false),
             writes_ok: AtomicU64::new(0),
-            strange: Default::default(),
-            followed: AtomicU64::new(0),
-            variety: Default::default(),
+            impossible_replies: Default::default(),
+            follower_reads: AtomicU64::new(0),
+            generator: Default::default(),
             encoded: Default::default(),
         });
         let mut clients = Clients { shared, tasks: JoinSet::new() };
@@ -233,14 +233,14 @@ impl Worker {
                 }
                 Kind::AllTypes => {
                     self.encoded().await;
-                    self.varied().await;
+                    self.generated().await;
                 }
                 Kind::Transactions => self.transaction().await,
                 Kind::Followers => self.read_anywhere().await,
                 Kind::Pipelines => self.pipeline().await,
                 Kind::Disconnecting => self.hang_up().await,
             }
-            let pause = Duration::from_millis(self.rng.random_range(0..THINKS_MS));
+            let pause = Duration::from_millis(self.rng.random_range(0..THINK_TIME_MAX_MS));
             tokio::time::sleep(pause).await;
             // Record a closed idle connection here, because the client would silently reconnect.
             if self.client.has_closed_connection() {
@@ -265,7 +265,7 @@ impl Worker {
                 return;
             }
             self.encoded().await;
-            failures += usize::from(!self.varied().await);
+            failures += usize::from(!self.generated().await);
         }
     }
 
@@ -282,12 +282,12 @@ impl Worker {
 
     fn encoded_key(&mut self, encodings: &[Encoding]) -> Bytes {
         let suffix = encodings[self.rng.random_range(0..encodings.len())].suffix;
-        format!("e:{}:0{suffix}", self.shared.age()).into()
+        format!("e:{}:0{suffix}", self.shared.key_generation()).into()
     }
 
-    /// Sends one request from [`Variety`]. Returns false if a fault prevented a reply.
-    async fn varied(&mut self) -> bool {
-        let request = lock(&self.shared.variety).draw(&mut |end| self.rng.random_range(0..end));
+    /// Sends one request from [`CommandGenerator`]. Returns false if a fault prevented a reply.
+    async fn generated(&mut self) -> bool {
+        let request = lock(&self.shared.generator).draw(&mut |end| self.rng.random_range(0..end));
         let invoked_ns = self.shared.now_ns();
         let result = match &request.commands[..] {
             [_] => self.client.run(&request.commands).await.remove(0),
@@ -304,14 +304,14 @@ impl Worker {
             }
             CommandResult::Rejected(_) | CommandResult::Unknown(_) => return false,
         };
-        let checked = lock(&self.shared.variety).record_reply(&request, &reply);
-        lock(&self.shared.strange).extend(checked.err());
+        let checked = lock(&self.shared.generator).record_reply(&request, &reply);
+        lock(&self.shared.impossible_replies).extend(checked.err());
         true
     }
 
     fn key(&mut self, family: &str, count: u32) -> Bytes {
         let number = self.rng.random_range(0..count);
-        format!("{family}:{}:{number}", self.shared.age()).into()
+        format!("{family}:{}:{number}", self.shared.key_generation()).into()
     }
 
     /// Returns a new value. No value is written twice.
@@ -345,7 +345,7 @@ impl Worker {
         let result = result.unwrap_or(CommandResult::Unknown(HUNG_UP));
         self.record(key.clone(), Action::Incr, invoked_ns, result);
         self.one(key, Action::Incr).await;
-        tokio::time::sleep(Duration::from_millis(10 * THINKS_MS)).await;
+        tokio::time::sleep(Duration::from_millis(10 * THINK_TIME_MAX_MS)).await;
     }
 
     /// Executes a random operation on two keys and a counter, usually as a transaction. Most writes
@@ -353,7 +353,7 @@ impl Worker {
     async fn transaction(&mut self) {
         let object = self.key("t", 2);
         let part = |part: &str| Bytes::from([&object[..], b":", part.as_bytes()].concat());
-        let suffix = COUNTERS[self.shared.age() as usize % COUNTERS.len()].suffix;
+        let suffix = COUNTERS[self.shared.key_generation() as usize % COUNTERS.len()].suffix;
         let (x, y, n) = (part("x"), part("y"), part(&format!("n{suffix}")));
         let value = self.value();
         let set = |key: &Bytes| (key.clone(), Action::Set(value.clone()));
@@ -388,8 +388,9 @@ impl Worker {
         if let [Some(before), Some(new), Some(after)] = [0, 1, 3].map(|at| number(&results[at]))
             && !(before < new && new <= after)
         {
-            let strange = format!("the pipeline GET, INCR, GET got {before}, {new}, {after}");
-            lock(&self.shared.strange).push(strange);
+            let impossible_replies =
+                format!("the pipeline GET, INCR, GET got {before}, {new}, {after}");
+            lock(&self.shared.impossible_replies).push(impossible_replies);
         }
         for ((key, action), result) in steps.into_iter().zip(results) {
             self.record(key, action, invoked_ns, result);
@@ -417,9 +418,10 @@ impl Worker {
             if !matches!(result, CommandResult::Done(_)) {
                 return self.note(&result, invoked_ns);
             }
-            self.shared.followed.fetch_add(1, SeqCst);
+            self.shared.follower_reads.fetch_add(1, SeqCst);
             self.record(key.clone(), Action::Get, invoked_ns, result);
-            tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..THINKS_MS))).await;
+            tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..THINK_TIME_MAX_MS)))
+                .await;
         }
     }
 
@@ -480,7 +482,7 @@ impl Worker {
         let outcome = match result {
             CommandResult::Rejected(word) if is_caused_by_fault(&word) => Outcome::Failed,
             CommandResult::Rejected(word) => {
-                lock(&self.shared.strange)
+                lock(&self.shared.impossible_replies)
                     .push(format!("{action:?} on {key:?} was rejected: {word}"));
                 // A script may have written before its error.
                 Outcome::Unknown
@@ -489,8 +491,9 @@ impl Worker {
             CommandResult::Done(reply) => match commands::response(&key, &action, &reply) {
                 Some(response) => Outcome::Ok(response),
                 None => {
-                    let strange = format!("{action:?} on {key:?} got the reply {reply:?}");
-                    lock(&self.shared.strange).push(strange);
+                    let impossible_replies =
+                        format!("{action:?} on {key:?} got the reply {reply:?}");
+                    lock(&self.shared.impossible_replies).push(impossible_replies);
                     Outcome::Unknown
                 }
             },

@@ -81,14 +81,14 @@ impl Workload {
 #[derive(Clone, Debug)]
 pub struct Length {
     /// Duration of the measured phase, which follows a warm-up.
-    pub lasts: Duration,
+    pub duration: Duration,
     /// If another thread sets this, the clients wait for outstanding replies and stop.
     pub ends_early: Arc<AtomicBool>,
 }
 
 impl From<Duration> for Length {
-    fn from(lasts: Duration) -> Length {
-        Length { lasts, ends_early: Arc::default() }
+    fn from(duration: Duration) -> Length {
+        Length { duration, ends_early: Arc::default() }
     }
 }
 

@@ -29,7 +29,7 @@ pub struct Counts {
     pub failed: u64,
     pub unknown: u64,
     /// Number of failed and unknown operations per error code.
-    pub words: BTreeMap<String, u64>,
+    pub error_codes: BTreeMap<String, u64>,
     /// Latencies of all successful operations.
     pub latencies: Latencies,
 }
@@ -40,8 +40,8 @@ impl Counts {
         self.reads_ok += other.reads_ok;
         self.failed += other.failed;
         self.unknown += other.unknown;
-        for (word, count) in &other.words {
-            *self.words.entry(word.clone()).or_default() += count;
+        for (word, count) in &other.error_codes {
+            *self.error_codes.entry(word.clone()).or_default() += count;
         }
         self.latencies.add(&other.latencies);
     }
@@ -93,7 +93,7 @@ impl Stats {
             Outcome::Failed => counts.failed += 1,
             Outcome::Unknown => counts.unknown += 1,
         }
-        *counts.words.entry(error.to_owned()).or_default() += 1;
+        *counts.error_codes.entry(error.to_owned()).or_default() += 1;
     }
 
     /// Returns the counters since the start of the workload.

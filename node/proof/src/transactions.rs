@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use redis_client::resp::Reply;
 use redis_client::{
-    Client, Command, CommandResult, Connection, Lost, REDIRECTS_MAX, is_cut_off, result_of,
+    Client, Command, CommandResult, Connection, Lost, REDIRECTS_MAX, result_of, should_switch_node,
 };
 
 /// The result of one attempt to run a transaction on one node.
@@ -57,11 +57,11 @@ pub async fn guarded(
             // Do not reuse this connection. The server may still be watching the key for it, which
             // could make the next transaction fail.
             CommandResult::Rejected(word) => {
-                if is_cut_off(word) || word == "TIMEOUT" || word == "CLOSED" {
-                    client.turn_to_next_node();
+                if should_switch_node(word) || word == "TIMEOUT" || word == "CLOSED" {
+                    client.switch_to_next_node();
                 }
             }
-            CommandResult::Unknown(_) => client.turn_to_next_node(),
+            CommandResult::Unknown(_) => client.switch_to_next_node(),
         }
         return (value, result);
     }
@@ -98,7 +98,7 @@ async fn execute(connection: &mut Connection, commands: &[Command]) -> Attempt {
         Err(lost) => return Attempt::Ended(CommandResult::Unknown(lost.word())),
     };
     let result = replies.last().expect("`EXEC` has a reply");
-    if result.error_word().is_none() {
+    if result.error_code().is_none() {
         return Attempt::Ended(CommandResult::Done(result.clone()));
     }
     // The node rejected the transaction, so nothing was executed. If it redirected a command, retry
@@ -106,6 +106,6 @@ async fn execute(connection: &mut Connection, commands: &[Command]) -> Attempt {
     if let Some(address) = replies.iter().find_map(Reply::moved_to) {
         return Attempt::MovedTo(address.to_owned());
     }
-    let word = replies.iter().find_map(Reply::error_word).unwrap_or_default();
+    let word = replies.iter().find_map(Reply::error_code).unwrap_or_default();
     Attempt::Ended(CommandResult::Rejected(word.to_owned()))
 }

@@ -50,7 +50,7 @@ impl Finished {
         let (linearizability, history) = searched.expect("the search does not panic");
         self.history = history;
         let audit = self.ledger.audit(&values);
-        let verdict = judge(&audit, unreadable, limits).and(linearizability.clone());
+        let verdict = evaluate(&audit, unreadable, limits).and(linearizability.clone());
         Verification { recorded, audit, linearizability, verdict }
     }
 }
@@ -118,7 +118,7 @@ async fn read(
     values
 }
 
-fn judge(audit: &Audit, unreadable: usize, limits: Limits) -> Verdict {
+fn evaluate(audit: &Audit, unreadable: usize, limits: Limits) -> Verdict {
     if let Some(first) = audit.findings.first() {
         return Verdict::Violated(format!(
             "{} errors in the data; first error: {first}",

@@ -63,21 +63,21 @@ async fn redis_server() -> Option<Redis> {
     panic!("redis-server did not respond at {address}");
 }
 
-/// Runs a workload until enough writes succeed, then runs the commands in `meddle`, which may
+/// Runs a workload until enough writes succeed, then runs the commands in `tamper`, which may
 /// change the data. Returns the checkers' results.
-async fn prove(redis: &Redis, pipeline: usize, meddle: &[&[&[u8]]]) -> Verification {
+async fn run_and_verify(redis: &Redis, pipeline: usize, tamper: &[&[&[u8]]]) -> Verification {
     let mut spec = Spec::new(redis.target.clone(), 4);
     spec.mix = Mix { append: 20, ..Mix::default() };
     spec.pipeline = pipeline;
     spec.history_max = 3_000;
     let load = Load::start(spec);
     let mut side = Client::new(redis.target.clone(), 0);
-    // Wait until the workload has written the keys that `meddle` changes.
+    // Wait until the workload has written the keys that `tamper` changes.
     while load.stats().total().writes_ok < 3_000 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let mut finished = load.stop().await;
-    for words in meddle {
+    for words in tamper {
         let result = side.call(words).await;
         assert!(matches!(result, CommandResult::Done(_)), "{words:?}: {result:?}");
     }
@@ -86,10 +86,10 @@ async fn prove(redis: &Redis, pipeline: usize, meddle: &[&[&[u8]]]) -> Verificat
 
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn an_honest_server_passes() {
+async fn a_correct_server_passes() {
     let Some(redis) = redis_server().await else { return };
     for pipeline in [1, 16] {
-        let verification = prove(&redis, pipeline, &[&[b"PING"]]).await;
+        let verification = run_and_verify(&redis, pipeline, &[&[b"PING"]]).await;
         assert_eq!(
             verification.verdict,
             Verdict::Holds,
@@ -102,12 +102,12 @@ async fn an_honest_server_passes() {
     }
 }
 
-/// PITFALLS 53: each command in `lies` changes the data after the workload stops. The checkers must
-/// report a violation each time.
+/// PITFALLS 53: each command in `tamperings` changes the data after the workload stops. The
+/// checkers must report a violation each time.
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn every_lie_is_found() {
-    let lies: &[&[&[u8]]] = &[
+async fn tampering_is_detected() {
+    let tamperings: &[&[&[u8]]] = &[
         &[b"DEL", b"load:u:0:1"],
         &[b"DEL", b"load:a:0:0"],
         &[b"APPEND", b"load:a:1:0", b"0;"],
@@ -116,12 +116,12 @@ async fn every_lie_is_found() {
         &[b"SET", b"load:r:2", b"nobody wrote this"],
     ];
     let Some(redis) = redis_server().await else { return };
-    for lie in lies {
-        let verification = prove(&redis, 1, &[lie]).await;
-        let told = String::from_utf8_lossy(&lie.join(&b' ')).into_owned();
+    for tampering in tamperings {
+        let verification = run_and_verify(&redis, 1, &[tampering]).await;
+        let shown = String::from_utf8_lossy(&tampering.join(&b' ')).into_owned();
         assert!(
             matches!(verification.verdict, Verdict::Violated(_)),
-            "{told}: {}",
+            "{shown}: {}",
             verification.verdict
         );
         Client::new(redis.target.clone(), 0).call(&[b"FLUSHALL"]).await;
@@ -132,7 +132,7 @@ async fn every_lie_is_found() {
 /// be *unknown*. Each client has at most one operation with an unknown outcome.
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn a_server_that_dies_leaves_unknown_fates() {
+async fn a_killed_server_yields_an_unknown_verdict() {
     let Some(mut redis) = redis_server().await else { return };
     let load = Load::start(Spec::new(redis.target.clone(), 4));
     while load.stats().total().writes_ok < 200 {
@@ -145,8 +145,12 @@ async fn a_server_that_dies_leaves_unknown_fates() {
     }
     let mut finished = load.stop().await;
     let counts = finished.stats.total();
-    assert!(counts.words.contains_key("CONNECT"), "{:?}", counts.words);
-    assert!(counts.unknown <= 4, "each client loses at most one operation: {:?}", counts.words);
+    assert!(counts.error_codes.contains_key("CONNECT"), "{:?}", counts.error_codes);
+    assert!(
+        counts.unknown <= 4,
+        "each client loses at most one operation: {:?}",
+        counts.error_codes
+    );
     let verification =
         finished.verify(&redis.target, Duration::from_millis(200), Limits::default()).await;
     assert!(matches!(verification.verdict, Verdict::Unknown(_)), "{}", verification.verdict);
@@ -156,7 +160,7 @@ async fn a_server_that_dies_leaves_unknown_fates() {
 /// missing from the history.
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn encodings_behave_like_the_model_and_show_a_doubled_or_late_write() {
+async fn encodings_match_the_model_and_reveal_a_duplicated_or_late_write() {
     let Some(redis) = redis_server().await else { return };
     let mut client = Client::new(redis.target.clone(), 0);
     let set = |value: &'static str| Action::Set(value.into());
@@ -195,7 +199,7 @@ async fn encodings_behave_like_the_model_and_show_a_doubled_or_late_write() {
 /// deletes the remaining elements.
 #[tokio::test]
 #[ignore = "needs Redis"]
-async fn waiters_and_subscribers_pass_and_deleted_elements_are_missed() {
+async fn waiters_and_subscribers_pass_and_deleted_elements_are_detected() {
     for deletes in [false, true] {
         let Some(redis) = redis_server().await else { return };
         // One server stands in for two nodes.
@@ -243,9 +247,9 @@ async fn a_transaction_is_atomic() {
         transactions::run(&mut client, &both).await,
         CommandResult::Done(Reply::Array(replies))
     );
-    let spoilt = [words(&["SET", "x", "2"]), words(&["INCR", "n", "too", "many"])];
+    let invalid = [words(&["SET", "x", "2"]), words(&["INCR", "n", "too", "many"])];
     assert_eq!(
-        transactions::run(&mut client, &spoilt).await,
+        transactions::run(&mut client, &invalid).await,
         CommandResult::Rejected("ERR".into())
     );
     assert_eq!(client.call(&[b"GET", b"x"]).await, CommandResult::Done(Reply::Bulk("1".into())));
@@ -258,14 +262,14 @@ async fn a_transaction_is_atomic() {
     // Another client changes the watched key between the read and `EXEC`, so this transaction must
     // be aborted.
     let target = redis.target.clone();
-    let meddle = |_| {
+    let tamper = |_| {
         let mut stream = std::net::TcpStream::connect(&target.nodes[0]).unwrap();
         stream.write_all(b"SET x 3\r\n").unwrap();
         stream.read_exact(&mut [0; 5]).unwrap();
         vec![words(&["SET", "x", "4"])]
     };
     assert_eq!(
-        transactions::guarded(&mut client, Some(&key), meddle).await,
+        transactions::guarded(&mut client, Some(&key), tamper).await,
         (Some("2".into()), CommandResult::Done(Reply::Nil))
     );
     assert_eq!(client.call(&[b"GET", b"x"]).await, CommandResult::Done(Reply::Bulk("3".into())));

@@ -65,9 +65,17 @@ impl Target {
     }
 
     /// Opens a connection to the node at `address`, without authenticating.
-    pub async fn connect(&self, address: &str, within: Duration) -> Result<Connection, Lost> {
-        let opened =
-            Connection::open_through(self.route(address), address, self.tls.as_ref(), within);
+    pub async fn connect(
+        &self,
+        address: &str,
+        connect_timeout: Duration,
+    ) -> Result<Connection, Lost> {
+        let opened = Connection::open_through(
+            self.route(address),
+            address,
+            self.tls.as_ref(),
+            connect_timeout,
+        );
         Ok(opened.await?.with_timeout(self.timeout))
     }
 }
@@ -151,7 +159,7 @@ impl Client {
                 return Vec::new();
             }
         };
-        let (mut redirected, mut moved_to, mut cut_off) = (Vec::new(), None, false);
+        let (mut redirected, mut moved_to, mut must_switch) = (Vec::new(), None, false);
         let pipeline = pending.iter().map(|index| &commands[*index]);
         let mut lost = connection.send_all(pipeline).await.err().map(|lost| lost.word());
         let mut kept = 0;
@@ -167,7 +175,7 @@ impl Client {
                         redirected.push(index);
                     }
                     None => {
-                        cut_off |= word_of(&reply).is_some_and(is_cut_off);
+                        must_switch |= error_code_of(&reply).is_some_and(should_switch_node);
                         results[index] = Some(result_of(reply));
                     }
                 },
@@ -179,7 +187,7 @@ impl Client {
         }
         match moved_to {
             Some(address) => self.follow(address),
-            None if lost.is_some() || cut_off => self.turn_to_next_node(),
+            None if lost.is_some() || must_switch => self.switch_to_next_node(),
             None => self.connection = Some(connection),
         }
         redirected
@@ -191,12 +199,12 @@ impl Client {
         match self.connection.take() {
             Some(connection) if connection.is_open() => return Ok(connection),
             // The node closed the connection. A command sent on it would have an unknown outcome.
-            Some(_) => self.turn_to_next_node(),
+            Some(_) => self.switch_to_next_node(),
             None => {}
         }
         let opened = self.open().await;
         if opened.is_err() {
-            self.turn_to_next_node();
+            self.switch_to_next_node();
         }
         opened
     }
@@ -217,14 +225,14 @@ impl Client {
         let mut connection = opened.map_err(word)?.with_replies_up_to(self.reply_bytes_max);
         if let Some((user, password)) = &self.target.credentials {
             let words: [&[u8]; 3] = [b"AUTH", user.as_bytes(), password.as_bytes()];
-            if connection.call(&words).await.map_err(word)?.error_word().is_some() {
+            if connection.call(&words).await.map_err(word)?.error_code().is_some() {
                 return Err("AUTH".to_owned());
             }
         }
         if self.database != 0 {
             let number = self.database.to_string();
             let reply = connection.call(&[b"SELECT", number.as_bytes()]).await.map_err(word)?;
-            if let Some(error) = word_of(&reply) {
+            if let Some(error) = error_code_of(&reply) {
                 return Err(error.to_owned());
             }
         }
@@ -239,11 +247,11 @@ impl Client {
         };
         match allowed {
             Some(address) => self.address = address,
-            None => self.turn_to_next_node(),
+            None => self.switch_to_next_node(),
         }
     }
 
-    pub fn turn_to_next_node(&mut self) {
+    pub fn switch_to_next_node(&mut self) {
         self.next_node = (self.next_node + 1) % self.target.nodes.len();
         self.address = self.target.nodes[self.next_node].clone();
     }
@@ -259,12 +267,12 @@ pub fn find_redirect<'a>(known: &'a [String], moved_to: &str) -> Option<&'a Stri
 /// Returns true if the client should try another node after this error. A node without a quorum may
 /// return the same error forever (PITFALLS 39), and a node with too many clients closes the
 /// connection.
-pub fn is_cut_off(word: &str) -> bool {
+pub fn should_switch_node(word: &str) -> bool {
     matches!(word, "CLUSTERDOWN" | MAXCLIENTS)
 }
 
 /// Returns true for transient errors, where a retry may succeed.
-pub fn may_pass(word: &str) -> bool {
+pub fn is_transient(word: &str) -> bool {
     const BY_STATE: [&str; 5] = ["CLUSTERDOWN", "TRYAGAIN", "MOVED", "OOM", "CONNECT"];
     const BY_ACCESS: [&str; 5] = [MAXCLIENTS, "NOAUTH", "WRONGPASS", "NOPERM", "AUTH"];
     BY_STATE.contains(&word) || BY_ACCESS.contains(&word)
@@ -276,16 +284,16 @@ const MAXCLIENTS: &str = "MAXCLIENTS";
 
 /// Returns the error code (first word) of an error reply, or our own code `MAXCLIENTS` for the "too
 /// many clients" error.
-pub fn word_of(reply: &Reply) -> Option<&str> {
+pub fn error_code_of(reply: &Reply) -> Option<&str> {
     match reply {
         Reply::Error(text) if text.starts_with("ERR max number of clients") => Some(MAXCLIENTS),
-        reply => reply.error_word(),
+        reply => reply.error_code(),
     }
 }
 
 /// Classifies a reply. An error reply means that the command was not executed.
 pub fn result_of(reply: Reply) -> CommandResult {
-    match word_of(&reply) {
+    match error_code_of(&reply) {
         None => CommandResult::Done(reply),
         Some(word) => CommandResult::Rejected(word.to_owned()),
     }

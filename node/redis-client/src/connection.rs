@@ -153,7 +153,7 @@ impl Connection {
 
     /// Sends one or more complete, encoded commands.
     pub async fn send(&mut self, commands: &[u8]) -> Result<(), Lost> {
-        within(self.timeout, self.stream.write_all(commands)).await
+        run_with_timeout(self.timeout, self.stream.write_all(commands)).await
     }
 
     /// Returns the next reply. Replies arrive in command order.
@@ -170,7 +170,7 @@ impl Connection {
                     return Err(Lost::Silent(self.timeout));
                 }
             }
-            if within(self.timeout, self.stream.read_buf(&mut self.input)).await? == 0 {
+            if run_with_timeout(self.timeout, self.stream.read_buf(&mut self.input)).await? == 0 {
                 return Err(Lost::Closed);
             }
         }
@@ -215,7 +215,7 @@ impl Connection {
     }
 }
 
-async fn within<T>(
+async fn run_with_timeout<T>(
     io_timeout: Duration,
     io: impl Future<Output = io::Result<T>>,
 ) -> Result<T, Lost> {
@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn reply_that_arrives_byte_by_byte_has_a_time_limit() {
+    async fn reply_that_trickles_in_byte_by_byte_times_out() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let mut connection = Connection::open(&address, Duration::from_millis(300)).await.unwrap();

@@ -14,8 +14,8 @@ pub mod resp;
 mod stream;
 
 pub use client::{
-    Client, CommandResult, REDIRECTS_MAX, Target, find_redirect, is_cut_off, may_pass, result_of,
-    word_of,
+    Client, CommandResult, REDIRECTS_MAX, Target, error_code_of, find_redirect, is_transient,
+    result_of, should_switch_node,
 };
 pub use connection::{Command, Connection, Lost, command};
 pub use stream::Tls;

@@ -31,7 +31,7 @@ pub enum Reply {
 
 impl Reply {
     /// Returns the first word of an error reply (`MOVED`, `CLUSTERDOWN`, `ERR`, …).
-    pub fn error_word(&self) -> Option<&str> {
+    pub fn error_code(&self) -> Option<&str> {
         match self {
             Reply::Error(text) => Some(text.split(' ').next().unwrap_or(text)),
             _ => None,
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_reply() {
+    fn every_reply_type_is_parsed() {
         assert_eq!(all(b"+OK\r\n"), Reply::Simple("OK".into()));
         assert_eq!(all(b"-ERR no\r\n"), Reply::Error("ERR no".into()));
         assert_eq!(all(b":-7\r\n"), Reply::Integer(-7));
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_reply_stays_where_it_is() {
+    fn incomplete_reply_stays_in_the_buffer() {
         let complete = b"*2\r\n$3\r\nabc\r\n-MOVED 1 127.0.0.1:6379\r\n";
         for cut in 0..complete.len() {
             let mut input = BytesMut::from(&complete[..cut]);
@@ -233,12 +233,12 @@ mod tests {
         input.extend_from_slice(b"+next");
         let Ok(Some(Reply::Array(elements))) = take(&mut input) else { panic!("an array") };
         assert_eq!(elements[1].moved_to(), Some("127.0.0.1:6379"));
-        assert_eq!(elements[1].error_word(), Some("MOVED"));
+        assert_eq!(elements[1].error_code(), Some("MOVED"));
         assert_eq!(&input[..], b"+next");
     }
 
     #[test]
-    fn garbage_is_named() {
+    fn garbage_is_rejected() {
         let garbage = [&b"hello\r\n"[..], b"$x\r\n", b"$-2\r\n", b"$1\r\nabc\r\n", b"\r\n"];
         for garbage in garbage.into_iter().chain([&b"HTTP/1.1 400\r\n"[..], b"$99999999999\r\n"]) {
             assert!(take(&mut BytesMut::from(garbage)).is_err(), "{garbage:?}");

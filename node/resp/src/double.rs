@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn floats_have_the_notation_of_redis() {
+    fn floats_are_formatted_like_redis() {
         let texts = "3 -0 0.1 -2.5 0.000001 1e-7 0.001234567 1.234567e-4 1234.1234567 \
                      1.23451234567e+4 12345.123456 4611686018427387904 4611686018427389000 5e+18 \
                      12345678901230000000 1.234567890123e+20 500.93942500000003 5e-324 -inf nan";

@@ -24,15 +24,17 @@ fn split_digits(text: &[u8], radix: u32) -> (&[u8], &[u8]) {
     text.split_at(text.iter().take_while(|byte| char::from(**byte).is_digit(radix)).count())
 }
 
-fn behind<'a>(text: &'a [u8], word: &str) -> Option<&'a [u8]> {
+fn strip_prefix_ignore_case<'a>(text: &'a [u8], word: &str) -> Option<&'a [u8]> {
     let (start, rest) = text.split_at_checked(word.len())?;
     start.eq_ignore_ascii_case(word.as_bytes()).then_some(rest)
 }
 
 fn pieces<'a>(text: &'a [u8], radix: u32, marker: &str) -> Option<Pieces<'a>> {
     let (integer, rest) = split_digits(text, radix);
-    let (fraction, rest) = behind(rest, ".").map_or((&[][..], rest), |it| split_digits(it, radix));
-    let (exponent, rest) = behind(rest, marker).and_then(exponent).unwrap_or((0, rest));
+    let (fraction, rest) =
+        strip_prefix_ignore_case(rest, ".").map_or((&[][..], rest), |it| split_digits(it, radix));
+    let (exponent, rest) =
+        strip_prefix_ignore_case(rest, marker).and_then(exponent).unwrap_or((0, rest));
     (integer.len() + fraction.len() > 0).then_some(Pieces { integer, fraction, exponent, rest })
 }
 
@@ -54,7 +56,8 @@ fn decimal(text: &[u8]) -> Option<(f64, &[u8])> {
 }
 
 fn hexadecimal(text: &[u8]) -> Option<(f64, &[u8])> {
-    let Pieces { integer, fraction, exponent, rest } = pieces(behind(text, "0x")?, 16, "p")?;
+    let Pieces { integer, fraction, exponent, rest } =
+        pieces(strip_prefix_ignore_case(text, "0x")?, 16, "p")?;
     let mut mantissa = 0_u64;
     let mut power = exponent - 4 * fraction.len() as i64;
     for &digit in integer.iter().chain(fraction) {
@@ -92,15 +95,17 @@ fn nearest(mantissa: u64, power: i64) -> f64 {
 
 /// Parses `inf`, `infinity`, `nan` and `nan(name)`.
 fn named(text: &[u8]) -> Option<(f64, &[u8])> {
-    if let Some(rest) = behind(text, "infinity").or(behind(text, "inf")) {
+    if let Some(rest) =
+        strip_prefix_ignore_case(text, "infinity").or(strip_prefix_ignore_case(text, "inf"))
+    {
         return Some((f64::INFINITY, rest));
     }
-    let rest = behind(text, "nan")?;
-    let behind_name = behind(rest, "(").and_then(|name| {
+    let rest = strip_prefix_ignore_case(text, "nan")?;
+    let after_name = strip_prefix_ignore_case(rest, "(").and_then(|name| {
         let end = name.iter().position(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_')?;
-        behind(&name[end..], ")")
+        strip_prefix_ignore_case(&name[end..], ")")
     });
-    Some((f64::NAN, behind_name.unwrap_or(rest)))
+    Some((f64::NAN, after_name.unwrap_or(rest)))
 }
 
 #[cfg(test)]

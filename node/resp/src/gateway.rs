@@ -188,7 +188,7 @@ pub enum Request {
     /// [`Frame::End`], or with [`Frame::Unknown`] if it does not have all of them.
     Resume(Resumption),
     /// Like `Settle`, but returns only the replies to the commands at `indexes`. [`Frame::End`]
-    /// alone means that none of them was executed. Requires [`Abilities::RELEASE_0_3`].
+    /// alone means that none of them was executed. Requires [`Capabilities::RELEASE_0_3`].
     SettlePart {
         id: ChunkId,
         indexes: Range<u32>,
@@ -196,7 +196,7 @@ pub enum Request {
     /// A chunk whose commands are all in [`Chunk::further`], so that it can start with `MULTI`. If
     /// the node cannot take even the first command, it *declines* the chunk with a [`Frame::Reply`]
     /// that belongs to no command. The gateway then sends that command another way. Requires
-    /// [`Abilities::BLOCKS`].
+    /// [`Capabilities::BLOCKS`].
     Blocks(Chunk),
 }
 
@@ -221,7 +221,7 @@ pub struct Status {
     #[borsh(skip)]
     pub shareable: Vec<String>,
     #[borsh(skip)]
-    pub abilities: Abilities,
+    pub capabilities: Capabilities,
     /// The blocking commands that a shared connection may send in [`Request::Blocks`]. The chunk
     /// ends before such a command if it would block. Empty unless requested.
     #[borsh(skip)]
@@ -232,13 +232,13 @@ pub struct Status {
 /// Adding a request does not bump `VERSION`, because nodes that were rolled back would then reject
 /// the gateway.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Abilities(u8);
+pub struct Capabilities(u8);
 
-impl Abilities {
+impl Capabilities {
     /// Release 0.3. Earlier releases advertise nothing, which decodes as the default value.
-    pub const RELEASE_0_3: Abilities = Abilities(1);
+    pub const RELEASE_0_3: Capabilities = Capabilities(1);
     /// The node also supports [`Request::Blocks`], because store version 3 is in effect.
-    pub const BLOCKS: Abilities = Abilities(2);
+    pub const BLOCKS: Capabilities = Capabilities(2);
 }
 
 impl Status {
@@ -246,8 +246,8 @@ impl Status {
     /// predate them.
     fn encode(&self) -> Vec<u8> {
         let mut bytes = encode(self);
-        if self.abilities != Abilities::default() {
-            bytes.extend(encode(&(&self.shareable, self.abilities.0, &self.pops)));
+        if self.capabilities != Capabilities::default() {
+            bytes.extend(encode(&(&self.shareable, self.capabilities.0, &self.pops)));
         } else if !self.shareable.is_empty() {
             bytes.extend(encode(&self.shareable));
         }
@@ -260,7 +260,7 @@ impl Status {
             status.shareable = decode(&mut body)?;
         }
         if !body.is_empty() {
-            status.abilities = Abilities(decode(&mut body)?);
+            status.capabilities = Capabilities(decode(&mut body)?);
             status.pops = decode(&mut body)?;
         }
         Some(status)
@@ -472,7 +472,7 @@ mod tests {
             Frame::Status(Box::default()),
             Frame::Status(Box::new(Status { shareable: vec!["get".into()], ..Status::default() })),
             Frame::Status(Box::new(Status {
-                abilities: Abilities::BLOCKS,
+                capabilities: Capabilities::BLOCKS,
                 pops: vec!["brpop".into()],
                 ..Status::default()
             })),
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn greeting_of_another_server_is_invalid_at_once() {
+    fn greeting_from_another_protocol_is_rejected_immediately() {
         for greeting in ["HTTP/1.1 400", "SSH-2.0", "+OK\r\n", "\x15\x03\x03"] {
             assert_eq!(Frame::take(&mut greeting.as_bytes()), Err(InvalidFrame));
         }

@@ -26,7 +26,7 @@ pub fn matches(pattern: &[u8], text: &[u8], steps: &mut usize) -> Result<bool, R
             }
             (_, []) => return Ok(pattern_rest.is_empty()),
             (_, [byte, tail @ ..]) => {
-                let (is_one, pattern) = one(pattern_rest, *byte);
+                let (is_one, pattern) = match_element(pattern_rest, *byte);
                 *steps = steps.saturating_sub(pattern_rest.len() - pattern.len());
                 is_one.then_some((pattern, tail))
             }
@@ -44,7 +44,7 @@ pub fn matches(pattern: &[u8], text: &[u8], steps: &mut usize) -> Result<bool, R
 
 /// Compares `byte` with the first element of the pattern. Returns the result, and the rest of the
 /// pattern.
-fn one(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
+fn match_element(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     match pattern {
         [] => (false, pattern),
         [b'?', tail @ ..] => (true, tail),
@@ -110,7 +110,7 @@ mod tests {
     /// PITFALLS 42: a non-matching pattern with many stars fails quickly, because the running time
     /// is not exponential in the number of stars.
     #[test]
-    fn many_stars_end() {
+    fn many_stars_do_not_take_exponential_time() {
         let pattern = b"a*".repeat(50);
         assert_eq!(matches(&[&pattern[..], b"b"].concat(), &[b'a'; 500], &mut 10_000), Ok(false));
     }
@@ -118,7 +118,7 @@ mod tests {
     /// The step for one star must not scan the stars that follow it. If it did, this test would run
     /// for hours.
     #[test]
-    fn long_row_of_stars_is_fast() {
+    fn long_run_of_stars_is_fast() {
         let pattern = [&b"*".repeat(10_000_000)[..], b"b"].concat();
         assert_eq!(matches(&pattern, b"a", &mut 20_000_000), Ok(false));
     }

@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn hash_slots_are_those_of_redis() {
+    fn hash_slots_match_redis() {
         assert_eq!(hash_slot(b"123456789"), 0x31c3);
         assert_eq!(hash_slot(b"foo"), 12182);
         assert_eq!(hash_slot(b""), 0);

@@ -47,7 +47,7 @@ impl RequestLimits {
     /// Returns the error for a request that exceeds a limit: `early` before authentication,
     /// otherwise `text`. `early` does not mention a setting, because the pre-authentication limits
     /// are fixed.
-    fn passed(&self, early: String, text: String) -> ProtocolError {
+    fn limit_error(&self, early: String, text: String) -> ProtocolError {
         let early = format!("{early} before AUTH");
         invalid(if self.authenticated { text } else { early })
     }
@@ -165,7 +165,7 @@ impl RequestParser {
             self.missing = Some(missing - 1);
         }
         let consumed = self.position;
-        self.forget();
+        self.reset();
         Ok(Some(ParsedRequest { consumed, command: self.command.as_command() }))
     }
 
@@ -176,7 +176,7 @@ impl RequestParser {
         let count = parse_i64(&buffer[number]).ok_or(invalid("invalid multibulk length"))?;
         let count_max = limits.arguments_max;
         if count > count_max as i64 {
-            return Err(limits.passed(
+            return Err(limits.limit_error(
                 format!("unauthenticated multibulk length: at most {count_max} arguments"),
                 "invalid multibulk length".to_owned(),
             ));
@@ -274,14 +274,14 @@ impl RequestParser {
         if end > line_bytes_max {
             let text = format!("too big inline request: at most {line_bytes_max} bytes");
             return Err(
-                limits.passed(text.clone(), format!("{text}; send long commands as arrays"))
+                limits.limit_error(text.clone(), format!("{text}; send long commands as arrays"))
             );
         }
         if newline.is_none() {
             self.scanned = end;
             return Ok(None);
         }
-        self.forget();
+        self.reset();
         let line = buffer[..end].strip_suffix(b"\r").unwrap_or(&buffer[..end]);
         let mut unquoted = Vec::new();
         let words = inline::split(line, &mut unquoted);
@@ -297,7 +297,7 @@ impl RequestParser {
     }
 
     /// Resets the parser for the next request.
-    fn forget(&mut self) {
+    fn reset(&mut self) {
         self.missing = None;
         self.released_bytes = 0;
         (self.position, self.scanned) = (0, 0);

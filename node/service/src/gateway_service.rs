@@ -42,7 +42,7 @@ use crate::service::{Service, listen_for_http};
 
 /// A draining process stays alive this long after its last client disconnects, so that its final
 /// counters can be read.
-const LAST_READING_WITHIN: Duration = Duration::from_secs(1);
+const FINAL_REPORT_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) struct GatewayService {
     running: Running,
@@ -151,9 +151,9 @@ impl GatewayService {
         let mut previous = std::mem::take(&mut self.siblings);
         for pid in self.dir.other_pids() {
             let before = previous.remove(&pid).unwrap_or_default();
-            let report = match tokio::time::timeout(Self::LOOK_EVERY, self.dir.read(pid)).await {
+            let report = match tokio::time::timeout(Self::POLL_INTERVAL, self.dir.read(pid)).await {
                 Ok(Ok(report)) => report,
-                Ok(Err(error)) if siblings::has_ended(&error) => continue,
+                Ok(Err(error)) if siblings::has_exited(&error) => continue,
                 _ => Report { is_stale: true, ..before.clone() },
             };
             if self.predecessor.is_none() {
@@ -167,7 +167,7 @@ impl GatewayService {
 
     /// Starts accepting clients as soon as this process can serve them, or no other process accepts
     /// them.
-    fn follow_predecessor(&mut self) {
+    fn check_predecessor(&mut self) {
         let Some(pid) = self.predecessor else { return };
         if self.siblings.get(&pid).is_none_or(|report| report.is_draining) {
             self.predecessor = None;
@@ -193,7 +193,7 @@ impl GatewayService {
 }
 
 impl Service for GatewayService {
-    const LOOK_EVERY: Duration = Duration::from_millis(250);
+    const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
     fn endpoints(&self) -> Box<dyn Fn(&str) -> HttpResponse + Send + Sync> {
         let (endpoints, totals) = (self.running.endpoints(), self.totals.subscribe());
@@ -206,20 +206,20 @@ impl Service for GatewayService {
         })
     }
 
-    fn follow(&mut self, access: &Access) -> Result<()> {
+    fn apply_access(&mut self, access: &Access) -> Result<()> {
         self.running.update(update_for(access)?);
         Ok(())
     }
 
-    async fn look(&mut self, _: &Access) -> Option<Status> {
+    async fn poll(&mut self, _: &Access) -> Option<Status> {
         if !self.is_draining() {
             self.read_siblings().await;
-            self.follow_predecessor();
+            self.check_predecessor();
         }
         let health = self.running.health();
         let problem =
             if health.has_stalled() { Some("it has stalled") } else { health.readiness.err() };
-        (!self.running.has_ended()).then(|| Status {
+        (!self.running.has_exited()).then(|| Status {
             problem: problem.map(str::to_owned),
             nodes: health.nodes,
             lossy_nodes: health.lossy_nodes,
@@ -261,12 +261,12 @@ impl Service for GatewayService {
     }
 
     async fn stop(self) -> Result<()> {
-        if self.is_draining() && self.running.has_ended() {
+        if self.is_draining() && self.running.has_exited() {
             tracing::info!(
                 "the last client disconnected from draining process {}",
                 std::process::id()
             );
-            tokio::time::sleep(LAST_READING_WITHIN).await;
+            tokio::time::sleep(FINAL_REPORT_DELAY).await;
         }
         self.offer.send_modify(|offer| offer.ports = None);
         self.dir.remove_socket(std::process::id());

@@ -5,7 +5,7 @@
 pub(crate) mod alerting;
 mod component;
 mod deliveries;
-mod own_alerts;
+mod direct_alerts;
 mod periodic;
 mod samples;
 pub(crate) mod test_alert;
@@ -37,8 +37,8 @@ const UNREAD_NAMES_MAX: usize = 8;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time allowed for Prometheus to start. It then gets two more scrape intervals to produce its
 /// first results.
-const STARTS_WITHIN: Duration = Duration::from_secs(30);
-const CHECK_GRAFANA_EVERY: Duration = Duration::from_secs(10);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+const GRAFANA_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The disk counts as full if it has less free space than this.
 const FREE_BYTES_MIN: u64 = 1 << 20;
 
@@ -74,9 +74,9 @@ impl MonitorService {
             grafana,
             // Alertmanager can miss an alert's resolution while it restarts. If it kept its
             // notification log, it would mistake the next outage for the same one and send nothing.
-            alertmanager: alertmanager.starting_without(monitor::NOTIFICATION_LOG),
+            alertmanager: alertmanager.remove_before_start(monitor::NOTIFICATION_LOG),
             saw_nodes_at: Instant::now(),
-            dashboard_check: Periodic::new(CHECK_GRAFANA_EVERY),
+            dashboard_check: Periodic::new(GRAFANA_CHECK_INTERVAL),
             host_probes: Periodic::new(own.components.scrape_interval),
             metrics: Arc::new(Exposition::new(TABLE)?),
         };
@@ -146,7 +146,7 @@ impl MonitorService {
             self.saw_nodes_at = Instant::now();
             return true;
         }
-        if self.saw_nodes_at.elapsed() > STARTS_WITHIN + 2 * self.own.components.scrape_interval {
+        if self.saw_nodes_at.elapsed() > STARTUP_TIMEOUT + 2 * self.own.components.scrape_interval {
             let problem =
                 status.problem.get_or_insert("prometheus is not storing samples".to_owned());
             self.alerting.report_blind(access, problem);
@@ -165,10 +165,10 @@ impl MonitorService {
 
     /// Probes the gateways' hosts, because Prometheus cannot distinguish a dead gateway, whose
     /// applications are failing, from a machine that is powered off.
-    fn probe_hosts_of_gateways(&mut self, access: &Access, samples: &Samples) {
+    fn probe_gateway_hosts(&mut self, access: &Access, samples: &Samples) {
         let probe = |target: &ScrapeTarget| {
             let gauge = self.metrics.gauge_with(&GATEWAY_HOST_UP, &[&target.node]);
-            let is_read = samples.read_targets.contains(&target.address);
+            let is_read = samples.scraped_targets.contains(&target.address);
             let address = target.address.clone();
             async move { gauge.set(f64::from(is_read || is_host_reachable(&address).await)) }
         };
@@ -178,7 +178,7 @@ impl MonitorService {
 }
 
 impl Service for MonitorService {
-    const LOOK_EVERY: Duration = Duration::from_secs(1);
+    const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
     fn endpoints(&self) -> Box<dyn Fn(&str) -> HttpResponse + Send + Sync> {
         let metrics = self.metrics.clone();
@@ -188,12 +188,12 @@ impl Service for MonitorService {
         })
     }
 
-    fn follow(&mut self, access: &Access) -> Result<()> {
+    fn apply_access(&mut self, access: &Access) -> Result<()> {
         self.alerting.write_config(access)?;
         self.write_files(access)
     }
 
-    async fn look(&mut self, access: &Access) -> Option<Status> {
+    async fn poll(&mut self, access: &Access) -> Option<Status> {
         let mut status = self.keep_components_running(access).await;
         // Unless our Prometheus is running, another cluster's may be listening on its port.
         let mut samples = Samples::default();
@@ -201,14 +201,14 @@ impl Service for MonitorService {
             samples = samples::read(&self.own.components).await.unwrap_or_default();
         }
         let sees_nodes = self.check_prometheus(access, &samples, &mut status);
-        self.probe_hosts_of_gateways(access, &samples);
+        self.probe_gateway_hosts(access, &samples);
 
-        let mut alerts = self.alerting.look(access, self.alertmanager.is_ready()).await;
-        alerts.heartbeat_problem = self.alerting.beat(&alerts, sees_nodes);
+        let mut alerts = self.alerting.poll(access, self.alertmanager.is_ready()).await;
+        alerts.heartbeat_problem = self.alerting.send_heartbeat(&alerts, sees_nodes);
         alerts.last_error = self.alertmanager.last_error();
         alerts.critical = Vec::from_iter(samples.critical_alerts);
 
-        let read = samples.read_targets;
+        let read = samples.scraped_targets;
         let targets = || access.nodes.iter().chain(&access.gateways);
         let unread = || targets().filter(|target| !read.contains(&target.address));
         let nodes = access.nodes.iter().map(|target| target.address.clone());

@@ -15,15 +15,15 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 pub(crate) trait Service {
-    /// The interval between calls to [`Service::look`].
-    const LOOK_EVERY: Duration;
+    /// The interval between calls to [`Service::poll`].
+    const POLL_INTERVAL: Duration;
 
     /// Returns the handler for all endpoints other than `/status`.
     fn endpoints(&self) -> Box<dyn Fn(&str) -> HttpResponse + Send + Sync>;
-    fn follow(&mut self, access: &Access) -> Result<()>;
+    fn apply_access(&mut self, access: &Access) -> Result<()>;
     /// Returns the status fields that are specific to this kind of service, or `None` if the
     /// service has stopped.
-    async fn look(&mut self, access: &Access) -> Option<Status>;
+    async fn poll(&mut self, access: &Access) -> Option<Status>;
     async fn stop(self) -> Result<()>;
 
     // Only a gateway can have several processes, so only it overrides the following methods.
@@ -81,7 +81,7 @@ pub(crate) async fn run<S: Service>(
     let mut endpoints = None;
     service.update_endpoints(&mut endpoints, settings.http, serve)?;
     let limiter = LogLimiter::default();
-    while let Some(status) = service.look(&access).await {
+    while let Some(status) = service.poll(&access).await {
         let status = Status {
             cluster: settings.cluster.clone(),
             name: settings.name.clone(),
@@ -96,7 +96,7 @@ pub(crate) async fn run<S: Service>(
         tokio::select! {
             _ = terminate.recv() => break,
             _ = drain.recv() => service.drain(),
-            () = tokio::time::sleep(S::LOOK_EVERY) => {}
+            () = tokio::time::sleep(S::POLL_INTERVAL) => {}
         }
         if let Err(error) = reload(&mut service, access_file, &mut access) {
             limiter.log(String::new(), |more| {
@@ -111,7 +111,7 @@ pub(crate) async fn run<S: Service>(
 fn reload(service: &mut impl Service, path: &Path, access: &mut Access) -> Result<()> {
     let found = read_access(path)?;
     if found.revision != access.revision {
-        service.follow(&found)?;
+        service.apply_access(&found)?;
         tracing::info!(revision = found.revision, "reloaded the cluster's addresses");
         *access = found;
     }

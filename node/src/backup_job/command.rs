@@ -17,7 +17,7 @@ use rustix::fs::{OFlags, fcntl_setfl};
 
 use crate::status::backup_files::Environment;
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Bytes kept from the start of the command's output, and again from its end.
 const KEPT_BYTES: usize = 128 << 10;
 /// Characters that a report shows from the start of the output, and again from its end. The start
@@ -29,10 +29,10 @@ const SECRET_BYTES_MIN: usize = 4;
 
 pub(super) struct Sender {
     /// The executable and its arguments.
-    pub(super) words: Vec<String>,
+    pub(super) argv: Vec<String>,
     pub(super) environment: Environment,
     pub(super) home: PathBuf,
-    pub(super) within: Duration,
+    pub(super) timeout: Duration,
 }
 
 /// Returns the command's timeout: ten minutes, plus one second per MiB of the backup.
@@ -45,7 +45,7 @@ impl Sender {
     /// running, and the host agent kills it together with its children. If they exited one by one,
     /// the last stage of a pipeline could store an incomplete backup.
     pub(super) fn send(&self, mut snapshot: &File, bytes: u64) -> Result<(), Failure> {
-        let executable = self.words.first().map_or("", String::as_str);
+        let executable = self.argv.first().map_or("", String::as_str);
         let cannot_run = |error| {
             FailureKind::CommandNotStarted.because(format!("cannot run {executable}: {error}"))
         };
@@ -54,7 +54,7 @@ impl Sender {
         let read = snapshot.stream_position().map_err(cannot_run)?;
         let (kind, what) = match status {
             None => {
-                let limit = duration(self.within.as_millis() as u64);
+                let limit = duration(self.timeout.as_millis() as u64);
                 (FailureKind::TimeLimit, format!("timed out after {limit}"))
             }
             Some(status) if !status.success() => {
@@ -81,7 +81,7 @@ impl Sender {
         let (reader, writer) = io::pipe()?;
         fcntl_setfl(&reader, OFlags::NONBLOCK)?;
         let mut command = Command::new(executable);
-        command.args(self.words.iter().skip(1)).current_dir(&self.home);
+        command.args(self.argv.iter().skip(1)).current_dir(&self.home);
         command.env("HOME", &self.home).env("TMPDIR", temporary).envs(&self.environment);
         command.stdin(snapshot.try_clone()?).stdout(writer.try_clone()?).stderr(writer);
         Ok((command.spawn()?, reader))
@@ -101,10 +101,10 @@ impl Sender {
             if output.len() > 2 * KEPT_BYTES {
                 output.drain(KEPT_BYTES..output.len() - KEPT_BYTES);
             }
-            if status.is_some() || began.elapsed() > self.within {
+            if status.is_some() || began.elapsed() > self.timeout {
                 return Ok((status, output));
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -145,17 +145,17 @@ fn password_in_url(url: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    fn send(words: &[&str], within: Duration) -> Result<(), Failure> {
+    fn send(argv: &[&str], timeout: Duration) -> Result<(), Failure> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("snapshot");
         fs::write(&path, "0123456789").unwrap();
         let variables =
             [("KEY", "hunter2"), ("LONG", "hunter2-b"), ("URL", "rest:http://a:sesame@b")];
         let sender = Sender {
-            words: words.iter().map(|word| (*word).to_owned()).collect(),
+            argv: argv.iter().map(|word| (*word).to_owned()).collect(),
             environment: variables.map(|(name, value)| (name.into(), value.into())).into(),
             home: dir.path().join("home"),
-            within,
+            timeout,
         };
         sender.send(&File::open(path).unwrap(), 10)
     }
@@ -171,13 +171,13 @@ mod tests {
     }
 
     #[test]
-    fn command_that_reads_only_a_part_has_failed() {
+    fn command_fails_if_it_reads_only_part_of_the_snapshot() {
         let reason = script("dd bs=4 count=1 >/dev/null 2>&1").unwrap_err();
         assert_eq!(reason, "sh read only 4 of 10 bytes from stdin");
     }
 
     #[test]
-    fn failure_has_the_beginning_and_the_end_of_the_output_without_secrets() {
+    fn failure_reports_start_and_end_of_output_with_secrets_redacted() {
         let line =
             "echo cause $KEY; seq 99999; cat; echo no $KEY $LONG http://a:sesame@b/c >&2; exit 3";
         let reason = script(line).unwrap_err();
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_and_endless_commands_have_failed() {
+    fn missing_or_endless_command_fails() {
         let kind = |executable| send(&[executable], Duration::ZERO).unwrap_err().kind;
         assert_eq!(kind("/no/such/program"), FailureKind::CommandNotStarted);
         assert_eq!(kind("yes"), FailureKind::TimeLimit);

@@ -115,7 +115,7 @@ impl Consensus {
 
     /// The first slot not yet delivered to the data side. A snapshot started now covers the slots
     /// below it.
-    pub fn first_unpassed(&self) -> Slot {
+    pub fn first_undelivered(&self) -> Slot {
         self.log.next
     }
 
@@ -129,7 +129,7 @@ impl Consensus {
     }
 
     /// Whether this binary supports the configuration's store version.
-    pub(super) fn can_apply_by(&mut self, configuration: &Configuration) -> bool {
+    pub(super) fn supports_configuration(&mut self, configuration: &Configuration) -> bool {
         let newest = self.replica.store_version_newest();
         let unsupported = UnsupportedStoreVersion::above(configuration, newest)
             .or(UnsupportedStoreVersion::dropped(configuration));
@@ -158,7 +158,7 @@ impl Consensus {
     /// Delivers the chosen slots in the replica's output to the data side. If this node was
     /// deposed, first drops the batches it has not proposed; their nodes resend them to the next
     /// leader.
-    pub(crate) fn pass_on_chosen(&mut self, now: Now) {
+    pub(crate) fn deliver_chosen(&mut self, now: Now) {
         if self.output.notes.iter().any(|note| matches!(note, Note::Deposed { led: true, .. })) {
             self.log_time.clock = None;
             self.leading = Leading::default();
@@ -167,7 +167,7 @@ impl Consensus {
             // Startup does not check the initial store version: a new member of an old cluster
             // receives a snapshot, and so never needs that version.
             if slot == Slot::FIRST {
-                self.can_apply_by(&self.log.configuration.clone());
+                self.supports_configuration(&self.log.configuration.clone());
             }
             if self.log.unsupported.is_some() {
                 return;
@@ -192,10 +192,10 @@ impl Consensus {
     fn enter_configuration(&mut self, slot: Slot, id: BatchId, configuration: Configuration) {
         let number = configuration.number;
         self.outcomes.push((id, ProposalOutcome::Chosen { number, slot }));
-        if !self.can_apply_by(&configuration) {
+        if !self.supports_configuration(&configuration) {
             return;
         }
-        self.tell_data(Event::StoreVersion(configuration.store_version));
+        self.notify_data(Event::StoreVersion(configuration.store_version));
         let lowest = Ballot { configuration: number, ..Ballot::ZERO };
         rule!(ConfigurationEndsOlderBallots, self.log.order.enter(lowest));
         if configuration.removed.contains(&self.replica.id()) {
@@ -240,7 +240,7 @@ impl Consensus {
             to_report.extend(self.replica.peers_that_want_reports(now));
         }
         let time = &mut self.log.time;
-        time.ms = head.stamp_ms.max(rule!(LogTimeNeverGoesBack, time.ms));
+        time.ms = head.stamp_ms.max(rule!(LogTimeIsMonotonic, time.ms));
         time.behind_ms = head.behind_ms;
         self.measure_time(now);
         Some(ValidEntry { head, batches })

@@ -93,9 +93,9 @@ impl Consensus {
         self.data_limit.of_others = self.replica.data_bytes_max_of_others(now);
         self.data_limit.disks_are_full = self.replica.is_low_on_space(now);
         self.data_limit.quorum_has_space =
-            self.is_full() && self.replica.is_needed(now) == Some(false);
+            self.is_full() && self.replica.is_needed_for_quorum(now) == Some(false);
         self.data_limit.leader_rejects = self.replica.leading().is_none()
-            && self.replica.is_needed(now) == Some(true)
+            && self.replica.is_needed_for_quorum(now) == Some(true)
             && required!(FollowerIgnoresDiskOfLeavingLeader, self.leader_can_accept(now));
     }
 

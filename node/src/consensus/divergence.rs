@@ -66,11 +66,11 @@ pub struct DivergenceCheck {
     own: VecDeque<State>,
     peers: BTreeMap<NodeId, VecDeque<State>>,
     /// The first slot whose periodic hash has not been sent to the peers yet.
-    untold: Slot,
+    unsent: Slot,
     /// Slots whose hashes must be sent soon, in addition to the periodic ones. Once sent, they move
-    /// to `told`.
+    /// to `sent`.
     wanted: BTreeSet<Slot>,
-    told: BTreeSet<Slot>,
+    sent: BTreeSet<Slot>,
     /// The last slot that this node asked its peers to confirm.
     asked: Slot,
     /// Divergent slots before this one are already counted in `mismatches`.
@@ -78,12 +78,12 @@ pub struct DivergenceCheck {
     mismatches: u64,
     /// The latest slot for which a majority has the same hash as this node. Those members also
     /// agree on all earlier slots.
-    backed: Slot,
+    confirmed_slot: Slot,
     /// Peers whose state differed at the last comparison.
-    opponents: BTreeSet<NodeId>,
+    disagreeing_peers: BTreeSet<NodeId>,
     diverged: Option<Divergence>,
     /// A divergence in which no state has a majority, and when this node started waiting for more
-    /// members. The wait starts at the first call to [`DivergenceCheck::divided`].
+    /// members. The wait starts at the first call to [`DivergenceCheck::expired_dispute`].
     disputed: Option<(Divergence, Option<u64>)>,
 }
 
@@ -114,7 +114,7 @@ impl DivergenceCheck {
 
     /// Returns the latest state that this node shares with a majority.
     pub fn confirmed(&self) -> Option<State> {
-        self.own_at(self.backed)
+        self.own_at(self.confirmed_slot)
     }
 
     /// Number of slots for which another node reported a different hash.
@@ -130,7 +130,7 @@ impl DivergenceCheck {
     /// Whether `peer`'s state differs from this node's. If so, its votes and chosen values must be
     /// ignored.
     pub fn contradicts(&self, peer: NodeId) -> bool {
-        self.opponents.contains(&peer)
+        self.disagreeing_peers.contains(&peer)
     }
 
     /// Whether `peer` reported the same hash as this node for this node's latest slot.
@@ -146,26 +146,26 @@ impl DivergenceCheck {
     /// Returns a divergence that no majority has resolved in time. The node must then stop until
     /// more members are running. `None` if there is none, or if the node may still wait for other
     /// members.
-    pub fn divided(&mut self, now_us: u64) -> Option<&Divergence> {
+    pub fn expired_dispute(&mut self, now_us: u64) -> Option<&Divergence> {
         let (divergence, since_us) = self.disputed.as_mut()?;
         let is_over = now_us >= *since_us.get_or_insert(now_us) + DISPUTE_US;
-        rule!(DividedNodesStop, is_over).then_some(divergence)
+        rule!(DivergenceWithoutMajorityStopsNodes, is_over).then_some(divergence)
     }
 
     /// Returns the hashes that must be sent to the peers now, and marks them as sent.
-    pub fn take_untold(&mut self) -> Vec<State> {
+    pub fn take_unsent(&mut self) -> Vec<State> {
         let wanted = std::mem::take(&mut self.wanted);
-        let mut untold: Vec<State> = wanted.iter().filter_map(|slot| self.own_at(*slot)).collect();
-        self.told.extend(wanted);
-        untold.extend(self.own().filter(|(slot, _)| *slot >= self.untold));
-        self.untold = self.own().last().map_or(self.untold, |(slot, _)| slot.next());
-        untold
+        let mut unsent: Vec<State> = wanted.iter().filter_map(|slot| self.own_at(*slot)).collect();
+        self.sent.extend(wanted);
+        unsent.extend(self.own().filter(|(slot, _)| *slot >= self.unsent));
+        self.unsent = self.own().last().map_or(self.unsent, |(slot, _)| slot.next());
+        unsent
     }
 
     /// Asks the peers to confirm the latest slot, at most once per slot.
     fn ask_for_confirmation(&mut self) {
         if let Some((slot, _)) = self.newest_own()
-            && slot > self.asked.max(self.backed)
+            && slot > self.asked.max(self.confirmed_slot)
         {
             self.asked = slot;
             self.wanted.insert(slot);
@@ -178,8 +178,8 @@ impl DivergenceCheck {
 
     /// Marks the latest hash and all periodic hashes as unsent. Called when a peer connects.
     pub fn resend_all(&mut self) {
-        self.untold = Slot(0);
-        self.told.clear();
+        self.unsent = Slot(0);
+        self.sent.clear();
         self.wanted.extend(self.newest_own().map(|(slot, _)| slot));
     }
 
@@ -187,14 +187,14 @@ impl DivergenceCheck {
     pub fn forget(&mut self, peer: NodeId) {
         if rule!(HashesOfPreviousProcessAreDiscarded, true) {
             self.peers.remove(&peer);
-            if self.opponents.remove(&peer) && self.opponents.is_empty() {
+            if self.disagreeing_peers.remove(&peer) && self.disagreeing_peers.is_empty() {
                 self.disputed = None;
             }
         }
     }
 
     /// Records hashes received from a peer.
-    pub fn hear(&mut self, from: NodeId, states: Vec<State>) {
+    pub fn receive(&mut self, from: NodeId, states: Vec<State>) {
         let heard = self.peers.entry(from).or_default();
         for state in states {
             heard.retain(|(slot, _)| *slot != state.0);
@@ -207,15 +207,15 @@ impl DivergenceCheck {
 
     /// Compares the hashes of all members. Returns a divergence if it is new, or if a majority now
     /// disagrees with this node.
-    pub fn judge(&mut self, me: NodeId, members: &[NodeId]) -> Option<Divergence> {
+    pub fn evaluate(&mut self, me: NodeId, members: &[NodeId]) -> Option<Divergence> {
         if self.diverged.is_some() {
             return None;
         }
         if let Some((slot, _)) = self.newest_own().filter(|_| members == [me]) {
-            self.backed = slot;
+            self.confirmed_slot = slot;
         }
         let compared = self.groups(me, members);
-        self.told.retain(|slot| compared.contains_key(slot) || *slot == self.asked);
+        self.sent.retain(|slot| compared.contains_key(slot) || *slot == self.asked);
         // A joining node is not a member yet.
         let is_majority = |holders: &&Vec<NodeId>| {
             holders.iter().filter(|id| members.contains(id)).count() > members.len() / 2
@@ -223,33 +223,33 @@ impl DivergenceCheck {
         let mut found = None;
         for (slot, groups) in compared {
             // This slot has no periodic hash, so this node's hash must be sent explicitly.
-            if slot.0 % HASH_EVERY_SLOTS != 0 && !self.told.contains(&slot) {
+            if slot.0 % HASH_EVERY_SLOTS != 0 && !self.sent.contains(&slot) {
                 self.wanted.insert(slot);
             }
             for holders in groups.values() {
                 if holders.contains(&me) {
-                    self.opponents.retain(|peer| !holders.contains(peer));
+                    self.disagreeing_peers.retain(|peer| !holders.contains(peer));
                 } else {
-                    self.opponents.extend(holders);
+                    self.disagreeing_peers.extend(holders);
                 }
             }
             let majority = groups.values().find(is_majority);
-            let is_backed = majority.is_some_and(|holders| holders.contains(&me));
-            if is_backed {
-                self.backed = self.backed.max(slot);
+            let is_confirmed = majority.is_some_and(|holders| holders.contains(&me));
+            if is_confirmed {
+                self.confirmed_slot = self.confirmed_slot.max(slot);
                 self.disputed = self.disputed.take().filter(|(disputed, _)| disputed.slot > slot);
             }
             if groups.len() == 1 {
                 continue;
             }
-            let diverged = rule!(DivergedNodeStops, majority.is_some() && !is_backed);
+            let diverged = rule!(DivergedNodeStops, majority.is_some() && !is_confirmed);
             let newest = self.newest(me, members);
             let contradiction = Divergence { slot, diverged, groups, newest };
             if diverged {
                 self.diverged = Some(contradiction.clone());
                 return Some(contradiction);
             }
-            if self.backed < slot {
+            if self.confirmed_slot < slot {
                 self.disputed.get_or_insert_with(|| (contradiction.clone(), None));
             }
             if slot >= self.uncounted {
@@ -261,13 +261,15 @@ impl DivergenceCheck {
         found
     }
 
-    /// Groups the members by their hash for each slot from `backed` onward, and for the latest slot
-    /// of a lagging peer. Skips slots for which this node has no hash.
+    /// Groups the members by their hash for each slot from `confirmed_slot` onward, and for the
+    /// latest slot of a lagging peer. Skips slots for which this node has no hash.
     fn groups(&self, me: NodeId, members: &[NodeId]) -> BTreeMap<Slot, Groups> {
         let mut groups = BTreeMap::new();
         for (peer, states) in self.peers.iter().filter(|(peer, _)| members.contains(peer)) {
             let newest = states.iter().map(|(slot, _)| *slot).max().unwrap_or_default();
-            for (slot, hash) in states.iter().filter(|(slot, _)| *slot >= self.backed.min(newest)) {
+            for (slot, hash) in
+                states.iter().filter(|(slot, _)| *slot >= self.confirmed_slot.min(newest))
+            {
                 let Some((_, own)) = self.own_at(*slot) else { continue };
                 let known = groups.entry(*slot).or_insert_with(|| Groups::from([(own, vec![me])]));
                 known.entry(*hash).or_default().push(*peer);
@@ -287,8 +289,8 @@ impl DivergenceCheck {
 
 impl Consensus {
     pub fn receive_states(&mut self, from: NodeId, states: Vec<State>) {
-        self.divergence.hear(from, states);
-        self.judge_states();
+        self.divergence.receive(from, states);
+        self.evaluate_states();
     }
 
     /// Call this about ten times per second, before [`Consensus::take_unsent_states`].
@@ -301,13 +303,13 @@ impl Consensus {
     /// Compares all hashes again, because this node may have applied more slots. Returns the hashes
     /// that must be sent to the peers now.
     pub fn take_unsent_states(&mut self) -> Vec<State> {
-        self.judge_states();
-        if self.replay.has_passed() { self.divergence.take_untold() } else { Vec::new() }
+        self.evaluate_states();
+        if self.replay.has_passed() { self.divergence.take_unsent() } else { Vec::new() }
     }
 
-    fn judge_states(&mut self) {
+    fn evaluate_states(&mut self) {
         let members: Vec<NodeId> = self.configuration().members.keys().copied().collect();
-        if let Some(contradiction) = self.divergence.judge(self.replica.id(), &members) {
+        if let Some(contradiction) = self.divergence.evaluate(self.replica.id(), &members) {
             tracing::error!(
                 %contradiction,
                 "divergence detected: nodes hold different data after applying the same log; run \
@@ -337,17 +339,17 @@ mod tests {
 
     /// Compares the hashes of all members after slot 64. `hashes` starts with this node's hash, and
     /// holds `None` for each member that has not sent one.
-    fn judged(hashes: &[Option<u128>]) -> (Option<Divergence>, DivergenceCheck) {
+    fn evaluated(hashes: &[Option<u128>]) -> (Option<Divergence>, DivergenceCheck) {
         let mut divergence = DivergenceCheck::default();
         let members: Vec<NodeId> = (1..=hashes.len() as u32).map(NodeId).collect();
         for (member, hash) in members.iter().zip(hashes) {
             match hash {
                 Some(hash) if *member == ME => divergence.add((Slot(64), *hash)),
-                Some(hash) => divergence.hear(*member, vec![(Slot(64), *hash)]),
+                Some(hash) => divergence.receive(*member, vec![(Slot(64), *hash)]),
                 None => {}
             }
         }
-        (divergence.judge(ME, &members), divergence)
+        (divergence.evaluate(ME, &members), divergence)
     }
 
     #[test]
@@ -369,7 +371,7 @@ mod tests {
             (&[Some(1), None, None], false, false),
         ];
         for (hashes, differs, diverged) in cases {
-            let (found, divergence) = judged(hashes);
+            let (found, divergence) = evaluated(hashes);
             assert_eq!(found.is_some(), differs, "{hashes:?}");
             assert_eq!(divergence.diverged().is_some(), diverged, "{hashes:?}");
         }
@@ -380,16 +382,16 @@ mod tests {
         let mut divergence = DivergenceCheck::default();
         let members = [ME, NodeId(2)];
         divergence.add((Slot(64), 1));
-        divergence.hear(NodeId(2), vec![(Slot(128), 2)]);
-        assert_eq!(divergence.judge(ME, &members), None);
+        divergence.receive(NodeId(2), vec![(Slot(128), 2)]);
+        assert_eq!(divergence.evaluate(ME, &members), None);
         divergence.add((Slot(128), 1));
-        let found = divergence.judge(ME, &members).expect("the hashes differ");
+        let found = divergence.evaluate(ME, &members).expect("the hashes differ");
         assert_eq!((found.slot, found.diverged), (Slot(128), false));
         assert!(found.to_string().contains("slot 128"), "{found}");
-        assert_eq!((divergence.judge(ME, &members), divergence.mismatches()), (None, 1));
+        assert_eq!((divergence.evaluate(ME, &members), divergence.mismatches()), (None, 1));
         // Node 9 is not a member of the cluster, so its different hash is ignored.
-        divergence.hear(NodeId(9), vec![(Slot(64), 7)]);
-        assert_eq!(divergence.judge(ME, &members), None);
+        divergence.receive(NodeId(9), vec![(Slot(64), 7)]);
+        assert_eq!(divergence.evaluate(ME, &members), None);
     }
 
     #[test]
@@ -398,15 +400,15 @@ mod tests {
         for slot in 1..=6_400 {
             divergence.add((Slot(slot), 1));
         }
-        assert_eq!(divergence.take_untold().len(), 64);
-        assert_eq!(divergence.take_untold(), []);
+        assert_eq!(divergence.take_unsent().len(), 64);
+        assert_eq!(divergence.take_unsent(), []);
         for slot in 6_401..=6_470 {
             divergence.add((Slot(slot), 1));
         }
-        assert_eq!(divergence.take_untold(), [(Slot(6_464), 1)]);
+        assert_eq!(divergence.take_unsent(), [(Slot(6_464), 1)]);
         divergence.resend_all();
-        let told = divergence.take_untold();
-        assert_eq!((told.len(), told[0].0), (65, Slot(6_470)), "the latest hash comes first");
+        let sent = divergence.take_unsent();
+        assert_eq!((sent.len(), sent[0].0), (65, Slot(6_470)), "the latest hash comes first");
     }
 
     /// Returns node 1's check in a three-node cluster. Nodes 1 and 2 have different states after
@@ -416,8 +418,8 @@ mod tests {
         for slot in 1..=80 {
             divergence.add((Slot(slot), 1));
         }
-        divergence.hear(NodeId(2), vec![(Slot(70), 2)]);
-        let found = divergence.judge(ME, &THREE).expect("the hashes differ");
+        divergence.receive(NodeId(2), vec![(Slot(70), 2)]);
+        let found = divergence.evaluate(ME, &THREE).expect("the hashes differ");
         assert_eq!((found.slot, found.diverged), (Slot(70), false));
         assert!(
             found.to_string().contains("newest slot with a known state: n2 slot 70, n1 slot 80"),
@@ -431,21 +433,27 @@ mod tests {
     #[test]
     fn node_stops_if_no_majority_decides() {
         let mut divergence = disputed();
-        assert_eq!(divergence.take_untold()[0], (Slot(70), 1), "the peers must be told");
-        assert_eq!(divergence.divided(5), None);
-        assert_eq!(divergence.divided(4 + DISPUTE_US), None);
-        assert!(divergence.divided(5 + DISPUTE_US).is_some_and(|found| found.slot == Slot(70)));
+        assert_eq!(divergence.take_unsent()[0], (Slot(70), 1), "the peers must be told");
+        assert_eq!(divergence.expired_dispute(5), None);
+        assert_eq!(divergence.expired_dispute(4 + DISPUTE_US), None);
+        assert!(
+            divergence.expired_dispute(5 + DISPUTE_US).is_some_and(|found| found.slot == Slot(70))
+        );
     }
 
     #[test]
-    fn the_third_member_decides_whoever_it_agrees_with() {
+    fn third_member_breaks_the_tie_either_way() {
         for (slot, state, diverged) in [(70, 1, false), (75, 1, false), (70, 2, true)] {
             let mut divergence = disputed();
-            assert_eq!(divergence.divided(0), None);
-            divergence.hear(NodeId(3), vec![(Slot(slot), state)]);
-            divergence.judge(ME, &THREE);
+            assert_eq!(divergence.expired_dispute(0), None);
+            divergence.receive(NodeId(3), vec![(Slot(slot), state)]);
+            divergence.evaluate(ME, &THREE);
             assert_eq!(divergence.diverged().is_some(), diverged, "{slot} {state}");
-            assert_eq!(divergence.divided(2 * DISPUTE_US).is_some(), diverged, "{slot} {state}");
+            assert_eq!(
+                divergence.expired_dispute(2 * DISPUTE_US).is_some(),
+                diverged,
+                "{slot} {state}"
+            );
         }
     }
 
@@ -456,8 +464,8 @@ mod tests {
         {
             let mut divergence = DivergenceCheck::default();
             divergence.add((Slot(5), 1));
-            divergence.hear(NodeId(2), vec![(Slot(5), 1)]);
-            divergence.judge(ME, members);
+            divergence.receive(NodeId(2), vec![(Slot(5), 1)]);
+            divergence.evaluate(ME, members);
             assert_eq!(divergence.confirmed().is_some(), is_confirmed, "{members:?}");
         }
     }
@@ -465,15 +473,15 @@ mod tests {
     #[test]
     fn peer_behind_the_confirmed_slot_is_compared_and_gets_one_reply() {
         let mut divergence = disputed();
-        divergence.hear(NodeId(3), vec![(Slot(80), 1)]);
-        divergence.judge(ME, &THREE);
-        divergence.take_untold();
+        divergence.receive(NodeId(3), vec![(Slot(80), 1)]);
+        divergence.evaluate(ME, &THREE);
+        divergence.take_unsent();
         divergence.forget(NodeId(2));
         for reply in [&[(Slot(71), 1)][..], &[]] {
-            divergence.hear(NodeId(2), vec![(Slot(71), 2)]);
-            divergence.judge(ME, &THREE);
+            divergence.receive(NodeId(2), vec![(Slot(71), 2)]);
+            divergence.evaluate(ME, &THREE);
             assert!(divergence.contradicts(NodeId(2)));
-            assert_eq!(divergence.take_untold(), reply);
+            assert_eq!(divergence.take_unsent(), reply);
         }
     }
 
@@ -484,7 +492,7 @@ mod tests {
         for slot in (1..=80).chain(200..=210) {
             divergence.add((Slot(slot), 1));
         }
-        divergence.hear(NodeId(2), vec![(Slot(70), 2), (Slot(200), 1)]);
-        assert_eq!(divergence.judge(ME, &THREE), None);
+        divergence.receive(NodeId(2), vec![(Slot(70), 2), (Slot(200), 1)]);
+        assert_eq!(divergence.evaluate(ME, &THREE), None);
     }
 }

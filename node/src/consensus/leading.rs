@@ -54,7 +54,7 @@ impl Leading {
 impl Consensus {
     /// Starts serving as leader if this node was elected and knows all entries of earlier leaders.
     /// Returns true if this call started the leadership.
-    pub(super) fn open_leadership(&mut self, now: Now) -> bool {
+    pub(super) fn start_leadership(&mut self, now: Now) -> bool {
         let opens = !self.serves_as_leader()
             && self.replica.is_ready_to_serve()
             && self.log.next == self.replica.first_unchosen();

@@ -35,13 +35,13 @@ pub(super) struct LogTimeTracker {
     /// Ballot of the leader whose entry set `measured`. `None` for a peer's report.
     measured_under: Option<Ballot>,
     /// When this node last heard from a leader.
-    led_us: u64,
-    /// Ballot of the leader that this node heard from at `led_us`.
-    led_under: Ballot,
+    leader_seen_us: u64,
+    /// Ballot of the leader that this node heard from at `leader_seen_us`.
+    leader_seen_ballot: Ballot,
     /// When this node last ran an iteration or a tick. Used to detect pauses.
     awake_us: u64,
     /// Until this time, the node distrusts what it knew about the leader before a pause.
-    doubts_until_us: u64,
+    distrust_until_us: u64,
     /// Earliest time for the next time mark.
     next_mark_us: u64,
 }
@@ -53,16 +53,16 @@ impl LogTimeTracker {
 
     /// Returns when this node last heard from a leader, and a lower bound on the log time at that
     /// moment.
-    fn last_led(&self) -> Option<LogTimeSample> {
+    fn last_leader_contact(&self) -> Option<LogTimeSample> {
         let measured = self.measured?;
-        if self.led_us == 0 || self.led_us as i64 <= measured.mono_us {
+        if self.leader_seen_us == 0 || self.leader_seen_us as i64 <= measured.mono_us {
             return Some(measured);
         }
         // Add the time elapsed since the measurement only if the leader is unchanged. Log time may
         // have stood still between two leaders.
-        let same_leader = self.measured_under == Some(self.led_under);
-        let log_ms = if same_leader { measured.ms(self.led_us) } else { measured.log_ms };
-        Some(LogTimeSample::new(self.led_us, log_ms))
+        let same_leader = self.measured_under == Some(self.leader_seen_ballot);
+        let log_ms = if same_leader { measured.ms(self.leader_seen_us) } else { measured.log_ms };
+        Some(LogTimeSample::new(self.leader_seen_us, log_ms))
     }
 }
 
@@ -74,7 +74,7 @@ impl Consensus {
 
     /// Returns the timestamp for a new entry, if this node is serving as leader.
     pub fn log_time_ms(&self, now: Now) -> Option<u64> {
-        let not_before_ms = rule!(LogTimeNeverGoesBack, self.log.time.ms);
+        let not_before_ms = rule!(LogTimeIsMonotonic, self.log.time.ms);
         self.log_time.clock.map(|clock| clock.ms(now.mono_us).max(not_before_ms))
     }
 
@@ -109,7 +109,7 @@ impl Consensus {
         // exception is a wall time that an earlier leader left far in the future, because every new
         // `PXAT` key would expire immediately.
         let is_far_ahead = clock.wall_ms(now.mono_us).saturating_sub(high_ms) > OUTAGE_MS_MAX;
-        if now.mono_us < self.log_time.doubts_until_us && !is_far_ahead {
+        if now.mono_us < self.log_time.distrust_until_us && !is_far_ahead {
             high_ms = u64::MAX;
         }
         if rule!(WallTimeFollowsClocks, true)
@@ -123,7 +123,7 @@ impl Consensus {
     pub(super) fn start_clock(&mut self, now: Now) {
         let Now { mono_us, wall_ms } = self.log_time.quorum_clock;
         let quorum_ms = LogTimeSample::new(mono_us, wall_ms).ms(now.mono_us);
-        let led = self.log_time.last_led();
+        let led = self.log_time.last_leader_contact();
         self.log_time.clock = Some(LogClock::start(now.mono_us, self.log.time, quorum_ms, led));
         self.follow_wall_clocks(now);
     }
@@ -140,12 +140,12 @@ impl Consensus {
     pub(super) fn detect_pause(&mut self, now: Now) {
         let awake_until_us = std::mem::replace(&mut self.log_time.awake_us, now.mono_us);
         let paused_us = now.mono_us.saturating_sub(awake_until_us);
-        if rule!(NewsBeforePauseIsIgnored, paused_us >= PAUSE_US) {
-            self.log_time.doubts_until_us = now.mono_us + IGNORE_LEADER_US;
+        if rule!(MessagesFromBeforePauseAreIgnored, paused_us >= PAUSE_US) {
+            self.log_time.distrust_until_us = now.mono_us + IGNORE_LEADER_US;
         }
         let was_long = rule!(LongPauseStopsLogTime, paused_us >= LONG_PAUSE_US);
         if let Some(clock) = self.log_time.clock.filter(|_| was_long) {
-            let clock = clock.after_sleep(awake_until_us, now.mono_us);
+            let clock = clock.after_pause(awake_until_us, now.mono_us);
             self.log_time.clock = Some(clock);
             // Publish the log time to the other nodes, which would otherwise count the pause.
             if self.report.next_deadline_ms.is_some() || clock.uncounted.is_some() {
@@ -157,16 +157,16 @@ impl Consensus {
     /// Whether this node knows a leader that has the entries of earlier leaders.
     fn has_active_leader(&self, now: Now) -> bool {
         let is_open = self.replica.leading().is_none() || self.serves_as_leader();
-        is_open && self.replica.happy_with(now).is_some()
+        is_open && self.replica.working_leader(now).is_some()
     }
 
     /// Records when this node last heard from its leader, unless the leader may have been replaced
     /// during a process pause.
     pub(super) fn update_leader_seen(&mut self, now: Now) {
         let heard_us = now.mono_us.saturating_sub(self.replica.leader_silence_us(now));
-        if heard_us >= self.log_time.doubts_until_us && self.has_active_leader(now) {
-            self.log_time.led_us = heard_us;
-            self.log_time.led_under = self.replica.leader_ballot().unwrap_or_default();
+        if heard_us >= self.log_time.distrust_until_us && self.has_active_leader(now) {
+            self.log_time.leader_seen_us = heard_us;
+            self.log_time.leader_seen_ballot = self.replica.leader_ballot().unwrap_or_default();
         }
     }
 
@@ -184,18 +184,20 @@ impl Consensus {
     /// report its own clock: a new leader may have stopped log time in the meantime, so that clock
     /// may be ahead.
     pub fn measured_time(&self) -> Option<LogTimeSample> {
-        let LogTimeTracker { clock, awake_us, doubts_until_us, .. } = self.log_time;
+        let LogTimeTracker { clock, awake_us, distrust_until_us, .. } = self.log_time;
         let own =
-            clock.filter(|_| required!(PausedLeaderReportsNoClock, awake_us >= doubts_until_us));
-        own.map(|own| LogTimeSample::new(awake_us, own.ms(awake_us))).or(self.log_time.last_led())
+            clock.filter(|_| required!(PausedLeaderReportsNoClock, awake_us >= distrust_until_us));
+        own.map(|own| LogTimeSample::new(awake_us, own.ms(awake_us)))
+            .or(self.log_time.last_leader_contact())
     }
 
     /// Adopts the log time reported by a newly connected peer if it is clearly ahead. This node may
     /// have just started, with no leader to get the log time from.
-    pub fn told_time(&mut self, told: Option<LogTimeSample>) {
-        let known_ms = self.log_time.last_led().map_or(0, |led| led.log_ms);
-        if told.is_some_and(|told| told.log_ms > known_ms.saturating_add(AHEAD_MS_MIN)) {
-            (self.log_time.measured, self.log_time.measured_under) = (told, None);
+    pub fn adopt_peer_time(&mut self, reported: Option<LogTimeSample>) {
+        let known_ms = self.log_time.last_leader_contact().map_or(0, |led| led.log_ms);
+        if reported.is_some_and(|reported| reported.log_ms > known_ms.saturating_add(AHEAD_MS_MIN))
+        {
+            (self.log_time.measured, self.log_time.measured_under) = (reported, None);
         }
     }
 }
@@ -220,7 +222,8 @@ mod tests {
             engine.log.time.ms = 110_000;
             engine.log_time.measured = Some(LogTimeSample { mono_us: 1_000_000, log_ms: 100_000 });
             engine.log_time.measured_under = Some(measured_under);
-            (engine.log_time.led_us, engine.log_time.led_under) = (31_000_000, ballot(2));
+            (engine.log_time.leader_seen_us, engine.log_time.leader_seen_ballot) =
+                (31_000_000, ballot(2));
             engine.start_clock(now);
             assert_eq!(engine.log_time_ms(now), Some(start_ms), "{measured_under:?}");
         }

@@ -95,7 +95,7 @@ impl Consensus {
         let Some(leader) = self.serving_leader(now) else { return };
         if self.own.sent_to.replace(leader) != Some(leader) {
             self.own.sent_us = now.mono_us;
-            for index in 0..rule!(BatchesAreSentAgain, self.own.sent.len()) {
+            for index in 0..rule!(BatchesAreResent, self.own.sent.len()) {
                 self.counts.batches_resent += 1;
                 self.send_batch(leader, self.own.sent[index].batch.clone());
             }
@@ -140,33 +140,33 @@ impl Consensus {
         if since_us
             .is_some_and(|since_us| now.mono_us >= since_us.max(self.contact_us) + waiting_us)
         {
-            self.give_up_batches();
+            self.abandon_batches();
         }
     }
 
     /// Stops waiting for all batches. Those already sent are kept, because the log needs their
     /// sequence numbers, but they are emptied so that they have no effect if they reach a leader
     /// minutes later.
-    fn give_up_batches(&mut self) {
+    fn abandon_batches(&mut self) {
         let mut unknown = 0;
         for sent in &mut self.own.sent {
             unknown += usize::from(sent.awaited_since_us.take().is_some());
             rule!(
-                GivenUpBatchIsEmptied,
+                AbandonedBatchIsEmptied,
                 sent.batch = BatchBuilder::default().finish(sent.batch.name)
             );
         }
         self.own.unsent.clear();
         self.own.give_ups += 1;
         self.counts.batches_unknown += unknown as u64;
-        self.tell_data(Event::GaveUp { unknown });
+        self.notify_data(Event::GaveUp { unknown });
     }
 
     /// Call this shortly before the node stops. Clients whose batches are still waiting for a
     /// leader are told that their commands were not executed.
-    pub fn give_up_unsent_batches(&mut self) {
+    pub fn abandon_unsent_batches(&mut self) {
         if self.own.unsent.iter().any(|(_, since_us)| since_us.is_some()) {
-            self.give_up_batches();
+            self.abandon_batches();
         }
     }
 
@@ -174,7 +174,7 @@ impl Consensus {
     /// because no leader of the new configuration accepts them.
     pub(super) fn reject_batches_after_removal(&mut self) {
         self.own.sent.clear();
-        self.give_up_batches();
+        self.abandon_batches();
     }
 
     /// Call this after a snapshot replaced the store. The replies to the batches that it covers are
@@ -187,7 +187,7 @@ impl Consensus {
         while let Some(sent) = self.own.take_oldest_if(is_covered) {
             if sent.awaited_since_us.is_some() {
                 self.counts.batches_unknown += 1;
-                self.tell_data(Event::RepliesLost);
+                self.notify_data(Event::RepliesLost);
             }
         }
     }
@@ -195,7 +195,7 @@ impl Consensus {
     /// Returns true if the log contains batches from another process of this node that did not
     /// start earlier than this one. That means that the machine was cloned or its disk is stale.
     /// The node must stop, because its own batches would be void.
-    pub fn runs_twice(&self) -> bool {
+    pub fn has_duplicate_process(&self) -> bool {
         let own = self.own.next.process;
         let next = self.log.order.next_of(self.replica.id());
         next.is_some_and(|next| next.process != own && next.process.start >= own.start)

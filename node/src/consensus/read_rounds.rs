@@ -59,7 +59,7 @@ impl Consensus {
             None => false,
         };
         if !has_begun {
-            self.tell_data(Event::RoundRejected(round));
+            self.notify_data(Event::RoundRejected(round));
         }
         true
     }
@@ -76,13 +76,13 @@ impl Consensus {
         for (id, index) in confirmed {
             let round = id.0 - self.rounds.first_id;
             // The index has been delivered by now, unless the log requires a newer release.
-            self.tell_data(match index < self.log.next {
+            self.notify_data(match index < self.log.next {
                 true => Event::RoundConfirmed { round, clock_ms },
                 false => Event::RoundRejected(round),
             });
         }
         for id in rejected {
-            self.tell_data(Event::RoundRejected(id.0 - self.rounds.first_id));
+            self.notify_data(Event::RoundRejected(id.0 - self.rounds.first_id));
         }
     }
 
@@ -95,6 +95,6 @@ impl Consensus {
     pub(super) fn restart_rounds(&mut self) {
         self.forget_rounds_up_to(self.rounds.last_begun);
         self.rounds.leader_clock_ms = 0;
-        self.tell_data(Event::NewLeader);
+        self.notify_data(Event::NewLeader);
     }
 }

@@ -31,7 +31,7 @@ const EXPECTED_MAX: usize = 1 << 16;
      deployment is unconfirmed, the host rolls back automatically. If that release also fails, use \
      `paxosctl member replace`"
 )]
-pub struct ReplayDiffers {
+pub struct ReplayMismatch {
     pub slot: Slot,
     pub computed: u128,
     pub confirmed: u128,
@@ -41,7 +41,7 @@ pub struct ReplayDiffers {
 pub struct ReplayCheck {
     /// Recorded hashes that the store has not reproduced yet, ordered by slot.
     expected: VecDeque<State>,
-    failure: Option<ReplayDiffers>,
+    failure: Option<ReplayMismatch>,
     /// The latest slot whose hash is in the journal.
     recorded: Slot,
     /// When a newer confirmed hash started waiting to be recorded.
@@ -67,7 +67,7 @@ impl ReplayCheck {
             && self.failure.is_none()
         {
             if rule!(ReplayIsChecked, next == slot && confirmed != computed) {
-                self.failure = Some(ReplayDiffers { slot, computed, confirmed });
+                self.failure = Some(ReplayMismatch { slot, computed, confirmed });
             } else {
                 self.expected.pop_front();
             }
@@ -79,7 +79,7 @@ impl ReplayCheck {
         required!(UncheckedStateIsNotUsed, self.expected.is_empty())
     }
 
-    pub fn failure(&self) -> Option<ReplayDiffers> {
+    pub fn failure(&self) -> Option<ReplayMismatch> {
         self.failure
     }
 }

@@ -80,7 +80,7 @@ impl Consensus {
     fn contact(&self, now: Now) -> Contact {
         let me = self.replica.id();
         // A write sent to a leader that cannot hear this node would have an unknown outcome.
-        let has_leader = self.replica.happy_with(now).is_some_and(|leader| leader != me)
+        let has_leader = self.replica.working_leader(now).is_some_and(|leader| leader != me)
             && required!(UnheardNodeDoesNotServe, self.replica.is_heard_by_leader(now));
         match self.serving_leader(now) {
             Some(_) if !self.replay.has_passed() => Contact::Behind,

@@ -44,13 +44,14 @@ pub struct AcceptedTail {
 }
 
 impl Consensus {
-    /// The batch ordering state as of [`Consensus::first_unpassed`].
+    /// The batch ordering state as of [`Consensus::first_undelivered`].
     pub(crate) fn order(&self) -> &Order {
         &self.log.order
     }
 
-    /// Returns the entries from [`Consensus::first_unpassed`] up to the first gap or configuration
-    /// entry. A configuration ends the run because it determines how later entries are applied.
+    /// Returns the entries from [`Consensus::first_undelivered`] up to the first gap or
+    /// configuration entry. A configuration ends the run because it determines how later entries
+    /// are applied.
     pub(crate) fn accepted_tail(&self) -> AcceptedTail {
         let (mut records, mut slot) = (Vec::new(), self.log.next);
         while let Some(value @ (Value::Batch { .. } | Value::Noop)) = self.replica.value_at(slot) {
@@ -65,15 +66,15 @@ impl Consensus {
         self.replica.has_store() && self.copy.is_none()
     }
 
-    /// Asks the data side for its state below [`Consensus::first_unpassed`]. Collect it later with
-    /// [`Consensus::take_snapshot`].
+    /// Asks the data side for its state below [`Consensus::first_undelivered`]. Collect it later
+    /// with [`Consensus::take_snapshot`].
     pub fn begin_snapshot(&mut self) {
         let is_ready = self.can_begin_snapshot();
         assert!(is_ready, "a snapshot requires a store, and must wait for the previous snapshot");
         let mut state = RestoredState::nothing(self.log.configuration.clone());
         (state.below, state.order) = (self.log.next, self.log.order.clone());
         self.copy = Some((state, false));
-        self.tell_data(Event::CopyStore);
+        self.notify_data(Event::CopyStore);
     }
 
     pub(super) fn take_store_copy(&mut self, store: Store) {
@@ -88,14 +89,14 @@ impl Consensus {
     /// Tells the data side to drop its store, because a durable snapshot of the slots below `below`
     /// is about to replace it. Returns false if the snapshot is not newer than the store, or
     /// requires a newer release.
-    pub fn give_up_store(&mut self, now: Now, below: Slot, configuration: &Configuration) -> bool {
-        self.pass_on_chosen(now);
-        if below <= self.log.next || !self.can_apply_by(configuration) {
+    pub fn discard_store(&mut self, now: Now, below: Slot, configuration: &Configuration) -> bool {
+        self.deliver_chosen(now);
+        if below <= self.log.next || !self.supports_configuration(configuration) {
             return false;
         }
-        self.replica.give_up_store(now, &mut self.output);
-        self.pass_on_chosen(now);
-        self.tell_data(Event::DropStore);
+        self.replica.discard_store(now, &mut self.output);
+        self.deliver_chosen(now);
+        self.notify_data(Event::DropStore);
         true
     }
 
@@ -104,7 +105,7 @@ impl Consensus {
         self.report.has_dropped_store && self.copy.is_none()
     }
 
-    /// Installs a snapshot's store, after [`Consensus::give_up_store`]. The caller should drop the
+    /// Installs a snapshot's store, after [`Consensus::discard_store`]. The caller should drop the
     /// returned log entries on another thread, because freeing them can be slow.
     pub fn install(&mut self, now: Now, loaded: RestoredState) -> Trimmed {
         let has_store = self.replica.has_store();
@@ -112,7 +113,7 @@ impl Consensus {
         self.log = ChosenLog::after(&loaded);
         let RestoredState { below, configuration, mut store, .. } = loaded;
         store.set_version(configuration.store_version);
-        self.tell_data(Event::Install { below, store: Box::new(store) });
+        self.notify_data(Event::Install { below, store: Box::new(store) });
         self.restart_rounds();
         self.drop_covered_batches();
         self.replica.install(now, below, configuration, &mut self.output)

@@ -37,14 +37,14 @@ use super::ConsensusThread;
 use crate::client_tls::ClientTls;
 use crate::disk::ADMIN_SOCKET;
 use crate::exchange::UsersReply;
-use crate::mailboxes::Order;
+use crate::mailboxes::ControlRequest;
 use crate::os::{clock, sockets};
 use crate::settings;
 
 const LINE_LEN_MAX: u64 = 64 << 10;
 const CONNECTIONS_MAX: usize = 16;
 /// Timeout for receiving a request and for sending its reply. Execution itself has no timeout.
-const DEADLINE: Duration = Duration::from_secs(10);
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct AdminRequest {
     pub request: Request,
@@ -162,11 +162,11 @@ async fn response(mut stream: UnixStream, requests: &mpsc::Sender<AdminRequest>)
     let (read, mut write) = stream.split();
     let mut line = String::new();
     let mut read = tokio::io::BufReader::new(read.take(LINE_LEN_MAX));
-    tokio::time::timeout(DEADLINE, read.read_line(&mut line)).await??;
+    tokio::time::timeout(IO_TIMEOUT, read.read_line(&mut line)).await??;
     let rejection =
         |e: anyhow::Error| e.downcast().unwrap_or_else(|e| Rejection::Final(format!("{e:#}")));
     let line = format!("{}\n", json!(execute(&line, requests).await.map_err(rejection)));
-    tokio::time::timeout(DEADLINE, write.write_all(line.as_bytes())).await??;
+    tokio::time::timeout(IO_TIMEOUT, write.write_all(line.as_bytes())).await??;
     write.shutdown().await
 }
 
@@ -188,7 +188,7 @@ pub async fn submit(request: Request, requests: &mpsc::Sender<AdminRequest>) -> 
 }
 
 impl ConsensusThread {
-    pub(super) fn administer(&mut self, AdminRequest { request, reply }: AdminRequest) {
+    pub(super) fn handle_admin_request(&mut self, AdminRequest { request, reply }: AdminRequest) {
         if let Some(response) = self.execute(clock::now(), request, &reply).transpose() {
             // Ignore errors: they only mean that the admin client disconnected.
             let _ = reply.send(response);
@@ -207,14 +207,15 @@ impl ConsensusThread {
         self.setup.scrape_from.set(&config.security.scrape_from)?;
         self.setup.config = config;
         self.setup.tls.clone_from(&tls);
-        self.setup.mailboxes.order(Order::ReplaceTls(tls));
+        self.setup.mailboxes.request(ControlRequest::ReplaceTls(tls));
         let done = move |closed| {
             tracing::info!(closed, "reloaded the settings");
             let _ = reply.send(Ok(json!({ "closed_connections": closed })));
         };
-        self.setup
-            .mailboxes
-            .order(Order::SetOpen(settings::is_open(&self.setup.config), Box::new(done)));
+        self.setup.mailboxes.request(ControlRequest::SetOpen(
+            settings::is_open(&self.setup.config),
+            Box::new(done),
+        ));
         Ok(())
     }
 
@@ -247,12 +248,14 @@ impl ConsensusThread {
                 return self.reload(file.as_ref(), reply.clone()).map(|()| None);
             }
             Request::ListUsers => {
-                self.setup.mailboxes.order(users_order(UsersRequest::List, reply.clone()));
+                self.setup
+                    .mailboxes
+                    .request(users_control_request(UsersRequest::List, reply.clone()));
                 return Ok(None);
             }
             Request::ChangeUser { revision, name, edit } => {
                 let change = user_change(revision, &name, edit)?;
-                self.setup.mailboxes.order(users_order(change, reply.clone()));
+                self.setup.mailboxes.request(users_control_request(change, reply.clone()));
                 return Ok(None);
             }
             Request::Chaos(fault) => self.inject(now, &fault)?,
@@ -283,7 +286,7 @@ impl ConsensusThread {
 
 /// Wraps a user management request for the data thread, which replicates it through the log and
 /// then replies.
-fn users_order(request: UsersRequest, reply: Reply) -> Order {
+fn users_control_request(request: UsersRequest, reply: Reply) -> ControlRequest {
     let response = UsersReply::new(move |outcome| {
         // Ignore errors: they only mean that the admin client disconnected.
         let _ = reply.send(match outcome {
@@ -292,7 +295,7 @@ fn users_order(request: UsersRequest, reply: Reply) -> Order {
             Err(UsersError::Invalid(why)) => Err(anyhow!(why)),
         });
     });
-    Order::Users(request, response)
+    ControlRequest::Users(request, response)
 }
 
 /// Validates a change to a user.

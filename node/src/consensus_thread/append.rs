@@ -7,7 +7,7 @@ use paxos::{Now, Position};
 use super::ConsensusThread;
 use crate::consensus::Effects;
 use crate::disk::log_writer::Append;
-use crate::peers::Remembered;
+use crate::peers::VotingState;
 
 #[derive(Default)]
 pub(super) struct SyncedJournal {
@@ -15,7 +15,7 @@ pub(super) struct SyncedJournal {
     position: Position,
     /// The next report to the peers. It may be sent only once the journal is fsynced up to that
     /// position.
-    next_report: (Position, Remembered),
+    next_report: (Position, VotingState),
 }
 
 impl ConsensusThread {
@@ -27,7 +27,7 @@ impl ConsensusThread {
             return;
         }
         let disks = self.connections.disks_for_journal(now.mono_us, with_records);
-        if !with_records && !disks.news.is_empty() {
+        if !with_records && !disks.changed.is_empty() {
             effects.checkpoint = self.consensus.checkpoint.encoded.clone();
         }
         if let Some(append) = Append::of(effects, &disks) {
@@ -48,7 +48,7 @@ impl ConsensusThread {
     /// newer values.
     pub(super) fn report_when_synced(&mut self, position: Position) {
         if self.synced.next_report.0 <= self.synced.position {
-            self.synced.next_report = (position, Remembered::durable(&self.consensus.replica));
+            self.synced.next_report = (position, VotingState::durable(&self.consensus.replica));
             self.report_synced();
         }
     }

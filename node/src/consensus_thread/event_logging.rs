@@ -13,7 +13,7 @@ pub(super) fn reason(deposed: Deposed) -> &'static str {
         Deposed::HigherId => "a node with a higher id is available",
         Deposed::GaveUp => "an election failed",
         Deposed::NewConfiguration => "the membership changed",
-        Deposed::HandedOver => "leadership transfer",
+        Deposed::TransferredLeadership => "leadership transfer",
     }
 }
 

@@ -11,7 +11,7 @@ use paxos::{NodeId, Now};
 use serde_json::{Value, json};
 
 use super::ConsensusThread;
-use crate::mailboxes::Order;
+use crate::mailboxes::ControlRequest;
 use crate::os::clock;
 
 /// When each active fault expires, keyed by its name in the `paxos_chaos_active` metric.
@@ -37,10 +37,10 @@ impl ConsensusThread {
             }
             Fault::Clock { off_ms, seconds } => {
                 self.faults.insert("clock", until_us(seconds));
-                clock::set_wall_off_ms(off_ms);
+                clock::set_wall_offset_ms(off_ms);
             }
             Fault::Data { seconds } => {
-                self.setup.mailboxes.order(Order::Sleep(Duration::from_secs(seconds)));
+                self.setup.mailboxes.request(ControlRequest::Sleep(Duration::from_secs(seconds)));
             }
             Fault::Consensus { seconds } => std::thread::sleep(Duration::from_secs(seconds)),
             Fault::Heal => self.heal(u64::MAX),
@@ -57,7 +57,7 @@ impl ConsensusThread {
             match kind {
                 "partition" => self.connections.ignore(&[]),
                 "disk" => self.log_writer.state.slow_down(Duration::ZERO),
-                _ => clock::set_wall_off_ms(0),
+                _ => clock::set_wall_offset_ms(0),
             }
             tracing::warn!(kind, "fault injection ended; this node is back to normal");
         }

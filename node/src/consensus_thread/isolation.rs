@@ -7,19 +7,19 @@ use super::ConsensusThread;
 
 /// A node is considered isolated after this long without a connection to any other member. An
 /// election, or a restart of all other nodes, takes less time.
-const ALONE_US: u64 = 5_000_000;
+const ISOLATED_AFTER_US: u64 = 5_000_000;
 
 impl ConsensusThread {
     pub(super) fn check_isolation(&mut self, now: Now) -> Option<String> {
         let others = self.consensus.replica.peer_views(now);
         let is_there = |peer: &PeerView| peer.connected || self.connections.is_connected(peer.node);
         if others.is_empty() || others.iter().any(is_there) {
-            self.tracker.alone_since_us = None;
+            self.tracker.isolated_since_us = None;
             self.tracker.has_logged_isolation = false;
             return None;
         }
-        let since_us = *self.tracker.alone_since_us.get_or_insert(now.mono_us);
-        if now.mono_us.saturating_sub(since_us) < ALONE_US {
+        let since_us = *self.tracker.isolated_since_us.get_or_insert(now.mono_us);
+        if now.mono_us.saturating_sub(since_us) < ISOLATED_AFTER_US {
             return None;
         }
         // Recompute the reasons for every status, because a peer that was down may now be rejecting

@@ -19,13 +19,18 @@ pub(super) struct RequestedTransfer {
 
 impl ConsensusThread {
     /// Handles `admin transfer [ID]`. The reply is sent when the transfer succeeds or fails.
-    pub(super) fn transfer(&mut self, now: Now, wish: Option<NodeId>, reply: &Reply) -> Result<()> {
+    pub(super) fn transfer(
+        &mut self,
+        now: Now,
+        target: Option<NodeId>,
+        reply: &Reply,
+    ) -> Result<()> {
         if self.requested_transfer.is_some() {
             return Err(try_again("another leadership transfer is in progress: try again later"));
         }
         let to = self
             .consensus
-            .transfer_leadership(now, wish)
+            .transfer_leadership(now, target)
             .map_err(|rejection| self.rejection(rejection))?;
         tracing::info!(%to, "transferring leadership");
         let (begun_us, reply) = (now.mono_us, reply.clone());
@@ -50,7 +55,7 @@ impl ConsensusThread {
 
     fn rejection(&self, rejection: TransferRejection) -> anyhow::Error {
         let text = self.rejection_message(rejection);
-        if rejection.passes() { try_again(text) } else { anyhow!(text) }
+        if rejection.is_transient() { try_again(text) } else { anyhow!(text) }
     }
 
     pub(super) fn rejection_message(&self, rejection: TransferRejection) -> String {
@@ -86,7 +91,7 @@ impl ConsensusThread {
                 "cannot become leader now: it cannot reach a quorum, or is waiting for a \
                      snapshot",
             ),
-            NobodyCould => {
+            NoEligibleSuccessor => {
                 "no other voter can take over: each one is unreachable, too far behind, or cannot \
                  write to its disk"
                     .into()

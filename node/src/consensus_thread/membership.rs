@@ -148,9 +148,9 @@ impl ConsensusThread {
     /// Connects to the members of a new configuration, and reports the results of membership
     /// changes to the waiting admin clients. Runs after every event-loop iteration.
     pub(crate) fn follow_configuration(&mut self, now: Now) {
-        let leader = self.consensus.replica.happy_with(now);
+        let leader = self.consensus.replica.working_leader(now);
         if self.membership.follow(now, self.consensus.configuration(), leader) {
-            self.remember_lease();
+            self.persist_lease();
             self.update_connections();
         }
         for (id, verdict) in self.consensus.take_outcomes() {
@@ -196,14 +196,18 @@ impl ConsensusThread {
         let text = |(setting, own, known)| {
             format!("listen.{setting} = \"{own}\", but the cluster has {known} on record")
         };
-        ports.into_iter().filter(|(_, own, known)| is_elsewhere(*own, known)).map(text).collect()
+        ports
+            .into_iter()
+            .filter(|(_, own, known)| is_different_address(*own, known))
+            .map(text)
+            .collect()
     }
 
     /// Logs, once per configuration, how `node.toml` differs from it. First waits for a leader or
     /// for [`CONFIGURATION_KNOWN_AFTER`], because the configuration may be outdated.
-    pub(crate) fn say_what_differs(&mut self, now: Now) {
+    pub(crate) fn log_settings_differences(&mut self, now: Now) {
         let number = self.consensus.configuration().number;
-        let is_known = self.consensus.replica.happy_with(now).is_some()
+        let is_known = self.consensus.replica.working_leader(now).is_some()
             || self.setup.latest_status.started.elapsed() >= CONFIGURATION_KNOWN_AFTER;
         if !is_known || self.membership.logged_for.replace(number) == Some(number) {
             return;
@@ -227,7 +231,7 @@ impl ConsensusThread {
 
     /// Persists the longest lease that this node may grant, because it must honor that lease after
     /// a restart.
-    fn remember_lease(&self) {
+    fn persist_lease(&self) {
         if !self.consensus.replica.takes_part_in_leases() {
             return;
         }
@@ -334,7 +338,7 @@ impl ConsensusThread {
 /// Whether peers know this node under an address other than `own`. Compares only the ports, because
 /// `known` may be a host name or a router's address. For a loopback address, compares the hosts
 /// too.
-fn is_elsewhere(own: SocketAddr, known: &str) -> bool {
+fn is_different_address(own: SocketAddr, known: &str) -> bool {
     let (host, port) = split_address(known);
     let is_other_host = host.parse::<IpAddr>().is_ok_and(|host| host != own.ip());
     !known.is_empty() && (own.port() != port || (own.ip().is_loopback() && is_other_host))
@@ -373,9 +377,9 @@ mod tests {
     }
 
     #[test]
-    fn another_port_or_loopback_address_is_elsewhere() {
+    fn different_port_or_loopback_host_is_a_different_address() {
         let check = |own: &str, known: &str, expect: bool| {
-            assert_eq!(is_elsewhere(own.parse().unwrap(), known), expect, "{own}, {known}");
+            assert_eq!(is_different_address(own.parse().unwrap(), known), expect, "{own}, {known}");
         };
         check("0.0.0.0:7379", "10.0.0.12:7379", false);
         check("0.0.0.0:7479", "10.0.0.12:7379", true);
@@ -398,7 +402,7 @@ mod tests {
 
     /// A malicious leader added n77 to the members file of the new node n5.
     #[test]
-    fn member_trusts_no_other_node_of_its_members_file_after_a_restart() {
+    fn restarted_member_ignores_non_members_in_its_members_file() {
         let file = configuration(0, [(3, "c"), (77, "planted")]);
         let joined = configuration(4, [(3, "c"), (5, "own")]);
         assert_eq!(Membership::new(NodeId(5), &joined, file).reachable(&joined), joined);

@@ -17,27 +17,27 @@ use super::ConsensusThread;
 use crate::consensus::{Consensus, Effects};
 use crate::disk::lockout::{self, Diverged, LockoutError};
 use crate::disk::recent_starts;
-use crate::mailboxes::{Order, REJECT_AFTER_US};
+use crate::mailboxes::{ControlRequest, REJECT_AFTER_US};
 use crate::os::{binary, clock};
-use crate::peers::OlderCopy;
+use crate::peers::StaleDisk;
 
 /// A stopping leader waits at most this long for a new leader.
-const LEAVE_US_MAX: u64 = 2_000_000;
+const TRANSFER_TIMEOUT_US: u64 = 2_000_000;
 /// Timeout for closing all client connections and confirming the final state.
-const CLOSES_US_MAX: u64 = 1_000_000;
+const CLOSE_TIMEOUT_US: u64 = 1_000_000;
 /// A removed node waits this long before exiting, so that its last replies are sent.
 const REPLY_GRACE_PERIOD: Duration = Duration::from_millis(50);
 
-/// The reason for fencing a node that detects [`Consensus::runs_twice`]. It is written to the data
-/// directory.
-const RUNS_TWICE: &str = "the log contains writes from another process of this node, which did not \
+/// The reason for fencing a node that detects [`Consensus::has_duplicate_process`]. It is written
+/// to the data directory.
+const DUPLICATE_PROCESS: &str = "the log contains writes from another process of this node, which did not \
                           start before this one, so the machine was cloned or the data directory \
                           is stale";
 
 #[derive(Debug, Default)]
 pub struct NodeShutdown {
     /// Deadline for the leadership transfer. `None` if no shutdown was requested.
-    by_us: Option<u64>,
+    deadline_us: Option<u64>,
     /// Whether to wait for another node to become leader. `false` if this node is not the leader,
     /// or if too few nodes remain to elect a new one.
     awaits_leader: bool,
@@ -47,7 +47,7 @@ pub struct NodeShutdown {
     /// nodes still need this node.
     pub(super) removed_by: Option<u32>,
     /// When the node started closing client connections.
-    closes_since_us: Option<u64>,
+    closing_since_us: Option<u64>,
     /// The last log slot at the time all connections were closed.
     last_slot: Option<Slot>,
 }
@@ -57,10 +57,10 @@ impl NodeShutdown {
     /// leadership.
     pub fn begin(&mut self, consensus: &mut Consensus, now: Now) {
         consensus.announce_stop();
-        if self.by_us.is_none() {
-            self.by_us = Some(now.mono_us + LEAVE_US_MAX);
-            self.awaits_leader =
-                consensus.replica.leading().is_some() || consensus.replica.is_handing_over();
+        if self.deadline_us.is_none() {
+            self.deadline_us = Some(now.mono_us + TRANSFER_TIMEOUT_US);
+            self.awaits_leader = consensus.replica.leading().is_some()
+                || consensus.replica.is_transferring_leadership();
         }
     }
 
@@ -71,8 +71,9 @@ impl NodeShutdown {
         consensus: &mut Consensus,
         now: Now,
     ) -> Option<Result<NodeId, TransferRejection>> {
-        let leads = consensus.replica.leading().is_some() && !consensus.replica.is_handing_over();
-        if self.by_us.is_none() || !self.awaits_leader || !leads {
+        let leads = consensus.replica.leading().is_some()
+            && !consensus.replica.is_transferring_leadership();
+        if self.deadline_us.is_none() || !self.awaits_leader || !leads {
             return None;
         }
         match consensus.transfer_leadership(now, None) {
@@ -80,14 +81,14 @@ impl NodeShutdown {
             // take over.
             Err(rejection)
                 if rejection == TransferRejection::ChangeUnderWay
-                    || others_are_enough(consensus, now) =>
+                    || others_form_quorum(consensus, now) =>
             {
                 let is_logged = std::mem::replace(&mut self.wait_is_logged, true);
                 (!is_logged).then_some(Err(rejection))
             }
-            handed => {
-                self.awaits_leader = handed.is_ok();
-                Some(handed)
+            result => {
+                self.awaits_leader = result.is_ok();
+                Some(result)
             }
         }
     }
@@ -96,25 +97,27 @@ impl NodeShutdown {
         match note {
             Note::Elected { .. } => self.awaits_leader = true,
             Note::Removed { number } => self.removed_by = Some(*number),
-            Note::TransferTimedOut { .. } => self.awaits_leader = others_are_enough(consensus, now),
+            Note::TransferTimedOut { .. } => {
+                self.awaits_leader = others_form_quorum(consensus, now)
+            }
             _ => {}
         }
     }
 
     pub(super) fn is_under_way(&self) -> bool {
-        self.by_us.is_some() || self.removed_by.is_some()
+        self.deadline_us.is_some() || self.removed_by.is_some()
     }
 
     /// Returns true if the cluster can continue without this stopping node. It should then not be
     /// reelected, and its peers should not rely on its vote.
     pub fn declines_leadership(&self, consensus: &Consensus, now: Now) -> bool {
-        self.by_us.is_some() && other_leads(consensus) && others_are_enough(consensus, now)
+        self.deadline_us.is_some() && other_leads(consensus) && others_form_quorum(consensus, now)
     }
 
     /// Returns true if a stopping node no longer has to wait for a new leader.
     pub fn is_over(&self, consensus: &Consensus, now: Now) -> bool {
-        self.by_us.is_some_and(|by_us| {
-            !self.awaits_leader || other_leads(consensus) || now.mono_us >= by_us
+        self.deadline_us.is_some_and(|deadline_us| {
+            !self.awaits_leader || other_leads(consensus) || now.mono_us >= deadline_us
         })
     }
 }
@@ -124,7 +127,7 @@ fn other_leads(consensus: &Consensus) -> bool {
     replica.leader().is_some_and(|leader| leader != replica.id())
 }
 
-fn others_are_enough(consensus: &Consensus, now: Now) -> bool {
+fn others_form_quorum(consensus: &Consensus, now: Now) -> bool {
     let configuration = consensus.configuration();
     let is_able =
         |peer: &PeerView| configuration.is_voter(peer.node) && peer.connected && peer.can_accept;
@@ -159,16 +162,16 @@ impl ConsensusThread {
         if self.shutdown.removed_by.is_none() && !self.shutdown.is_over(&self.consensus, now) {
             return false;
         }
-        let since_us = *self.shutdown.closes_since_us.get_or_insert_with(|| {
-            self.setup.mailboxes.order(Order::CloseConnections);
+        let since_us = *self.shutdown.closing_since_us.get_or_insert_with(|| {
+            self.setup.mailboxes.request(ControlRequest::CloseConnections);
             now.mono_us
         });
         let closing_us = now.mono_us.saturating_sub(since_us);
         if closing_us >= REJECT_AFTER_US {
-            self.consensus.give_up_unsent_batches();
+            self.consensus.abandon_unsent_batches();
         }
         let has_closed = self.setup.mailboxes.has_closed_connections.load(Relaxed);
-        (has_closed && self.confirm_last_state(now)) || closing_us >= CLOSES_US_MAX
+        (has_closed && self.confirm_last_state(now)) || closing_us >= CLOSE_TIMEOUT_US
     }
 
     /// Returns true if this node's final state is confirmed, or if too few members remain to
@@ -184,7 +187,7 @@ impl ConsensusThread {
         // A peer that has since stopped may have sent the hash for a slot that this node has yet to
         // apply.
         let is_possible = running > consensus.configuration().members.len() / 2
-            || consensus.first_unapplied() < consensus.first_unpassed();
+            || consensus.first_unapplied() < consensus.first_undelivered();
         consensus.confirmed_slot() >= last_slot
             || !is_possible
             || self.shutdown.removed_by.is_some()
@@ -193,7 +196,7 @@ impl ConsensusThread {
     /// Returns an error if the node must stop immediately, without sending anything more: its disk
     /// failed, it is fenced, or it has diverged.
     pub(super) fn check_failures(&mut self, now: Now) -> Result<()> {
-        let twin = || self.consensus.runs_twice().then(|| RUNS_TWICE.to_owned());
+        let twin = || self.consensus.has_duplicate_process().then(|| DUPLICATE_PROCESS.to_owned());
         if let Some(reason) = self.connections.fence_reason().or_else(twin) {
             bail!(lockout::fence(
                 &self.setup.scrubber.data_dir(),
@@ -214,28 +217,28 @@ impl ConsensusThread {
             let ((name, data_dir), contradiction) = (own(), divergence.to_string());
             bail!(LockoutError::Diverged { name, data_dir, contradiction });
         }
-        if let Some(divergence) = self.consensus.divergence.divided(now.mono_us) {
+        if let Some(divergence) = self.consensus.divergence.expired_dispute(now.mono_us) {
             let ((name, data_dir), contradiction) = (own(), divergence.to_string());
             // After a restart, a snapshot from the other side of the fork could overwrite the last
             // copy of the lost writes.
-            if let Some(copy) = self.peer_with_older_copy() {
+            if let Some(copy) = self.peer_with_stale_disk() {
                 let contradiction = format!("{copy} ran on a stale disk, and {contradiction}");
-                let confirmed = self.consensus.first_unpassed().previous();
+                let confirmed = self.consensus.first_undelivered().previous();
                 let mark = Diverged { release: binary::RELEASE.clone(), confirmed, contradiction };
                 if let Err(error) = mark.write(&self.setup.scrubber.data_dir()) {
                     tracing::error!(%error, "cannot record the divergence on disk; do not restart this node");
                 }
                 return Err(mark.into_error(&data_dir, &name));
             }
-            bail!(LockoutError::Divided { name, data_dir, contradiction });
+            bail!(LockoutError::Disputed { name, data_dir, contradiction });
         }
         Ok(())
     }
 
     /// Returns the name of a member that this node rejected for having a stale disk.
-    fn peer_with_older_copy(&self) -> Option<String> {
+    fn peer_with_stale_disk(&self) -> Option<String> {
         let is_copy = |id: &&NodeId| {
-            matches!(self.connections.disk_rejection(**id), Some((_, Some(OlderCopy::OfPeer))))
+            matches!(self.connections.disk_rejection(**id), Some((_, Some(StaleDisk::Peer))))
         };
         self.consensus.configuration().members.keys().find(is_copy).map(|id| self.member_name(*id))
     }
@@ -244,7 +247,7 @@ impl ConsensusThread {
     /// asked to stop or was removed from the cluster.
     pub(super) async fn finish(&mut self) -> Result<()> {
         self.consensus.want_marker();
-        self.turn(&mut Effects::default());
+        self.run_consensus(&mut Effects::default());
         self.log_writer.finish();
         let data_dir = &self.setup.scrubber.data_dir();
         if let Some(unsupported) = self.consensus.unsupported_store_version() {

@@ -2,7 +2,7 @@
 //! decision to step down.
 
 use api::status::Resignation;
-use paxos::{NodeId, Now, Work};
+use paxos::{NodeId, Now, ResourceUsage};
 
 use super::ConsensusThread;
 use crate::os::clock;
@@ -14,7 +14,9 @@ impl ConsensusThread {
         let peer_bytes: u64 =
             peers.map(|peer| peer.sent_bytes.get() + peer.received_bytes.get()).sum();
         let network_bytes = peer_bytes + self.consensus.report.network_bytes;
-        self.consensus.replica.set_work(Work { cpu_us: clock::process_us(), network_bytes });
+        self.consensus
+            .replica
+            .set_resource_usage(ResourceUsage { cpu_us: clock::process_cpu_us(), network_bytes });
     }
 
     pub(super) fn on_resigning(&mut self, now: Now, to: NodeId, own_us: u64, successor_us: u64) {

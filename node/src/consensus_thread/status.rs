@@ -11,7 +11,7 @@ use store::Limit;
 use super::{ConsensusThread, Setup, event_logging};
 use crate::disk;
 use crate::exchange::State;
-use crate::peers::OlderCopy;
+use crate::peers::StaleDisk;
 
 impl ConsensusThread {
     pub(super) fn status(&mut self, now: Now) -> NodeStatus {
@@ -19,7 +19,7 @@ impl ConsensusThread {
         // A follower that hears the leader but cannot send to it neither votes nor serves clients.
         let is_reached =
             |id: &NodeId| *id == self.setup.identity.id || self.connections.is_connected(*id);
-        let leader = self.consensus.replica.happy_with(now).filter(is_reached).map(|id| id.0);
+        let leader = self.consensus.replica.working_leader(now).filter(is_reached).map(|id| id.0);
         let previous = self.tracker.last_leader;
         let leader_ballot = leader.and(self.consensus.replica.leader_ballot());
         self.tracker.observe_leader(now, leader_ballot, &self.metrics.exposition);
@@ -90,7 +90,7 @@ impl ConsensusThread {
                 .to_data
                 .consensus_status
                 .service
-                .why_not()
+                .not_ready_reason()
                 .map(str::to_lowercase),
             is_ready_to_serve: replica.is_ready_to_serve(),
             can_accept: can_accept_reason.is_none(),
@@ -201,7 +201,7 @@ impl ConsensusThread {
                 lag_ms: lag(chosen_history.lag_us(now.mono_us, acked_slot) / 1_000),
                 lag_is_unknown: leading && peer.first_unchosen.0 == 0,
                 slows_writers: leading
-                    && self.snapshots.slowed_for().any(|slowed_for| slowed_for == peer.node),
+                    && self.snapshots.throttled_for().any(|slowed_for| slowed_for == peer.node),
             }
         });
         peers.collect()
@@ -224,7 +224,7 @@ impl ConsensusThread {
             number: configuration.number,
             members: members.collect(),
             removed: configuration.removed.iter().map(|id| id.0).collect(),
-            change_under_way: self.consensus.replica.change_is_under_way(),
+            change_under_way: self.consensus.replica.change_is_in_progress(),
             lease_ms: configuration.lease_terms.map(|terms| terms.lease_us / 1_000),
             drift_percent: configuration.lease_terms.map(|terms| terms.drift_percent),
             store_version: configuration.store_version,
@@ -237,8 +237,8 @@ impl ConsensusThread {
             let (name, (why, older_copy)) =
                 (member.name.clone(), self.connections.disk_rejection(*id)?);
             let older_copy = older_copy.map(|copy| match copy {
-                OlderCopy::OfThisNode => self.setup.config.name.clone(),
-                OlderCopy::OfPeer => name.clone(),
+                StaleDisk::ThisNode => self.setup.config.name.clone(),
+                StaleDisk::Peer => name.clone(),
             });
             Some(status::RejectedPeer { name, why, older_copy })
         });

@@ -33,7 +33,7 @@ pub(super) struct StatusTracker {
     progress_us: u64,
     pub(super) chosen_history: ChosenHistory,
     pub(super) rejected_writes: RejectedWrites,
-    pub(super) alone_since_us: Option<u64>,
+    pub(super) isolated_since_us: Option<u64>,
     pub(super) has_logged_isolation: bool,
 }
 
@@ -130,7 +130,7 @@ mod tests {
 
     /// PITFALLS 51: a role change must not reset counters.
     #[test]
-    fn leaders_come_and_go() {
+    fn leader_changes_accumulate_leaderless_time_and_elections() {
         let (metrics, mut tracker) = (Exposition::default(), StatusTracker::default());
         let script = [
             (0, None),
@@ -172,15 +172,15 @@ mod tests {
     }
 
     #[test]
-    fn lag_of_a_day_is_right_and_needs_little_memory() {
+    fn day_long_lag_is_accurate_and_uses_little_memory() {
         let mut history = ChosenHistory::default();
-        let turns = 864_000;
-        for turn in 0..=turns {
-            history.record(turn * 100 * MS, turn);
+        let steps = 864_000;
+        for step in 0..=steps {
+            history.record(step * 100 * MS, step);
             assert!(history.samples.len() <= SAMPLES_MAX);
         }
-        for behind in [10, 1_000, 6_000, 36_000, turns] {
-            let lag_ms = history.lag_us(turns * 100 * MS, turns - behind) / MS;
+        for behind in [10, 1_000, 6_000, 36_000, steps] {
+            let lag_ms = history.lag_us(steps * 100 * MS, steps - behind) / MS;
             let true_ms = (behind - 1) * 100;
             assert!(
                 (true_ms..=true_ms + true_ms / 20).contains(&lag_ms),

@@ -23,7 +23,7 @@ use crate::disk::lockout::{self, LockoutError};
 use crate::disk::log_reader::StoredLog;
 use crate::engine::Engine;
 use crate::log::order::ProcessId;
-use crate::peers::{self, ConnectionLimits, ConnectionSettings, Remembered};
+use crate::peers::{self, ConnectionLimits, ConnectionSettings, VotingState};
 use crate::settings;
 use crate::wire::Versions;
 
@@ -37,19 +37,19 @@ const OPTIONS: Options = Options {
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A single-node cluster, which is always its own quorum.
-pub(crate) struct Alone {
+pub(crate) struct SingleNode {
     dir: tempfile::TempDir,
     pub(crate) handle: Rc<Handle>,
     admin: mpsc::Sender<AdminRequest>,
 }
 
-impl Alone {
+impl SingleNode {
     /// Starts the node. It writes a snapshot whenever the journal has grown by `every_bytes`.
     fn start(
         disk: &FaultyDisk,
         files: &FaultyDisk,
         every_bytes: u64,
-    ) -> (Alone, JoinHandle<Result<()>>) {
+    ) -> (SingleNode, JoinHandle<Result<()>>) {
         let dir = tempfile::tempdir().expect("temporary directory");
         let address = "127.0.0.1:0".parse().expect("an address");
         let mut config = NodeConfig::new(
@@ -104,7 +104,7 @@ impl Alone {
             listen: address,
             security: PeerSecurity::Plain,
             limits: ConnectionLimits::for_window(16 << 20),
-            remembered: Remembered::of(&engine.replica),
+            voting_state: VotingState::of(&engine.replica),
             store_version_newest: store::STORE_VERSION_NEWEST,
             versions: Versions::OURS,
         };
@@ -113,7 +113,7 @@ impl Alone {
             PeerConnections::start(port, &identity, process, &configuration, connection_settings);
         let (connections, events) = started.expect("links");
         let membership = Membership::new(identity.id, &configuration, configuration.clone());
-        let (mailboxes, orders) = Mailboxes::new(synced);
+        let (mailboxes, control_requests) = Mailboxes::new(synced);
         let Engine { consensus, data } = engine;
         let handle = Handle::new(data_thread::Setup {
             data,
@@ -136,10 +136,10 @@ impl Alone {
             membership,
         );
         let timer = TickTimer::new().expect("create a timer");
-        tokio::task::spawn_local(data_thread::run(Rc::clone(&handle), orders, timer));
+        tokio::task::spawn_local(data_thread::run(Rc::clone(&handle), control_requests, timer));
         let (admin, requests) = mpsc::channel(1);
-        let alone = Alone { dir, handle, admin };
-        (alone, tokio::task::spawn_local(run(thread, events, requests)))
+        let single = SingleNode { dir, handle, admin };
+        (single, tokio::task::spawn_local(run(thread, events, requests)))
     }
 
     pub(crate) async fn administer(&self, verb: &str, args: &[&str]) -> Result<Value> {
@@ -177,18 +177,21 @@ fn with_timeout(test: impl Future<Output = ()>) {
     tokio::task::LocalSet::new().block_on(&runtime.expect("runtime"), test);
 }
 
-/// Runs a node with its journal on `disk`. Once the node is the leader, runs `course`, the body of
+/// Runs a node with its journal on `disk`. Once the node is the leader, runs `body`, the body of
 /// the test.
-pub(crate) fn live(disk: &FaultyDisk, course: impl AsyncFnOnce(&Alone, JoinHandle<Result<()>>)) {
+pub(crate) fn with_single_node(
+    disk: &FaultyDisk,
+    body: impl AsyncFnOnce(&SingleNode, JoinHandle<Result<()>>),
+) {
     with_timeout(async {
-        let (alone, ended) = Alone::start(disk, &FaultyDisk::new(9), 1 << 30);
-        let status = async || alone.administer("status", &[]).await.expect("a status");
+        let (single, ended) = SingleNode::start(disk, &FaultyDisk::new(9), 1 << 30);
+        let status = async || single.administer("status", &[]).await.expect("a status");
         // A leader's first entries are a no-op and a time mark. Further marks may correct its
         // clock.
         while ["0", "1"].contains(&status().await["applied_slot"].as_str().expect("a slot")) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        course(&alone, ended).await;
+        body(&single, ended).await;
     });
 }
 
@@ -198,8 +201,8 @@ pub(crate) fn live(disk: &FaultyDisk, course: impl AsyncFnOnce(&Alone, JoinHandl
 #[test]
 fn failed_sync_stops_the_node_without_a_reply() {
     let disk = FaultyDisk::new(1);
-    live(&disk, async |alone, ended| {
-        let mut client = TcpStream::connect(alone.listen().await).await.expect("connect");
+    with_single_node(&disk, async |single, ended| {
+        let mut client = TcpStream::connect(single.listen().await).await.expect("connect");
         assert_eq!(ask(&mut client, "SET k 1\r\n").await, "+OK\r\n");
         disk.fail_sync_after(0, FailedSync::KeepsDirty);
         client.write_all(b"SET k 2\r\n").await.expect("the connection is open");
@@ -214,11 +217,11 @@ fn failed_sync_stops_the_node_without_a_reply() {
 /// PITFALLS 2: the fsync of a snapshot file fails. The node must stop, or it would trim its log and
 /// rely on a snapshot that may not be on disk.
 #[test]
-fn a_failed_sync_of_a_snapshot_ends_the_node() {
+fn failed_snapshot_sync_stops_the_node() {
     with_timeout(async {
         let files = FaultyDisk::new(9);
         files.fail_sync_after(0, FailedSync::DropsDirty);
-        let (_alone, ended) = Alone::start(&FaultyDisk::new(1), &files, 1);
+        let (_alone, ended) = SingleNode::start(&FaultyDisk::new(1), &files, 1);
         let ended = ended.await.expect("no panic");
         let failure = format!("{:#}", ended.expect_err("the node must fail"));
         assert!(failure.starts_with("the disk failed") && failure.contains("sync"), "{failure}");
@@ -227,7 +230,7 @@ fn a_failed_sync_of_a_snapshot_ends_the_node() {
 
 #[test]
 fn bad_admin_request_gets_an_error_that_explains_it() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |single, _ended| {
         for (verb, args, expect) in [
             ("reboot", &[][..], "unknown verb `reboot`: `paxos-node admin --help` lists"),
             ("log-level", &[], "expected `log-level FILTER`"),
@@ -241,7 +244,7 @@ fn bad_admin_request_gets_an_error_that_explains_it() {
             // With this address, `paxosctl` could not parse the output of `member export`.
             ("member", &["move", "1", "127.0.0.1:1", ":2", "h:3"], "`:2` is not host:port"),
         ] {
-            let error = alone.administer(verb, args).await.expect_err("rejected").to_string();
+            let error = single.administer(verb, args).await.expect_err("rejected").to_string();
             assert!(error.contains(expect), "{verb} {args:?}: {error}");
         }
     });
@@ -249,11 +252,11 @@ fn bad_admin_request_gets_an_error_that_explains_it() {
 
 #[test]
 fn injected_faults_are_active_until_they_are_healed() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
-        let active = async |args: &[&str]| alone.administer("chaos", args).await.expect("a reply");
+    with_single_node(&FaultyDisk::new(1), async |single, _ended| {
+        let active = async |args: &[&str]| single.administer("chaos", args).await.expect("a reply");
         assert_eq!(active(&["disk", "1", "3600"]).await, json!({ "active": ["disk"] }));
         assert_eq!(
-            alone.administer("status", &[]).await.expect("a status")["chaos"],
+            single.administer("status", &[]).await.expect("a status")["chaos"],
             json!(["disk"])
         );
         assert_eq!(active(&["heal"]).await, json!({ "active": [] }));
@@ -264,18 +267,18 @@ fn injected_faults_are_active_until_they_are_healed() {
 /// its connections. An administrator can still make it stop by importing the configuration.
 #[test]
 fn import_stops_a_node_that_already_knows_of_its_removal() {
-    live(&FaultyDisk::new(1), async |alone, ended| {
+    with_single_node(&FaultyDisk::new(1), async |single, ended| {
         let import = async |exported: &Value| {
-            alone.administer("member", &["import", &exported.to_string()]).await.expect("import")
+            single.administer("member", &["import", &exported.to_string()]).await.expect("import")
         };
         let mut exported =
-            alone.administer("member", &["export"]).await.expect("the configuration");
+            single.administer("member", &["export"]).await.expect("the configuration");
         assert_eq!(import(&exported).await["news"], json!(false));
         exported["removed"] = json!([1]);
         assert_eq!(import(&exported).await["news"], json!(true));
         ended.await.expect("no panic").expect("a removal is not a failure");
         let next_start =
-            lockout::ensure_not_removed_or_diverged(&alone.dir.path().join("data"), "n1");
+            lockout::ensure_not_removed_or_diverged(&single.dir.path().join("data"), "n1");
         let error = next_start.expect_err("the node was removed");
         assert!(matches!(error.downcast_ref(), Some(LockoutError::Removed { .. })), "{error}");
     });
@@ -284,13 +287,13 @@ fn import_stops_a_node_that_already_knows_of_its_removal() {
 /// A mistyped argument must not select a member, or inject a fault with a different value.
 #[test]
 fn admin_argument_with_a_repeated_prefix_is_rejected() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |single, _ended| {
         for (verb, args, expected) in [
             ("member", &["remove", "nn1"][..], "no member is named `nn1`"),
             ("chaos", &["clock", "--5", "1"], "MS = `-5` is not a number"),
             ("chaos", &["partition", "2,n3", "1"], "ID = `n3` is not a number"),
         ] {
-            let error = alone.administer(verb, args).await.expect_err("rejected").to_string();
+            let error = single.administer(verb, args).await.expect_err("rejected").to_string();
             assert!(error.contains(expected), "{error}");
         }
     });

@@ -42,8 +42,8 @@ impl Data {
 
     /// Runs a read on the current data to estimate its cost. Returns its steps and reply length, or
     /// `None` if it is too long for a batch.
-    pub(super) fn try_read(&self, mode: Mode, command: Command<'_>) -> Option<(usize, usize)> {
-        let reply = &mut *self.tried_reply.borrow_mut();
+    pub(super) fn estimate_read(&self, mode: Mode, command: Command<'_>) -> Option<(usize, usize)> {
+        let reply = &mut *self.estimate_reply.borrow_mut();
         reply.restart(mode.protocol, LONG_REPLY_BYTES);
         let (reading, read) = (Reading { clock_ms: 0, seed: 0 }, (mode.sender(), command));
         let log = &CallLog::default();

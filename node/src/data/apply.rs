@@ -7,17 +7,17 @@ use paxos::{NodeId, Now, Slot};
 use rand::RngCore;
 use rules::rule;
 use store::activity::CallLog;
-use store::apply::{Applied, EntryFacts, LogCommand, Origin, Output, PREFETCHED, Run};
+use store::apply::{Applied, EntryMetadata, LogCommand, Origin, Output, PREFETCH_BATCH_SIZE, Run};
 use store::commands::{LocalReply, Transaction};
 use store::resp::gateway::{ChunkId, Frame};
 use store::resp::{Command, Reply, ReplyWriter};
-use store::{Applying, Joined, Limit, Reading, Settled, TooManySessions, UserId};
+use store::{Applying, Limit, PartOutcome, Reading, Settled, TooManySessions, UserId};
 
 use super::Data;
 use super::background::TaskKind;
 use super::batching::{BatchedRequest, RequestKind};
 use super::clients::{
-    Call, Client, ClientId, ClientRequest, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REJECT,
+    Call, Client, ClientId, ClientRequest, LONG_REPLY_BYTES, NO_CLIENT, OUT_BYTES_REJECT,
     OwnedCommand, RequestId,
 };
 use super::reads::Wait;
@@ -30,14 +30,14 @@ use crate::os::crash;
 use crate::status::metrics::Op;
 
 /// Error for a read that is not executed because the client has too many unread replies.
-const TOO_LONG: &str =
+const TOO_MANY_UNREAD_REPLIES: &str =
     "TRYAGAIN The command was not executed: read the earlier replies, then retry";
 
 const PARTS_ARE_LOST: &str = "OOM the long command was not executed: disks were full, or long commands of \
      other nodes took the free memory (store_bytes_max). Try again";
 
 /// Local context of the log command being applied.
-struct Current {
+struct CurrentCommand {
     origin: Origin,
     /// Position and wall-clock time, for crash reports.
     position: Position,
@@ -48,9 +48,9 @@ struct Current {
     chunk: Option<ChunkReplies>,
 }
 
-impl Current {
+impl CurrentCommand {
     fn id(&self) -> RequestId {
-        self.request.as_ref().map_or(NOBODY, |request| request.id)
+        self.request.as_ref().map_or(NO_CLIENT, |request| request.id)
     }
 
     fn client_id(&self) -> Option<ClientId> {
@@ -84,15 +84,15 @@ impl Data {
             let metrics = self.clients.statistics.metrics.as_ref();
             let _timer = metrics.map(|it| it.apply_seconds.start_timer());
             self.choose_recording();
-            let applying = self.store.begin_entry(EntryFacts {
+            let applying = self.store.begin_entry(EntryMetadata {
                 slot: slot.0,
                 stamp_ms: rule!(ApplyUsesLogTime, head.stamp_ms, instead_of = now.wall_ms),
                 behind_ms: head.behind_ms,
                 seed: head.seed,
                 limits: head.limits,
             });
-            self.blocking.learn_time(now.mono_us, applying.time_ms);
-            self.pass_on_changes(None);
+            self.blocking.observe_log_time(now.mono_us, applying.time_ms);
+            self.propagate_changes(None);
             for (batch, is_awaited) in batches {
                 let requests = if is_awaited { self.finish_batch(now) } else { Vec::new() };
                 self.apply_batch(applying, &batch, requests);
@@ -128,12 +128,12 @@ impl Data {
         let is_read = |request: &BatchedRequest| matches!(request.kind, RequestKind::Read(_));
         let (mut requests, mut commands) = (requests.into_iter().peekable(), batch.commands());
         let wall_ms = applying.time_ms.saturating_add_signed(self.store.behind_ms());
-        let mut ahead = self.store.gains_from_prefetch().then(|| batch.commands());
+        let mut ahead = self.store.benefits_from_prefetch().then(|| batch.commands());
         for index in 0.. {
             if let Some(ahead) = &mut ahead
-                && (index as usize).is_multiple_of(PREFETCHED)
+                && (index as usize).is_multiple_of(PREFETCH_BATCH_SIZE)
             {
-                let next = ahead.take(PREFETCHED);
+                let next = ahead.take(PREFETCH_BATCH_SIZE);
                 self.store.prefetch(next.map(|it| (it.mode.db, LogCommand::peek(it.command))));
             }
             while let Some(BatchedRequest { id, kind: RequestKind::Read(read) }) =
@@ -143,7 +143,7 @@ impl Data {
             }
             let Some(BatchedCommand { mode, command }) = commands.next() else { break };
             let (node, sender, protocol) = (batch.name.node.0, mode.sender(), mode.protocol);
-            let mut current = Current {
+            let mut current = CurrentCommand {
                 origin: Origin { applying, node, sender, protocol },
                 position: skip::position(applying.slot, batch.name, index),
                 wall_ms,
@@ -159,7 +159,7 @@ impl Data {
         );
     }
 
-    fn apply_command(&mut self, current: &mut Current, command: Command<'_>) {
+    fn apply_command(&mut self, current: &mut CurrentCommand, command: Command<'_>) {
         let command = LogCommand::decode(command);
         let is_chunk = matches!(command, LogCommand::Chunk(_));
         if let LogCommand::Chunk(chunk) = &command {
@@ -178,7 +178,7 @@ impl Data {
                 log: &log,
             };
             let applied = run.step(&mut self.store, output);
-            self.react(current, applied, log);
+            self.handle_applied(current, applied, log);
         }
         if is_chunk && let Some(client) = self.clients.table.get_mut(id.client_id) {
             client.next_chunk_seed = rule!(PostponedWriteKeepsItsSeed, run.postponed_seed());
@@ -186,7 +186,7 @@ impl Data {
     }
 
     /// Performs the local action that one apply step calls for.
-    fn react(&mut self, current: &mut Current, applied: Applied<'_>, log: CallLog) {
+    fn handle_applied(&mut self, current: &mut CurrentCommand, applied: Applied<'_>, log: CallLog) {
         let id = current.id();
         match applied {
             Applied::Write(command, _) => {
@@ -196,12 +196,17 @@ impl Data {
                 }
                 // The log does not record whether a direct client's command may block.
                 let sleeps = current.chunk.is_none()
-                    && self.blocking.sleeps_after(&mut self.clients, &self.store, id, &self.reply);
+                    && self.blocking.sleep_if_empty(
+                        &mut self.clients,
+                        &self.store,
+                        id,
+                        &self.reply,
+                    );
                 match sleeps {
                     true => self.choose_recording(),
                     false => self.reply_from_log(current, Op::Write, log),
                 }
-                self.pass_on_changes(current.client_id());
+                self.propagate_changes(current.client_id());
             }
             Applied::Read => {
                 self.counts.reads_served += u64::from(current.request.is_some());
@@ -216,7 +221,7 @@ impl Data {
                     replies.add(&mut reply);
                     self.clients.send_executed(id, Op::Local, &mut reply);
                 }
-                self.react(current, Applied::Write(command, cost), log);
+                self.handle_applied(current, Applied::Write(command, cost), log);
             }
             Applied::Selected(db) => {
                 current.origin.sender.db = db;
@@ -227,12 +232,12 @@ impl Data {
                 self.note_write(current, pop);
                 self.blocking.sleep(&mut self.clients, &self.store, id);
                 self.choose_recording();
-                self.pass_on_changes(current.client_id());
+                self.propagate_changes(current.client_id());
             }
             Applied::Postponed(write, seed) => self.postpone(current, write, seed),
             Applied::ChunkEnded => {
                 let replies = current.chunk.take().expect("only a chunk ends");
-                self.reply_cache.keep(replies, &self.clients.table.memory);
+                self.reply_cache.insert(replies, &self.clients.table.memory);
                 self.limit_reply_cache();
                 // Free a long reply, because no memory limit counts the writer's buffer.
                 self.reply.truncate(0);
@@ -241,19 +246,20 @@ impl Data {
             Applied::DeclinedChunk => self.clients.decline_chunk(id),
             Applied::VoidChunk(first) => {
                 // A void pop has used its turn, so other nodes need not wait for it.
-                self.note_turn(current, first, usize::MAX);
+                self.record_for_fairness(current, first, usize::MAX);
                 self.clients.complete_with_end(id);
             }
             Applied::Rejected => self.reject_for_full_disks(current),
-            Applied::Part(Joined::Complete(write)) => {
+            Applied::Part(PartOutcome::Complete(write)) => {
                 self.apply_command(current, Command::decode(&write))
             }
             // Only the last part carries the client's request.
-            Applied::Part(Joined::Lost) if id != NOBODY => {
+            Applied::Part(PartOutcome::Lost) if id != NO_CLIENT => {
                 self.clients.statistics.count_rejection(Limit::Memory);
                 self.clients.complete(id, &current.rejection(PARTS_ARE_LOST));
             }
-            Applied::Part(Joined::Lost | Joined::Unfinished) | Applied::SessionsCleared => {}
+            Applied::Part(PartOutcome::Lost | PartOutcome::Unfinished)
+            | Applied::SessionsCleared => {}
             Applied::Users(outcome) => self.finish_users_request(outcome, current.request.take()),
             Applied::Subscribers { has_effect } => {
                 let (clients, request) = (&mut self.clients, current.request.take());
@@ -267,8 +273,8 @@ impl Data {
 
     /// Records a write for blocking-pop fairness, and updates the state of the connection that sent
     /// it.
-    fn note_write(&mut self, current: &Current, command: Command<'_>) {
-        self.note_turn(current, command, self.reply.len_bytes());
+    fn note_write(&mut self, current: &CurrentCommand, command: Command<'_>) {
+        self.record_for_fairness(current, command, self.reply.len_bytes());
         let Some(client) = self.clients.table.get_mut(current.id().client_id) else { return };
         client.last_write_slot = current.origin.applying.slot;
         if client.connection.is_upstream() {
@@ -301,14 +307,19 @@ impl Data {
         self.write_logging.add(kind, log.took_us(), origin.applying.slot);
     }
 
-    fn note_turn(&mut self, current: &Current, command: Command<'_>, reply_bytes: usize) {
+    fn record_for_fairness(
+        &mut self,
+        current: &CurrentCommand,
+        command: Command<'_>,
+        reply_bytes: usize,
+    ) {
         let other_node = current.request.is_none().then_some(NodeId(current.origin.node));
         let write = (current.origin.sender.db, command);
-        self.blocking.note_turn(&self.store, other_node, write, reply_bytes);
+        self.blocking.record_for_fairness(&self.store, other_node, write, reply_bytes);
     }
 
     /// Counts a log command, and sends the current reply if its client is connected to this node.
-    fn reply_from_log(&mut self, current: &mut Current, op: Op, mut log: CallLog) {
+    fn reply_from_log(&mut self, current: &mut CurrentCommand, op: Op, mut log: CallLog) {
         let (id, read_keys) = (current.id(), rule!(ReadInWriteIsTracked, log.take_read_keys()));
         // As for direct clients, only the originating node counts a read or a `SELECT`.
         if current.request.is_some() || matches!(op, Op::Write) {
@@ -324,7 +335,7 @@ impl Data {
         self.trackers.track(&mut self.clients.table, id.client_id, read_keys, None);
     }
 
-    fn reject_for_full_disks(&mut self, current: &mut Current) {
+    fn reject_for_full_disks(&mut self, current: &mut CurrentCommand) {
         let id = current.id();
         let rejection = current.rejection(&self.store.limit_error(Limit::Disk));
         match current.request.take().map(|request| request.kind) {
@@ -348,7 +359,7 @@ impl Data {
 
     /// Queues a postponed request for its dry run. Its commands are restored from the log, which
     /// has the only remaining copy.
-    fn postpone(&mut self, current: &mut Current, command: Command<'_>, seed: u64) {
+    fn postpone(&mut self, current: &mut CurrentCommand, command: Command<'_>, seed: u64) {
         let Some(BatchedRequest { id, kind }) = current.request.take() else { return };
         let request = match kind {
             RequestKind::Exec(mut exec) => {
@@ -366,7 +377,7 @@ impl Data {
         }
     }
 
-    fn reject_session(&mut self, current: &Current, error: TooManySessions) {
+    fn reject_session(&mut self, current: &CurrentCommand, error: TooManySessions) {
         let id = current.id();
         let Some(client) = self.clients.table.get(id.client_id) else { return };
         let user = self.users.of(current.origin.sender.user_id).map_or("", |user| &user.name);
@@ -378,7 +389,7 @@ impl Data {
         let client = self.clients.table.get_mut(id.client_id);
         let indexes = client.and_then(|it| it.settled_indexes.take()).unwrap_or(0..usize::MAX);
         match (settled, self.reply_cache.get(chunk, indexes, &self.clients.table.memory)) {
-            (Settled::Executed, Some(frames)) => self.clients.table.send_kept(id, &frames),
+            (Settled::Executed, Some(frames)) => self.clients.table.send_cached(id, &frames),
             (Settled::Void, _) => self.reply_cache.forget(chunk.session),
             (Settled::Executed, None) | (Settled::Unknown, _) => {
                 return self.clients.complete_frame(id, &Frame::Unknown);
@@ -393,11 +404,11 @@ impl Data {
         let table = &self.clients.table;
         let Some(client) = table.get(id.client_id) else { return };
         // An earlier write may have made the replies much longer than expected.
-        let is_far_above = table.memory.is_far_above();
+        let is_far_above = table.memory.is_far_above_limit();
         if (is_far_above && !table.has_memory_for_short_reply(id.client_id))
             || client.reply_bytes() >= OUT_BYTES_REJECT
         {
-            return self.clients.complete(id, &Reply::error(TOO_LONG));
+            return self.clients.complete(id, &Reply::error(TOO_MANY_UNREAD_REPLIES));
         }
         let mode = client.mode(id.sequence);
         let reading = Reading { clock_ms: applying.time_ms, seed: self.random.next_u64() };
@@ -408,7 +419,7 @@ impl Data {
             .read_command(reading, read, usize::MAX, &log, &mut self.reply)
             .expect("no key is past its deadline by log time");
         if !self.reply.is_complete() {
-            return self.clients.complete(id, &Reply::error(TOO_LONG));
+            return self.clients.complete(id, &Reply::error(TOO_MANY_UNREAD_REPLIES));
         }
         let read_keys = rule!(ReadInBatchIsTracked, log.take_read_keys());
         self.clients.executed(id.client_id, log);

@@ -62,9 +62,9 @@ impl Background {
         self.running.retain(|other| !other.cancel.is_clone_of(&ticket.cancel));
     }
 
-    pub(super) fn cancel(&mut self, is_needless: impl Fn(&Ticket) -> bool) {
-        self.waiting.retain(|ticket| !is_needless(ticket));
-        for ticket in self.running.iter().filter(|ticket| is_needless(ticket)) {
+    pub(super) fn cancel(&mut self, is_obsolete: impl Fn(&Ticket) -> bool) {
+        self.waiting.retain(|ticket| !is_obsolete(ticket));
+        for ticket in self.running.iter().filter(|ticket| is_obsolete(ticket)) {
             ticket.cancel.set();
         }
     }

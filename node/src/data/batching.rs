@@ -103,7 +103,7 @@ pub(super) struct Batches {
     /// writes complete quickly, so it stays low only on a slow link.
     large_bytes_max: usize,
     /// Number of times the consensus side has abandoned the sent batches.
-    give_ups: u64,
+    abandon_count: u64,
     /// Latency of the last executed batch, from sending to execution.
     last_took_us: u64,
 }
@@ -164,7 +164,7 @@ impl Batches {
     }
 
     /// Whether a write of this size has to wait until earlier large writes are executed.
-    pub(super) fn holds_back(&self, bytes: usize) -> bool {
+    pub(super) fn must_hold_large_write(&self, bytes: usize) -> bool {
         bytes > LARGE_BYTES && self.large_bytes() >= self.large_bytes_max.max(LARGE_BYTES_MIN)
     }
 
@@ -172,7 +172,7 @@ impl Batches {
     /// fsyncs on all nodes. It waits until it has as many commands as the sent batches, or until
     /// those are executed. This needs no timer, and never delays a request when no batch is in
     /// flight.
-    fn gathers(&self) -> bool {
+    fn should_wait_for_more(&self) -> bool {
         let in_flight = self.sent.iter().map(Contents::command_count).sum::<usize>();
         self.last_took_us < GATHER_US_MAX && self.open.command_count() < GATHERED_MAX.min(in_flight)
     }
@@ -206,10 +206,10 @@ impl Batches {
         behaviour: &Behaviour,
         to_consensus: &mut ToConsensus,
     ) -> bool {
-        if self.gathers() && !self.is_full() {
+        if self.should_wait_for_more() && !self.is_full() {
             return false;
         }
-        let Batches { commands, open, sent, give_ups, .. } = self;
+        let Batches { commands, open, sent, abandon_count, .. } = self;
         if open.requests.is_empty() || sent.len() as u64 >= behaviour.window_batches {
             return false;
         }
@@ -223,7 +223,7 @@ impl Batches {
         let requests = Vec::with_capacity(open.requests.len());
         let next_commands = BatchBuilder::with_capacity(open.sent_bytes.min(RESERVED_BYTES_MAX));
         sent.push_back(std::mem::replace(open, Contents { requests, ..Contents::default() }));
-        to_consensus.batches.push((*give_ups, std::mem::replace(commands, next_commands)));
+        to_consensus.batches.push((*abandon_count, std::mem::replace(commands, next_commands)));
         true
     }
 
@@ -257,7 +257,7 @@ impl Batches {
     /// Removes all sent batches after the consensus side has abandoned them, and returns their
     /// requests.
     pub(super) fn remove_sent(&mut self) -> Vec<BatchedRequest> {
-        self.give_ups += 1;
+        self.abandon_count += 1;
         self.sent.drain(..).flat_map(|sent| sent.requests).collect()
     }
 
@@ -272,6 +272,6 @@ impl Batches {
 
 /// Returns the steps charged for a command's arguments alone. Batches are limited in steps, so this
 /// also bounds the memory of the reads in a batch.
-pub(super) fn own_steps(word_count: usize, bytes: usize) -> usize {
+pub(super) fn argument_steps(word_count: usize, bytes: usize) -> usize {
     word_count + bytes / store::STEP_BYTES
 }

@@ -12,12 +12,12 @@
 //! 4. Only a sleeping command can time out, so no element is popped for a client that will not
 //!    receive it.
 //! 5. If clients on several nodes wait for the same key, the nodes are served round-robin
-//!    (`Turns`).
+//!    (`Fairness`).
 //! 6. A stream consumer may have to log an [announcement](Store::announcement) before it sleeps.
 //!    With `CLAIM`, it can also be woken by the passage of time (`alarms.rs`).
 
 mod alarms;
-mod turns;
+mod fairness;
 mod waiters;
 
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ use store::resp::{Command, Reply, ReplyWriter};
 use store::{KeyId, KeyList, Store};
 
 use self::alarms::Alarms;
-use self::turns::{Origin, Turns};
+use self::fairness::{Fairness, Origin};
 use self::waiters::Waiters;
 use super::clients::{
     Call, ClientId, ClientRequest, ClientTable, Clients, OwnedCommand, RequestId, Stage,
@@ -42,20 +42,20 @@ use crate::status::metrics::Op;
 /// Maximum number of keys that one command can block on. Each attempt checks all of them.
 const KEYS_MAX: usize = 1_000;
 /// Limits on the whole command, because it is parsed again whenever one of its keys is checked.
-const WORDS_MAX: usize = 2 * KEYS_MAX + 16;
+const ARGUMENTS_MAX: usize = 2 * KEYS_MAX + 16;
 const BYTES_MAX: usize = 128 << 10;
 /// Memory used by one entry in a wait queue.
-const PLACE_BYTES: usize = 96;
+const QUEUE_ENTRY_BYTES: usize = 96;
 /// How long a node keeps tracking fairness after its last waiter has left, because a queue worker
 /// blocks again after each job.
-const TURNS_KEPT_US: u64 = 600_000_000;
+const FAIRNESS_RETENTION_US: u64 = 600_000_000;
 
 /// What a blocking command does next.
 pub(super) enum Attempt {
     /// The store executes it.
     Execute,
     /// A confirmed read must check its keys first.
-    Look,
+    CheckKeys,
     Sleep,
     /// Older waiters get the elements first.
     Yield,
@@ -67,9 +67,9 @@ pub(super) struct Blocking {
     /// Keys whose wait queues must be checked, each with the client whose write changed it.
     touched_keys: BTreeMap<KeyId, Option<ClientId>>,
     alarms: Alarms,
-    turns: Turns,
+    fairness: Fairness,
     /// When this node stops tracking fairness. `None` if no client has blocked recently.
-    turns_until_us: Option<u64>,
+    fairness_until_us: Option<u64>,
 }
 
 impl Blocking {
@@ -83,7 +83,7 @@ impl Blocking {
 
     /// Whether any sleepers are delayed because it is another node's turn.
     pub(super) fn has_delays(&self) -> bool {
-        self.turns.has_delays()
+        self.fairness.has_delays()
     }
 
     /// Whether a pop that was woken by this client's write is still in progress.
@@ -98,8 +98,8 @@ impl Blocking {
     }
 
     /// Call this with the log time of each log entry and of each confirmed key check.
-    pub(super) fn learn_time(&mut self, now_us: u64, log_ms: u64) {
-        self.alarms.learn_time(now_us, log_ms);
+    pub(super) fn observe_log_time(&mut self, now_us: u64, log_ms: u64) {
+        self.alarms.observe_log_time(now_us, log_ms);
     }
 
     pub(super) fn sleeping_ids(&self) -> impl Iterator<Item = RequestId> {
@@ -125,13 +125,13 @@ impl Blocking {
         if is_too_large(key_count, call.command) {
             clients.statistics.count_rejection(store::Limit::Size);
             let error = format!(
-                "ERR a command that waits can have at most {KEYS_MAX} keys, {WORDS_MAX} arguments \
-                 and {BYTES_MAX} bytes"
+                "ERR a command that waits can have at most {KEYS_MAX} keys, {ARGUMENTS_MAX} \
+                 arguments and {BYTES_MAX} bytes"
             );
             clients.reply_immediately(client_id, Op::Invalid, &Reply::error(error));
             return None;
         }
-        let bytes = 2 * request_bytes(call.command) + key_count * PLACE_BYTES;
+        let bytes = 2 * request_bytes(call.command) + key_count * QUEUE_ENTRY_BYTES;
         let waited_ms =
             clients.table.get(client_id)?.announced_chunk().map_or(0, |it| it.waited_ms);
         let left_ms = timeout_ms.saturating_sub(waited_ms);
@@ -140,15 +140,15 @@ impl Blocking {
             0 => u64::MAX,
             _ => clients.table.now_us.saturating_add(left_ms.saturating_mul(1_000)),
         };
-        self.turns_until_us = Some(clients.table.now_us + TURNS_KEPT_US);
+        self.fairness_until_us = Some(clients.table.now_us + FAIRNESS_RETENTION_US);
         self.waiters.add(id, (db, call.into_owned()), deadline_us);
-        clients.await_alone(id);
+        clients.make_exclusive(id);
         Some(id)
     }
 
     /// Whether a new pop can run without a waiter: an element is available, and no older command is
     /// waiting for its keys.
-    pub(super) fn can_pop_at_once(&self, store: &Store, pop: BlockingCall<'_>) -> bool {
+    pub(super) fn can_pop_immediately(&self, store: &Store, pop: BlockingCall<'_>) -> bool {
         if !pop.spec.is_blocking_pop() || is_too_large(pop.keys().count(), pop.command) {
             return false;
         }
@@ -171,8 +171,8 @@ impl Blocking {
         match (store.would_wait(waiter.call(), log_ms), waiter.is_in_queues()) {
             (true, true) if is_announcement() => Attempt::Execute,
             (true, true) => Attempt::Sleep,
-            (true, false) => Attempt::Look,
-            (false, _) if waiter.command.spec.is_read() => Attempt::Look,
+            (true, false) => Attempt::CheckKeys,
+            (false, _) if waiter.command.spec.is_read() => Attempt::CheckKeys,
             // The pop must not sleep, because it could then time out although its key was never empty.
             (false, _)
                 if rule!(
@@ -196,7 +196,7 @@ impl Blocking {
     }
 
     /// Continues a pop after a confirmed read has checked its keys.
-    pub(super) fn end_look(
+    pub(super) fn finish_key_check(
         &mut self,
         clients: &mut Clients,
         store: &Store,
@@ -234,7 +234,7 @@ impl Blocking {
 
     /// Puts a blocking command to sleep if the store found nothing for it. Returns false if `reply`
     /// must be sent to the client.
-    pub(super) fn sleeps_after(
+    pub(super) fn sleep_if_empty(
         &mut self,
         clients: &mut Clients,
         store: &Store,
@@ -242,8 +242,8 @@ impl Blocking {
         reply: &ReplyWriter,
     ) -> bool {
         let has_nothing = rule!(
-            OnlySleepersTimeOut,
-            rule!(PopWithoutElementSleepsAgain, reply.is_null()),
+            OnlyBlockedClientsTimeOut,
+            rule!(PopWithoutElementBlocksAgain, reply.is_null()),
             instead_of = reply.is_null()
                 || self.waiters.get(id).is_some_and(|it| it.deadline_us <= clients.table.now_us)
         );
@@ -259,7 +259,7 @@ impl Blocking {
         let Some(waiter) = self.waiters.get(id) else { return };
         // The keys may have changed since the command was executed.
         rule!(
-            KeysAreCheckedAtSleep,
+            KeysAreCheckedWhenBlocking,
             self.touched_keys.extend(waiter.keys().map(|key| (key, None)))
         );
         let chunk = clients.table.get(id.client_id).and_then(|it| it.chunk_of(id.sequence));
@@ -276,20 +276,21 @@ impl Blocking {
         // If a woken `BLMOVE` fills another list, attribute that to the original pusher too.
         let woken = client.and_then(|id| self.waiters.of_client(id));
         let cause = woken.and_then(|waiter| waiter.cause).or(client);
-        let all = if changed.are_all() { self.waiters.all_keys() } else { Default::default() };
+        let all =
+            if changed.covers_all_keys() { self.waiters.all_keys() } else { Default::default() };
         self.touched_keys.extend(changed.ids().chain(all).map(|key| (key, cause)));
     }
 
     /// Call this for each applied command, with the length of its reply. The reply itself is not
     /// kept if the command came from `other_node`.
-    pub(super) fn note_turn(
+    pub(super) fn record_for_fairness(
         &mut self,
         store: &Store,
         other_node: Option<NodeId>,
         (db, command): (u8, Command<'_>),
         reply_bytes: usize,
     ) {
-        if self.turns_until_us.is_none() {
+        if self.fairness_until_us.is_none() {
             return;
         }
         let Ok(Call { spec, .. }) = Call::of(command) else { return };
@@ -299,35 +300,35 @@ impl Blocking {
         let origin = other_node.map_or(Origin::ThisNode, Origin::Other);
         let has_lost = reply_bytes <= NULL_BYTES_MAX;
         for awaited in store.awaited(BlockingCall { spec, db, command }) {
-            if self.turns.note_pop(awaited, origin, has_lost) {
+            if self.fairness.note_pop(awaited, origin, has_lost) {
                 self.touched_keys.entry(awaited.key).or_default();
             }
         }
     }
 
     /// Call this on each tick.
-    pub(super) fn end_overdue_turns(&mut self, now_us: u64) {
-        for awaited in self.turns.take_overdue(now_us) {
+    pub(super) fn expire_fairness_delays(&mut self, now_us: u64) {
+        for awaited in self.fairness.take_overdue(now_us) {
             self.touched_keys.entry(awaited.key).or_default();
         }
         if self.has_queues() {
-            self.turns_until_us = Some(now_us + TURNS_KEPT_US);
-        } else if self.turns_until_us.take_if(|until_us| *until_us <= now_us).is_some() {
-            self.turns.forget_losers();
+            self.fairness_until_us = Some(now_us + FAIRNESS_RETENTION_US);
+        } else if self.fairness_until_us.take_if(|until_us| *until_us <= now_us).is_some() {
+            self.fairness.forget_losers();
         }
     }
 
     /// Call this when a snapshot has replaced the store.
-    pub(super) fn look_at_all_keys(&mut self) {
+    pub(super) fn recheck_all_keys(&mut self) {
         let keys = rule!(KeysAreCheckedAfterSnapshot, self.waiters.all_keys());
         self.touched_keys.extend(keys.into_iter().map(|key| (key, None)));
     }
 
     /// Removes a connection's blocking command. Other waiters may get the element it leaves behind.
-    pub(super) fn forget_waiter(&mut self, id: ClientId) {
+    pub(super) fn remove_waiter(&mut self, id: ClientId) {
         let Some(waiter) = self.waiters.remove(id) else { return };
         for key in waiter.keys() {
-            rule!(LeftElementWakesNextWaiter, _ = self.touched_keys.entry(key).or_default());
+            rule!(RemainingElementWakesNextWaiter, _ = self.touched_keys.entry(key).or_default());
         }
     }
 
@@ -349,7 +350,7 @@ impl Blocking {
             && let Some((key, cause)) = self.touched_keys.pop_first()
         {
             let now_us = clients.table.now_us;
-            let is_delayed = |awaited| self.turns.delays_wake_up(awaited, now_us, write_us);
+            let is_delayed = |awaited| self.fairness.delays_wake_up(awaited, now_us, write_us);
             let woken = self.waiters.woken_by(key, store, self.alarms.log_ms(now_us), is_delayed);
             self.alarms.set(key, woken.alarm_ms);
             for (id, error) in woken.clients {
@@ -369,7 +370,7 @@ impl Blocking {
 
     pub(super) fn remove_completed_waiters(&mut self, clients: &mut Clients) {
         for id in clients.take_completed_exclusive() {
-            self.forget_waiter(id);
+            self.remove_waiter(id);
         }
     }
 
@@ -412,14 +413,14 @@ impl Blocking {
     /// whereas an error reply would make Celery and RQ workers exit.
     pub(super) fn close_sleepers(&mut self, clients: &mut ClientTable) {
         while let Some((_, id)) = self.waiters.first_deadline() {
-            self.forget_waiter(id);
+            self.remove_waiter(id);
             clients.close_after_ready_replies(id);
         }
     }
 }
 
 fn is_too_large(key_count: usize, command: Command<'_>) -> bool {
-    key_count > KEYS_MAX || command.len() > WORDS_MAX || command.encoded().len() > BYTES_MAX
+    key_count > KEYS_MAX || command.len() > ARGUMENTS_MAX || command.encoded().len() > BYTES_MAX
 }
 
 fn op_of(spec: &Spec) -> Op {

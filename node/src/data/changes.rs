@@ -11,7 +11,7 @@ use super::clients::{ClientId, RequestId};
 
 impl Data {
     /// Call this after each write in a log entry, once its reply is queued.
-    pub(super) fn pass_on_changes(&mut self, client: Option<ClientId>) {
+    pub(super) fn propagate_changes(&mut self, client: Option<ClientId>) {
         self.note_changed_keys(client);
         self.pubsub.deliver(&mut self.clients.table, &mut self.store);
     }
@@ -67,7 +67,7 @@ impl Data {
         let Some(changed) = self.store.take_changed_keys() else { return };
         if !self.trackers.is_empty() {
             // A command also removes expired keys, and its client is unaware of those changes.
-            let has_expired_keys = rule!(ExpiryIsNoOwnWrite, self.count_expired_keys() > 0);
+            let has_expired_keys = rule!(ExpiryIsNotOwnWrite, self.count_expired_keys() > 0);
             self.trackers.invalidate(
                 &mut self.clients.table,
                 &changed,

@@ -12,7 +12,7 @@ use store::resp::gateway::UpstreamKind;
 use store::resp::{Command, CommandBuf, put_word};
 
 use super::Data;
-use super::batching::{STEPS_MAX, own_steps};
+use super::batching::{STEPS_MAX, argument_steps};
 use super::clients::{Client, Growth, Queue, RequestId};
 use crate::log::batch::Mode;
 
@@ -21,12 +21,12 @@ use crate::log::batch::Mode;
 pub(super) struct ChunkPlan {
     /// The arguments of the log command that precede the first command.
     pub(super) head: CommandBuf,
-    pub(super) further: Load,
+    pub(super) further: Cost,
 }
 
 /// The estimated cost of a group of commands.
 #[derive(Default)]
-pub(super) struct Load {
+pub(super) struct Cost {
     /// The number of commands. A transaction counts as one.
     pub(super) count: usize,
     pub(super) steps: usize,
@@ -36,7 +36,7 @@ pub(super) struct Load {
 }
 
 /// The write or transaction that starts a chunk.
-pub(super) struct First<'a> {
+pub(super) struct FirstCommand<'a> {
     /// Upper bound on its length in the log.
     pub(super) bytes: usize,
     pub(super) transaction: Option<&'a Queue>,
@@ -45,16 +45,21 @@ pub(super) struct First<'a> {
 impl Data {
     /// Plans the chunk that starts with `first`. A long write has no further commands, so each of
     /// its parts gets the same plan.
-    pub(super) fn plan_chunk(&self, id: RequestId, client: &Client, first: First<'_>) -> ChunkPlan {
+    pub(super) fn plan_chunk(
+        &self,
+        id: RequestId,
+        client: &Client,
+        first: FirstCommand<'_>,
+    ) -> ChunkPlan {
         let Some(chunk) = client.chunk_of(id.sequence) else {
             return ChunkPlan { head: client.direct_head(id.sequence), ..ChunkPlan::default() };
         };
-        let (mode, may_sleep) = (client.mode(id.sequence), client.awaits_alone(id.sequence));
+        let (mode, may_sleep) = (client.mode(id.sequence), client.is_exclusive(id.sequence));
         // Which database is selected after such a transaction depends on whether it is executed.
         let selects = first.transaction.is_some_and(|queue| queue.selected_db.is_some());
         let is_alone = may_sleep
             || self.batches.has_begun(id)
-            || client.is_singled_out(id.sequence)
+            || client.has_one_shot_mode(id.sequence)
             || rule!(TransactionWithSelectEndsChunk, selects);
         let offered: &[u8] = if is_alone { &[] } else { &chunk.further };
         let (logged, further) = self.choose_blocks(client, mode, offered, first.bytes);
@@ -94,7 +99,7 @@ impl Data {
         mut mode: Mode,
         offered: &[u8],
         first_bytes: usize,
-    ) -> (Vec<u8>, Load) {
+    ) -> (Vec<u8>, Cost) {
         let reader = BlockReader {
             connection: &client.connection,
             user_id: mode.user_id,
@@ -102,50 +107,50 @@ impl Data {
             users: &self.users,
             store_version: self.store.version(),
         };
-        let (mut further, mut logged) = (Load::default(), Vec::with_capacity(offered.len()));
+        let (mut further, mut logged) = (Cost::default(), Vec::with_capacity(offered.len()));
         for block in reader.read(offered) {
             let end = logged.len() + size_of::<u32>() + block.logged().encoded().len();
             let bytes = ChunkHead::OVERHEAD_BYTES + first_bytes + end;
             let is_full = further.steps >= STEPS_MAX
                 || further.reply_bytes >= store::CHUNK_LIMITS.reply_bytes_max;
-            if is_full || self.batches.is_long(bytes) || self.batches.holds_back(bytes) {
+            if is_full || self.batches.is_long(bytes) || self.batches.must_hold_large_write(bytes) {
                 break;
             }
-            let Some(load) = self.load_of(mode, &block, is_shared(client)) else { break };
+            let Some(cost) = self.cost_of(mode, &block, is_shared(client)) else { break };
             if let Block::Select(db, _) = block {
                 mode.db = db;
             }
-            further.count += load.count;
-            further.steps += 1 + load.steps;
-            further.reply_bytes += load.reply_bytes;
-            further.may_grow |= load.may_grow;
+            further.count += cost.count;
+            further.steps += 1 + cost.steps;
+            further.reply_bytes += cost.reply_bytes;
+            further.may_grow |= cost.may_grow;
             put_word(&mut logged, block.logged().encoded());
         }
         (logged, further)
     }
 
     /// Returns `None` if the chunk must end before this block.
-    fn load_of(&self, mode: Mode, block: &Block<'_>, is_shared: bool) -> Option<Load> {
+    fn cost_of(&self, mode: Mode, block: &Block<'_>, is_shared: bool) -> Option<Cost> {
         let command = block.logged();
-        let steps = own_steps(command.len(), command.encoded().len());
+        let steps = argument_steps(command.len(), command.encoded().len());
         let is_at_memory_limit = self.clients.table.memory.is_reached();
         let disks_are_full = self.consensus_status.disks_are_full;
         let may_sleep = |spec| {
             let pop = BlockingCall { spec, db: mode.db, command };
             let may_join = is_shared && self.store.version() >= 3;
             BlockingCall::timeout_ms(spec, command).is_some()
-                && !(may_join && self.blocking.can_pop_at_once(&self.store, pop))
+                && !(may_join && self.blocking.can_pop_immediately(&self.store, pop))
         };
         let growth = match *block {
-            Block::Select(..) => return Some(Load::default()),
+            Block::Select(..) => return Some(Cost::default()),
             Block::Data(spec, _) if rule!(ChunkEndsBeforeBlockingCommand, may_sleep(spec)) => {
                 return None;
             }
             Block::Data(spec, _) if spec.is_read() && is_at_memory_limit => return None,
             Block::Data(spec, _) if spec.is_read() => {
-                let (read_steps, reply_bytes) = self.try_read(mode, command)?;
+                let (read_steps, reply_bytes) = self.estimate_read(mode, command)?;
                 let steps = steps.max(read_steps);
-                return Some(Load { count: 1, steps, reply_bytes, may_grow: false });
+                return Some(Cost { count: 1, steps, reply_bytes, may_grow: false });
             }
             // Admission would run each script on a copy of the store, delaying other clients.
             Block::Data(spec, _) if spec.runs_script && disks_are_full => return None,
@@ -156,7 +161,7 @@ impl Data {
             }
         };
         let may_grow = self.admit(growth, mode.sender(), &[command.encoded()]).ok()?;
-        Some(Load { count: 1, steps, reply_bytes: 0, may_grow })
+        Some(Cost { count: 1, steps, reply_bytes: 0, may_grow })
     }
 }
 

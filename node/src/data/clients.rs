@@ -16,9 +16,9 @@ mod call;
 mod chunks;
 mod held;
 mod memory_limit;
+mod memory_pressure;
 mod postponement;
 mod queue;
-mod relief;
 mod replies;
 mod reply_buffer;
 mod resume;
@@ -65,7 +65,7 @@ pub struct RequestId {
 }
 
 /// Placeholder for a log command that has no client to reply to.
-pub(super) const NOBODY: RequestId = RequestId { client_id: ClientId(0), sequence: Sequence(0) };
+pub(super) const NO_CLIENT: RequestId = RequestId { client_id: ClientId(0), sequence: Sequence(0) };
 
 /// Returns the memory that a request uses until it completes.
 pub fn request_bytes(command: Command<'_>) -> usize {
@@ -94,8 +94,8 @@ pub struct Client {
     pub(super) subscribed_bytes: usize,
     /// Memory used by its tracked keys and prefixes.
     pub(super) tracked_bytes: usize,
-    /// The pending request that was passed to [`Clients::await_alone`].
-    alone: Option<Sequence>,
+    /// The pending request that was passed to [`Clients::make_exclusive`].
+    exclusive: Option<Sequence>,
     /// Slot of the client's last write; 0 before its first write.
     pub last_write_slot: u64,
     held: VecDeque<HeldRequest>,
@@ -131,8 +131,8 @@ const UNAUTHENTICATED_OUT_BYTES_PAUSE: usize = 4 << 10;
 pub(super) const OUT_BYTES_REJECT: usize = OUT_BYTES_PAUSE + VALUES_MAX as usize * LONG_REPLY_BYTES;
 
 impl Client {
-    pub(super) fn awaits_alone(&self, sequence: Sequence) -> bool {
-        self.alone == Some(sequence)
+    pub(super) fn is_exclusive(&self, sequence: Sequence) -> bool {
+        self.exclusive == Some(sequence)
     }
 
     /// Whether a read on this connection is being confirmed or served.
@@ -150,12 +150,12 @@ impl Client {
     }
 
     /// Returns false if the client has to read earlier replies before it gets more (PITFALLS 42).
-    pub fn reads_replies(&self) -> bool {
+    pub fn is_below_output_limit(&self) -> bool {
         self.reply_bytes() < self.out_bytes_pause()
     }
 
-    /// Like `reads_replies`, for one request. Replies queued behind this request do not count,
-    /// because the client cannot read them yet.
+    /// Like `is_below_output_limit`, for one request. Replies queued behind this request do not
+    /// count, because the client cannot read them yet.
     pub fn has_room_for_reply(&self, sequence: Sequence) -> bool {
         let is_first = self.is_first(sequence);
         let bytes = if is_first { self.ready_bytes() } else { self.reply_bytes() };
@@ -215,7 +215,7 @@ impl Clients {
     }
 
     /// Counts a command that the store does not execute, such as `WATCH`.
-    pub(super) fn executed_at_once(&mut self, id: ClientId, call: Call<'_>) {
+    pub(super) fn executed_locally(&mut self, id: ClientId, call: Call<'_>) {
         let (log, db) = (self.statistics.activity.call_log(), self.table.selected_db(id));
         log.note(call.spec.label(), (db, call.command));
         self.executed(id, log);
@@ -236,8 +236,9 @@ impl Clients {
         add: impl FnOnce(&mut Client, u64) -> Sequence,
     ) -> Option<RequestId> {
         let now_us = self.table.now_us;
-        if self.table.relief.lets_finish(client_id) && self.table.get(client_id)?.queue.is_none() {
-            self.table.relief.note_complete_request();
+        if self.table.pressure.is_finisher(client_id) && self.table.get(client_id)?.queue.is_none()
+        {
+            self.table.pressure.note_complete_request();
         }
         let sequence = self.table.update(client_id, |client| add(client, now_us))?;
         Some(RequestId { client_id, sequence })
@@ -251,7 +252,7 @@ impl Clients {
     }
 
     pub fn complete(&mut self, id: RequestId, reply: &Reply) {
-        if id == NOBODY {
+        if id == NO_CLIENT {
             return;
         }
         let code = self.statistics.count_error(reply.error_code());
@@ -269,7 +270,10 @@ impl Clients {
             return self.complete_written(id, reply);
         }
         if self.table.get(id.client_id).is_some_and(|client| !client.drops_replies) {
-            self.table.cut_off(id.client_id, "there is no memory for the reply to its next write");
+            self.table.disconnect_to_free_memory(
+                id.client_id,
+                "there is no memory for the reply to its next write",
+            );
         }
         self.complete(id, &Reply::Null);
     }
@@ -298,27 +302,27 @@ impl Clients {
     }
 
     fn finish_uncounted(&mut self, id: RequestId, complete: impl FnOnce(&mut Client)) {
-        let was_alone = self.table.add_output(id.client_id, |client| {
+        let was_exclusive = self.table.add_output(id.client_id, |client| {
             client.forget_chunk(id.sequence);
             client.postponement.take_if(|(of, _)| *of == id.sequence);
             complete(client);
-            client.alone.take_if(|alone| *alone == id.sequence).is_some()
+            client.exclusive.take_if(|exclusive| *exclusive == id.sequence).is_some()
         });
-        if was_alone == Some(true) {
+        if was_exclusive == Some(true) {
             self.completed_exclusive.push(id.client_id);
         }
     }
 
     /// Makes a request exclusive on its connection: it starts after all earlier requests have their
     /// replies, and the node reads no further requests until it completes.
-    pub(super) fn await_alone(&mut self, id: RequestId) {
+    pub(super) fn make_exclusive(&mut self, id: RequestId) {
         self.table.update(id.client_id, |client| {
-            client.pause_behind(id.sequence);
-            client.alone = Some(id.sequence);
+            client.pause_after(id.sequence);
+            client.exclusive = Some(id.sequence);
         });
     }
 
-    /// Returns the connections whose exclusive request ([`Clients::await_alone`]) has completed
+    /// Returns the connections whose exclusive request ([`Clients::make_exclusive`]) has completed
     /// since the last call.
     pub(super) fn take_completed_exclusive(&mut self) -> Vec<ClientId> {
         std::mem::take(&mut self.completed_exclusive)
@@ -335,10 +339,10 @@ impl Clients {
     }
 
     /// Completes a connection's first request with bytes that `CLIENT REPLY` cannot suppress.
-    pub(super) fn complete_with_unasked(&mut self, id: RequestId, bytes: &[u8]) {
+    pub(super) fn complete_with_push(&mut self, id: RequestId, bytes: &[u8]) {
         self.finish(id, Code::Ok, |client| {
             if !client.wants_reply(id.sequence) {
-                client.push_unasked(bytes);
+                client.queue_push(bytes);
             }
             client.complete(id.sequence, bytes);
         });
@@ -375,8 +379,8 @@ impl Clients {
     /// Counts `MULTI` and `EXEC`. For a transaction in the log, the store does this.
     pub(super) fn count_transaction_without_log(&mut self, id: ClientId) {
         let (log, db) = (self.statistics.activity.call_log(), self.table.selected_db(id));
-        Transaction::note_multi(&log, db);
-        Transaction::note_exec(&log, db);
+        Transaction::record_multi(&log, db);
+        Transaction::record_exec(&log, db);
         self.executed(id, log);
     }
 

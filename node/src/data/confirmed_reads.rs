@@ -22,7 +22,7 @@ use store::{Limit, PastDeadline, Reading, Unfinished};
 /// iteration, so that other clients' new requests are not delayed.
 pub(super) const ITERATION_BYTES: usize = 512 << 10;
 /// Reply bytes served to one connection before moving on to the next.
-const TURN_BYTES: usize = 64 << 10;
+const QUANTUM_BYTES: usize = 64 << 10;
 /// Each step of a read is charged as this many reply bytes.
 const STEP_REPLY_BYTES: usize = 128;
 /// A read is long if it takes more steps than this, or if its reply exceeds `SHORT_BYTES_MAX`.
@@ -58,7 +58,7 @@ impl Data {
     pub(super) fn serve_confirmed(&mut self, bytes_left: &mut usize) -> bool {
         let bytes_before = *bytes_left;
         while *bytes_left > 0
-            && let Some(reads) = self.reads.confirmed.next_turn()
+            && let Some(reads) = self.reads.confirmed.pop_next_ready()
         {
             self.serve_connection(reads, bytes_left);
         }
@@ -67,7 +67,7 @@ impl Data {
 
     /// Serves the reads of one connection, until its turn ends or its next read has to wait.
     fn serve_connection(&mut self, mut reads: VecDeque<WaitingRead>, bytes_left: &mut usize) {
-        let mut turn_bytes = TURN_BYTES;
+        let mut quantum_bytes = QUANTUM_BYTES;
         while let Some(mut read) = reads.pop_front() {
             let id = read.id.client_id;
             let Some(client) = self.clients.table.get(id) else { return };
@@ -76,7 +76,7 @@ impl Data {
             let wait = if read.retry_after == Some(self.first_unapplied) {
                 self.to_consensus.wants_mark = true;
                 Some(Wait::TimeMark)
-            } else if turn_bytes == 0 || *bytes_left == 0 {
+            } else if quantum_bytes == 0 || *bytes_left == 0 {
                 Some(Wait::Turn)
             } else if !client.has_room_for_reply(read.id.sequence) {
                 Some(Wait::Client)
@@ -87,7 +87,7 @@ impl Data {
                 let runs_script = read.command.as_ref().is_some_and(|it| it.spec.runs_script);
                 let kind = if runs_script { TaskKind::ReadingScript } else { TaskKind::Read };
                 self.background.add(read.id, kind);
-                Some(Wait::OtherThread)
+                Some(Wait::BackgroundTask)
             } else {
                 None
             };
@@ -113,7 +113,7 @@ impl Data {
                 }
             };
             let spent = STEP_REPLY_BYTES * steps.max(1);
-            turn_bytes = turn_bytes.saturating_sub(spent);
+            quantum_bytes = quantum_bytes.saturating_sub(spent);
             *bytes_left = bytes_left.saturating_sub(spent);
         }
     }
@@ -146,9 +146,9 @@ impl Data {
         }
         // For a blocking pop, the read only checks its keys.
         if call.spec.is_write() {
-            self.blocking.learn_time(self.clients.table.now_us, reading.clock_ms);
+            self.blocking.observe_log_time(self.clients.table.now_us, reading.clock_ms);
             let disks_are_full = self.consensus_status.disks_are_full;
-            self.blocking.end_look(&mut self.clients, &self.store, read.id, disks_are_full);
+            self.blocking.finish_key_check(&mut self.clients, &self.store, read.id, disks_are_full);
             return Ok(command.len());
         }
         let bytes_max = if self.clients.table.memory.is_reached() {
@@ -183,7 +183,7 @@ impl Data {
         mut log: CallLog,
         reply: &mut ReplyWriter,
     ) {
-        if !self.blocking.sleeps_after(&mut self.clients, &self.store, read.id, reply) {
+        if !self.blocking.sleep_if_empty(&mut self.clients, &self.store, read.id, reply) {
             let read_keys = log.take_read_keys();
             self.counts.add_read(read.path);
             self.clients.executed(read.id.client_id, log);

@@ -5,7 +5,7 @@ use store::apply::SessionAction;
 use store::resp::Reply;
 
 use super::Data;
-use super::batching::{RequestKind, own_steps};
+use super::batching::{RequestKind, argument_steps};
 use super::chunk_plan::ChunkPlan;
 use super::clients::{
     Call, Client, ClientId, ClientRequest, Exec, HeldRequest, REQUEST_BYTES, RequestId, Stage,
@@ -33,7 +33,7 @@ impl Data {
         let Some(client) = self.clients.table.get_mut(client_id) else { return };
         // The next request's database depends on whether this transaction is executed.
         if exec.queue.selected_db.is_some() {
-            rule!(RequestWaitsForQueuedSelect, client.pause_behind(id.sequence));
+            rule!(RequestWaitsForQueuedSelect, client.pause_after(id.sequence));
         }
         self.allow_postponement(id);
         self.begin(id, ClientRequest::Exec(Box::new(exec)));
@@ -46,7 +46,7 @@ impl Data {
     }
 
     pub(super) fn submit_session_action(&mut self, client_id: ClientId, action: SessionAction) {
-        if let Some(id) = self.clients.add_own_request(client_id, Op::Local, REQUEST_BYTES) {
+        if let Some(id) = self.clients.add_internal_request(client_id, Op::Local, REQUEST_BYTES) {
             self.begin(id, ClientRequest::Session(action));
         }
     }
@@ -91,7 +91,7 @@ impl Data {
         let ClientRequest::Exec(exec) = &mut held.request else { return };
         self.clients.table.update(held.id.client_id, |client| {
             if exec.watches.is_none() && !client.has_held() && !client.is_reading() {
-                client.count_for(held.id.sequence, client.watches.bytes);
+                client.charge_memory(held.id.sequence, client.watches.bytes);
                 exec.watches = Some(std::mem::take(&mut client.watches));
             }
         });
@@ -121,7 +121,7 @@ impl Data {
                     true => RequestKind::MixedChunk(call.into_owned()),
                     false => RequestKind::Write,
                 };
-                batches.add_request(id, kind, own_steps(call.command.len(), call.len_bytes()));
+                batches.add_request(id, kind, argument_steps(call.command.len(), call.len_bytes()));
                 batches.add_further(further.count, further.steps);
             }
             Route::Blocks(ChunkPlan { head, further }) => {
@@ -148,7 +148,7 @@ impl Data {
                 batches.add_write(&clients.table, random, id, mode, &parts, may_grow)?;
                 clients.expect_value(id, chunk.further.reply_bytes);
                 // `bytes` includes the replies to queued commands such as `ECHO`, which the batch keeps.
-                let steps = own_steps(exec.queue.word_count, exec.queue.bytes);
+                let steps = argument_steps(exec.queue.word_count, exec.queue.bytes);
                 if !exec.begins_mixed_chunk {
                     exec.queue.data = Vec::new();
                 }
@@ -158,7 +158,7 @@ impl Data {
             }
             Route::ReadInBatch { call, steps, reply_bytes } => {
                 clients.expect_value(id, reply_bytes);
-                let steps = steps.max(own_steps(call.command.len(), call.len_bytes()));
+                let steps = steps.max(argument_steps(call.command.len(), call.len_bytes()));
                 batches.add_request(id, RequestKind::Read(call.into_owned()), steps);
             }
             Route::Read(call) => {

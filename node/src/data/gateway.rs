@@ -7,7 +7,7 @@
 use rules::rule;
 use store::apply::SessionAction;
 use store::commands;
-use store::resp::gateway::{Abilities, Request, Resumption, Status, VERSION};
+use store::resp::gateway::{Capabilities, Request, Resumption, Status, VERSION};
 use store::resp::{Command, Reply, longer_than};
 
 use super::Data;
@@ -31,7 +31,7 @@ pub struct Profile {
     /// Whether clients have full permissions without authenticating.
     pub is_open: bool,
     /// Whether the consensus thread is hung, which makes its last status meaningless.
-    pub is_consensus_silent: bool,
+    pub is_consensus_hung: bool,
 }
 
 impl Data {
@@ -70,7 +70,7 @@ impl Data {
             | Request::Resume(_)
                 if client.connection.is_unauthenticated() =>
             {
-                if let Some(id) = self.clients.add_own_request(id, Op::Invalid, 0) {
+                if let Some(id) = self.clients.add_internal_request(id, Op::Invalid, 0) {
                     self.clients.complete(id, &Reply::error("NOAUTH Authentication required."));
                 }
             }
@@ -99,7 +99,8 @@ impl Data {
     fn begin_resume(&mut self, client_id: ClientId, resumption: Resumption) {
         let bytes = resumption.names.iter().flatten().map(|name| entry_bytes(name)).sum();
         let (resume, bytes_max) = (Resume::new(resumption, bytes), self.command_bytes_max());
-        let added = self.clients.add_own_request(client_id, Op::Write, resume.bytes.min(bytes_max));
+        let added =
+            self.clients.add_internal_request(client_id, Op::Write, resume.bytes.min(bytes_max));
         let Some(id) = added else { return };
         if resume.bytes > bytes_max {
             let error = format!("ERR the subscriptions would be {}", longer_than(bytes_max));
@@ -109,7 +110,7 @@ impl Data {
         if let Err(error) = resume.check_permissions(&self.clients, &self.users, id) {
             return self.clients.complete(id, &error);
         }
-        self.clients.await_alone(id);
+        self.clients.make_exclusive(id);
         self.begin(id, ClientRequest::Resume(Box::new(resume)));
     }
 
@@ -119,9 +120,9 @@ impl Data {
     }
 
     fn status(&self, with_commands: bool) -> Status {
-        let Profile { cluster_uuid, cluster_name, node, is_open, is_consensus_silent } =
+        let Profile { cluster_uuid, cluster_name, node, is_open, is_consensus_hung } =
             self.profile.clone();
-        let serves = self.consensus_status.service.is_ready() && !is_consensus_silent;
+        let serves = self.consensus_status.service.is_ready() && !is_consensus_hung;
         Status {
             cluster_uuid,
             cluster_name,
@@ -133,9 +134,9 @@ impl Data {
             members: self.consensus_status.members.to_vec(),
             repeatable: if with_commands { commands::repeatable_names() } else { Vec::new() },
             shareable: if with_commands { commands::shareable_names() } else { Vec::new() },
-            abilities: match self.store.version() {
-                3.. => Abilities::BLOCKS,
-                _ => Abilities::RELEASE_0_3,
+            capabilities: match self.store.version() {
+                3.. => Capabilities::BLOCKS,
+                _ => Capabilities::RELEASE_0_3,
             },
             pops: if with_commands { commands::pop_names() } else { Vec::new() },
         }

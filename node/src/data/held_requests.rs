@@ -9,7 +9,7 @@ use super::Data;
 use super::batching::{BatchedRequest, RequestKind};
 use super::clients::{ClientRequest, HeldRequest};
 use super::hold::Hold;
-use super::route::{Route, hold_of_unconfirmed};
+use super::route::{Route, unconfirmed_hold_reason};
 
 impl Data {
     /// Routes the held requests again, one connection at a time.
@@ -52,7 +52,7 @@ impl Data {
         let reason = match self.route(held.id, client, &mut held.request) {
             Err(reason) => reason,
             // The leader did not confirm this read in time, or a full batch stopped the retries.
-            Ok(Route::Read(_)) => match hold_of_unconfirmed(held.id, client) {
+            Ok(Route::Read(_)) => match unconfirmed_hold_reason(held.id, client) {
                 Hold::NoLeader if self.batches.is_full() => Hold::FullBatch,
                 reason => reason,
             },
@@ -62,14 +62,18 @@ impl Data {
         (reason.deadline_us(arrived_us, self.served_us, hold_us)? <= now.mono_us).then_some(reason)
     }
 
-    /// Rejects all held requests of a connection if `why` returns a reason for the first one. Skips
-    /// connections whose earlier requests are still executing.
-    fn reject_connections(&mut self, why: impl Fn(&mut Data, &mut HeldRequest) -> Option<Hold>) {
+    /// Rejects all held requests of a connection if `reason_for` returns a reason for the first
+    /// one. Skips connections whose earlier requests are still executing.
+    fn reject_connections(
+        &mut self,
+        reason_for: impl Fn(&mut Data, &mut HeldRequest) -> Option<Hold>,
+    ) {
         for _ in 0..self.clients.holding_count() {
             let Some((client_id, mut requests)) = self.clients.remove_next_held() else { break };
             let is_idle =
-                self.clients.table.get(client_id).is_some_and(|client| !client.is_at_work());
-            match requests.front_mut().filter(|_| is_idle).and_then(|first| why(self, first)) {
+                self.clients.table.get(client_id).is_some_and(|client| !client.is_executing());
+            match requests.front_mut().filter(|_| is_idle).and_then(|first| reason_for(self, first))
+            {
                 Some(reason) => {
                     let reply = reason.rejection(self.consensus_status.service);
                     for held in &requests {
@@ -89,8 +93,8 @@ impl Data {
         }
         self.counts.held_rejected += 1;
         self.clients.table.close_upstream(id.client_id);
-        if self.consensus_status.service.sends_clients_away() {
-            self.sent_away.insert(id.client_id);
+        if self.consensus_status.service.should_reroute_clients() {
+            self.rejected_connections.insert(id.client_id);
         }
         match request {
             ClientRequest::Barrier => {
@@ -115,13 +119,13 @@ impl Data {
     /// unknown.
     pub(super) fn close_oldest_batch(&mut self) {
         for request in self.batches.remove_lost() {
-            self.give_up(request.kind);
+            self.abandon(request.kind);
             self.clients.close_with_unknown_outcome(request.id);
         }
     }
 
     /// Call this for each request in a batch that will not be applied on this node.
-    fn give_up(&mut self, kind: RequestKind) {
+    fn abandon(&mut self, kind: RequestKind) {
         const UNKNOWN: &str = "this node got no reply from a leader, so a change may still take effect: list the \
              users again";
         match kind {
@@ -141,7 +145,7 @@ impl Data {
 
     /// Abandons all batches. The oldest `unknown` batches have an unknown outcome. The others are
     /// guaranteed not to be executed.
-    pub(super) fn give_up_batches(&mut self, unknown: usize) {
+    pub(super) fn abandon_batches(&mut self, unknown: usize) {
         (0..unknown).for_each(|_| self.close_oldest_batch());
         let requests = self.batches.remove_sent();
         self.reject_batched(requests);
@@ -157,7 +161,7 @@ impl Data {
     fn reject_batched(&mut self, requests: Vec<BatchedRequest>) {
         let reply = Hold::NoLeader.rejection(self.consensus_status.service);
         for request in requests {
-            self.give_up(request.kind);
+            self.abandon(request.kind);
             let id = request.id;
             self.clients.table.close_upstream(id.client_id);
             self.clients.complete(id, &reply);

@@ -85,7 +85,7 @@ impl Hold {
     /// Returns the error for a request that is rejected while held for this reason.
     pub(super) fn rejection(self, service: Service) -> Reply {
         const OVERLOADED: &str = "TRYAGAIN The cluster is overloaded, the command was not executed";
-        let why = match service.why_not() {
+        let why = match service.not_ready_reason() {
             Some(why) => why,
             None if self == Hold::NoLeader && !service.leads() => {
                 "The leader does not answer this node"
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_reason_has_its_series_in_the_metrics() {
+    fn every_hold_reason_has_a_metric_series() {
         assert_eq!(Hold::ALL.map(Hold::label), monitoring::metrics::HOLD_REASONS);
     }
 }

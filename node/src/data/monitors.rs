@@ -29,10 +29,11 @@ impl Monitors {
                 // A monitor gets lines only after the replies to its earlier requests.
                 Some(lines)
                     if lines.is_empty() || clients.get(*id).is_some_and(Client::has_pending) => {}
-                Some(lines) => _ = clients.send_unasked(*id, lines),
-                None => {
-                    clients.cut_off(*id, "commands are executing faster than a monitor can follow")
-                }
+                Some(lines) => _ = clients.send_push(*id, lines),
+                None => clients.disconnect_to_free_memory(
+                    *id,
+                    "commands are executing faster than a monitor can follow",
+                ),
             }
         }
         activity.is_monitored = !self.0.is_empty();

@@ -14,12 +14,12 @@ pub(super) type Name = Arc<[u8]>;
 #[derive(Debug, Default)]
 pub(super) struct NameIndex {
     by_name: BTreeMap<Name, BTreeSet<ClientId>>,
-    by_client: FxHashMap<ClientId, OwnNames>,
+    by_client: FxHashMap<ClientId, ClientNames>,
     bytes: usize,
 }
 
 #[derive(Debug, Default)]
-struct OwnNames {
+struct ClientNames {
     names: BTreeSet<Name>,
     bytes: usize,
 }
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_prefixes_of_a_text_are_found() {
+    fn all_prefixes_of_a_string_are_found() {
         let names = ["", "a", "aa", "aab", "ab", "abb", "b", "bb"];
         for chosen in 0..1 << names.len() {
             let is_chosen = |position: &usize| chosen >> position & 1 == 1;

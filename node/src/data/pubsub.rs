@@ -27,15 +27,17 @@ use self::resuming::Announcement;
 use self::ring::Ring;
 use self::subscribers::Subscribers;
 use super::batching::{
-    BatchedRequest, Batches, LARGE_BYTES, RequestKind, Update, UpdateCause, own_steps,
+    BatchedRequest, Batches, LARGE_BYTES, RequestKind, Update, UpdateCause, argument_steps,
 };
-use super::clients::{Call, ClientId, ClientTable, Clients, NOBODY, RequestId, Stage, Statistics};
+use super::clients::{
+    Call, ClientId, ClientTable, Clients, NO_CLIENT, RequestId, Stage, Statistics,
+};
 use super::name_index::{Name, entry_bytes};
 use crate::log::batch::Mode;
 
 /// A node with subscribers renews the lease on its subscriber counts three times per lease period.
 const RENEWAL_US: u64 = SubscriberUpdate::LEASE_MS * 1_000 / 3;
-const LEASE_ENDED: &str = "the cluster has not heard from this node for too long";
+const LEASE_EXPIRED: &str = "the cluster has not heard from this node for too long";
 /// Maximum length of an update. Updates are not split into parts, so each must fit in one log
 /// entry.
 const UPDATE_BYTES_MAX: usize = crate::wire::VALUE_BYTES_MAX / 2;
@@ -51,19 +53,19 @@ pub(super) struct PubSub {
     epoch: u64,
     /// Whether the log has counts for this epoch, or will have once the in-flight updates are
     /// applied.
-    has_numbers: bool,
+    has_logged_counts: bool,
     /// Whether the log still counts disconnected subscribers from the previous epoch.
-    has_stale_numbers: bool,
+    has_stale_counts: bool,
     last_update_us: u64,
     /// The log time from which `PUBLISH` no longer counts this node's subscribers.
     lease_end_ms: u64,
-    counts: MessageCounts,
+    counts: PubSubCounts,
     ring: Ring,
     announcement: Announcement,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct MessageCounts {
+pub struct PubSubCounts {
     pub delivered: u64,
     /// Subscribers that were disconnected because they might have missed messages.
     pub subscribers_closed: u64,
@@ -81,7 +83,7 @@ impl PubSub {
         PubSub { ring: Ring::new(ring_bytes_max), ..PubSub::default() }
     }
 
-    pub(super) fn counts(&self) -> MessageCounts {
+    pub(super) fn counts(&self) -> PubSubCounts {
         self.counts
     }
 
@@ -95,7 +97,7 @@ impl PubSub {
 
     pub(super) fn check_invariants(&self) {
         assert!(
-            self.has_numbers || !self.has_subscribers(),
+            self.has_logged_counts || !self.has_subscribers(),
             "a subscriber is not counted in the log"
         );
         for topic in Topic::ALL {
@@ -150,7 +152,7 @@ impl PubSub {
         if names.is_empty() {
             return self.change_subscriptions(clients, id, call, change);
         }
-        let mut update = SubscriberUpdate::new(self.begins_numbers(batches));
+        let mut update = SubscriberUpdate::new(self.resets_counts(batches));
         names.into_iter().for_each(|name| update.push(change, name));
         if let Err(error) = check_size(&clients.statistics, &update) {
             return clients.complete(id, &error);
@@ -166,17 +168,17 @@ impl PubSub {
                 UpdateCause::Command(call.into_owned())
             ),
             instead_of = {
-                self.log_update(&clients.table, batches, NOBODY, &update, UpdateCause::Node);
+                self.log_update(&clients.table, batches, NO_CLIENT, &update, UpdateCause::Node);
                 self.change_subscriptions(clients, id, call, change);
             }
         );
     }
 
     /// Whether the next update resets the counts to zero first.
-    fn begins_numbers(&self, batches: &Batches) -> bool {
+    fn resets_counts(&self, batches: &Batches) -> bool {
         // A node without subscribers has not been renewing its lease.
         let is_idle = !self.has_subscribers() && self.departed.is_empty() && !batches.has_updates();
-        !self.has_numbers || is_idle
+        !self.has_logged_counts || is_idle
     }
 
     fn log_update(
@@ -190,28 +192,28 @@ impl PubSub {
         let command = update.as_command();
         batches.add_command(Mode::default(), &[command.encoded()], false);
         let kind = RequestKind::Update(Update { epoch: self.epoch, cause });
-        batches.add_request(id, kind, own_steps(command.len(), command.encoded().len()));
-        self.has_numbers = true;
-        self.has_stale_numbers = false;
+        batches.add_request(id, kind, argument_steps(command.len(), command.encoded().len()));
+        self.has_logged_counts = true;
+        self.has_stale_counts = false;
         self.last_update_us = clients.now_us;
     }
 
     /// Logs the subscriptions that ended without an unsubscribe command, and renews the lease.
     pub(super) fn log_own_update(&mut self, clients: &ClientTable, batches: &mut Batches) {
         let is_old = clients.now_us >= self.last_update_us + RENEWAL_US;
-        let is_due = self.has_stale_numbers
+        let is_due = self.has_stale_counts
             || !self.departed.is_empty()
             || (is_old && self.has_subscribers());
         if !is_due || batches.is_full() {
             return;
         }
-        let mut update = SubscriberUpdate::new(self.begins_numbers(batches));
+        let mut update = SubscriberUpdate::new(self.resets_counts(batches));
         while update.as_command().encoded().len() < LARGE_BYTES
             && let Some((topic, name)) = self.departed.pop_front()
         {
             update.push(SubscriptionChange { topic, subscribes: false }, &name);
         }
-        self.log_update(clients, batches, NOBODY, &update, UpdateCause::Node);
+        self.log_update(clients, batches, NO_CLIENT, &update, UpdateCause::Node);
     }
 
     /// Call this when the store has applied an update. `request` is `None` if the update was not
@@ -229,8 +231,8 @@ impl PubSub {
         };
         if has_effect {
             self.lease_end_ms = store.time_ms() + SubscriberUpdate::LEASE_MS;
-        } else if rule!(EndedLeaseClosesSubscribers, update.epoch == self.epoch) {
-            self.close_subscribers(&mut clients.table, LEASE_ENDED);
+        } else if rule!(ExpiredLeaseClosesSubscribers, update.epoch == self.epoch) {
+            self.close_subscribers(&mut clients.table, LEASE_EXPIRED);
         }
         match &update.cause {
             UpdateCause::Node => {}
@@ -290,9 +292,9 @@ impl PubSub {
             confirm(subscribers, Some(name));
         }
         self.count_subscriptions(&mut clients.table, client_id);
-        clients.executed_at_once(client_id, call);
+        clients.executed_locally(client_id, call);
         rule!(SubscriptionHasPosition, self.send_position(&mut clients.table, client_id));
-        clients.complete_with_unasked(id, &confirmations.into_bytes());
+        clients.complete_with_push(id, &confirmations.into_bytes());
     }
 
     fn count_subscriptions(&mut self, clients: &mut ClientTable, id: ClientId) {
@@ -325,20 +327,20 @@ impl PubSub {
 
     /// Disconnects all subscribers after the messages already queued for them, and resets the
     /// counts to zero.
-    pub(super) fn close_subscribers(&mut self, clients: &mut ClientTable, because: &str) {
+    pub(super) fn close_subscribers(&mut self, clients: &mut ClientTable, reason: &str) {
         let previous = std::mem::take(self);
-        let has_stale_numbers = previous.has_stale_numbers
+        let has_stale_counts = previous.has_stale_counts
             || previous.has_subscribers()
             || !previous.departed.is_empty();
         let PubSub { subscribers, unauthenticated, epoch, counts, ring, .. } = previous;
-        *self = PubSub { counts, ring, epoch: epoch + 1, has_stale_numbers, ..PubSub::default() };
+        *self = PubSub { counts, ring, epoch: epoch + 1, has_stale_counts, ..PubSub::default() };
         let closed = subscribers.clients();
         let count = closed.len();
         self.counts.subscribers_closed += count as u64;
         if count > 0 {
             tracing::warn!(
                 count,
-                "disconnected all subscribers because they could miss messages: {because}"
+                "disconnected all subscribers because they could miss messages: {reason}"
             );
         }
         for id in closed.into_iter().chain(unauthenticated.clients()) {
@@ -357,7 +359,7 @@ impl PubSub {
     /// the entry's time mark, which can expire keys.
     pub(super) fn deliver(&mut self, clients: &mut ClientTable, store: &mut Store) {
         let has_lost_events = store.take_has_lost_events();
-        let has_gap = store.take_has_lost_unheard() || has_lost_events;
+        let has_gap = store.take_has_lost_unmatched() || has_lost_events;
         let messages = store.take_messages();
         if !has_gap && messages.is_empty() {
             return;
@@ -367,18 +369,22 @@ impl PubSub {
         }
         // Without a lease, the store did not count this node's subscribers for these messages.
         let has_ended = store.time_ms() >= self.lease_end_ms;
-        if rule!(NoMessageAfterEndedLease, has_ended) && self.has_subscribers() {
-            self.close_subscribers(clients, LEASE_ENDED);
+        if rule!(NoMessageAfterExpiredLease, has_ended) && self.has_subscribers() {
+            self.close_subscribers(clients, LEASE_EXPIRED);
         }
         if rule!(LostMessagesAreGap, has_gap) {
             self.ring.push_gap();
         }
         for message in messages {
-            if message.is_heard {
+            if message.has_subscribers {
                 let position = Some(self.ring.end());
                 self.counts.delivered += self.subscribers.deliver(&message, position, clients);
             }
-            if rule!(RingKeepsMessagesWithoutSubscribers, true, instead_of = message.is_heard) {
+            if rule!(
+                RingKeepsMessagesWithoutSubscribers,
+                true,
+                instead_of = message.has_subscribers
+            ) {
                 self.ring.push(message);
             }
         }

@@ -24,13 +24,13 @@ use store::resp::gateway::{ChunkId, Frame, SessionId, split_frames};
 use super::clients::{MemoryLimit, SharedBytes};
 
 /// Replies expire once the node has been serving for this many seconds since their chunk.
-const KEPT_SECONDS: u64 = 60;
+const TTL_SECONDS: u64 = 60;
 /// Memory overhead of an entry, excluding its frames.
 const ENTRY_BYTES: usize = 160;
 
 #[derive(Default)]
 pub(super) struct ReplyCache {
-    by_session: BTreeMap<SessionId, Kept>,
+    by_session: BTreeMap<SessionId, CacheEntry>,
     bytes: usize,
     /// The unused part of the data limit.
     unused_bytes: usize,
@@ -41,7 +41,7 @@ pub(super) struct ReplyCache {
     next_second_us: u64,
 }
 
-struct Kept {
+struct CacheEntry {
     number: u64,
     second: u64,
     /// The value of [`ReplyCache::chunk_count`] before this chunk.
@@ -51,7 +51,7 @@ struct Kept {
     long: Option<Arc<SharedBytes>>,
 }
 
-impl Kept {
+impl CacheEntry {
     fn bytes(&self) -> usize {
         ENTRY_BYTES
             + self.short.as_slice().len()
@@ -115,8 +115,8 @@ impl ReplyCache {
         memory: &MemoryLimit,
     ) -> Option<Vec<Arc<SharedBytes>>> {
         let is_wanted =
-            |it: &&Kept| required!(CachedRepliesBelongToOneNumber, it.number == id.number);
-        let Kept { reply_count, short, long, .. } =
+            |it: &&CacheEntry| required!(CachedRepliesBelongToOneNumber, it.number == id.number);
+        let CacheEntry { reply_count, short, long, .. } =
             self.by_session.get(&id.session).filter(is_wanted)?;
         let frames = Vec::from_iter(split_frames(short.as_slice()));
         let count = rule!(DroppedReplyIsUnknown, *reply_count, instead_of = frames.len());
@@ -133,13 +133,13 @@ impl ReplyCache {
     }
 
     /// Replaces a session's frames. Call [`ReplyCache::limit`] afterward.
-    pub(super) fn keep(&mut self, replies: ChunkReplies, memory: &MemoryLimit) {
+    pub(super) fn insert(&mut self, replies: ChunkReplies, memory: &MemoryLimit) {
         let id = replies.head.id;
         assert!(
             replies.reply_count > 0,
             "{id:?} was executed but has no reply, so its gateway would resend it"
         );
-        let kept = Kept {
+        let kept = CacheEntry {
             number: id.number,
             second: self.second,
             index: self.chunk_count,
@@ -165,7 +165,7 @@ impl ReplyCache {
         if now_us >= self.next_second_us {
             self.next_second_us = now_us + 1_000_000;
             self.second += 1;
-            let is_old = |(_, kept): &(_, &Kept)| kept.second + KEPT_SECONDS < self.second;
+            let is_old = |(_, kept): &(_, &CacheEntry)| kept.second + TTL_SECONDS < self.second;
             for id in Vec::from_iter(self.by_session.iter().filter(is_old).map(|(id, _)| *id)) {
                 self.forget(id);
             }
@@ -190,16 +190,16 @@ impl ReplyCache {
     /// arrive within one second.
     fn evict(&mut self, bytes_max: usize) {
         let chunk_count = self.chunk_count;
-        let weight = |kept: &Kept| kept.bytes() as u64 * (chunk_count - kept.index);
-        let mut order =
+        let weight = |kept: &CacheEntry| kept.bytes() as u64 * (chunk_count - kept.index);
+        let mut heap =
             BinaryHeap::from_iter(self.by_session.iter().map(|(id, it)| (weight(it), *id)));
         while self.bytes > bytes_max
-            && let Some((_, id)) = order.pop()
+            && let Some((_, id)) = heap.pop()
         {
             let kept = self.by_session.get_mut(&id).expect("the heap contains each session once");
             if let Some(long) = kept.long.take() {
                 self.bytes -= long.as_slice().len();
-                order.push((weight(kept), id));
+                heap.push((weight(kept), id));
             } else {
                 self.forget(id);
             }
@@ -218,13 +218,13 @@ mod tests {
     }
 
     fn replies(session: u64, bytes: usize) -> ChunkReplies {
-        let head = ChunkHead { id: chunk(session), kind: ChunkKind::Untried, is_muted: false };
+        let head = ChunkHead { id: chunk(session), kind: ChunkKind::NoDryRun, is_muted: false };
         let (short, long) = (Vec::new(), vec![0; bytes]);
         ChunkReplies { head, short, long, reply_count: 1, reply_bytes: bytes, bytes_max: bytes }
     }
 
     #[test]
-    fn range_has_its_own_frames_and_is_unknown_only_with_a_dropped_one() {
+    fn range_returns_its_frames_unless_one_was_dropped() {
         let long = "x".repeat(CHUNK_LIMITS.reply_bytes_max);
         let texts = ["a", "b", long.as_str(), "c"];
         let frames = texts.map(|text| {
@@ -243,7 +243,7 @@ mod tests {
                 reply.status(text);
                 all.add(&mut reply);
             }
-            cache.keep(all, &memory);
+            cache.insert(all, &memory);
             for indexes in [0..1, 0..2, 1..2, 1..3, 2..3, 2..4, 3..4, 4..6, 0..usize::MAX] {
                 let executed = indexes.start.min(count)..indexes.end.min(count);
                 let is_known = executed.is_empty() || executed.end <= kept_count;
@@ -257,19 +257,19 @@ mod tests {
     }
 
     #[test]
-    fn long_replies_push_out_only_older_long_ones_and_all_end_after_a_minute() {
+    fn long_replies_evict_only_older_long_ones_and_all_expire_after_a_minute() {
         let (mut kept, mut memory) = (ReplyCache::default(), MemoryLimit::default());
         memory.limit_bytes(4 << 20);
-        kept.keep(replies(0, 1_000), &memory);
-        for second in 1..=KEPT_SECONDS {
-            kept.keep(replies(second, 1 << 20), &memory);
+        kept.insert(replies(0, 1_000), &memory);
+        for second in 1..=TTL_SECONDS {
+            kept.insert(replies(second, 1 << 20), &memory);
             kept.tick(second * 1_000_000, &mut memory);
             let knows = |session, indexes| kept.get(chunk(session), indexes, &memory).is_some();
             assert!(knows(0, 0..9) && knows(second, 0..9) && knows(1, 1..2));
             assert_eq!(knows(1, 0..1), second == 1);
             assert_eq!(memory.bytes(), 1_000 + (1 << 20));
         }
-        for second in KEPT_SECONDS..=2 * KEPT_SECONDS {
+        for second in TTL_SECONDS..=2 * TTL_SECONDS {
             kept.tick(second * 1_000_000, &mut memory);
         }
         assert_eq!((kept.bytes, memory.bytes()), (0, 0));

@@ -131,7 +131,7 @@ impl Data {
         let op =
             if self.clients.table.is_unauthenticated(client_id) { Op::Local } else { Op::Write };
         if let Some(id) = self.clients.add_request(client_id, op, request_bytes(call.command)) {
-            self.clients.await_alone(id);
+            self.clients.make_exclusive(id);
             self.begin_command(id, call);
         }
     }

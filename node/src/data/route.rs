@@ -13,7 +13,7 @@ use store::resp::{CommandBuf, Reply, longer_than, total_bytes_max};
 use super::Data;
 use super::batching::LARGE_BYTES;
 use super::blocking::Attempt;
-use super::chunk_plan::{ChunkPlan, First};
+use super::chunk_plan::{ChunkPlan, FirstCommand};
 use super::clients::{Call, Client, ClientRequest, Exec, Growth, RequestId, Resume};
 use super::hold::Hold;
 use super::pubsub::change_of;
@@ -90,11 +90,11 @@ impl Data {
                 Ok(self.plan_blocks(id, client).map_or(Route::DeclineChunk, Route::Blocks))
             }
             ClientRequest::Resume(resume) => {
-                self.check_alone(id, client, resume.bytes)?;
+                self.check_exclusive(id, client, resume.bytes)?;
                 Ok(Route::Resume(resume))
             }
             ClientRequest::Barrier => {
-                self.check_alone(id, client, 0)?;
+                self.check_exclusive(id, client, 0)?;
                 Ok(Route::Read(None))
             }
             // These requests need the watched keys, and the earlier read may be a `WATCH`.
@@ -115,13 +115,13 @@ impl Data {
     ) -> Routed<'a> {
         match change_of(call.spec) {
             Some(change) => {
-                self.check_alone(id, client, call.len_bytes())?;
+                self.check_exclusive(id, client, call.len_bytes())?;
                 Ok(Route::Subscription(call, change))
             }
             None if self.redirects(client) => {
                 self.route_to_leader(|| call.hash_slot().unwrap_or(0), call.is_watch())
             }
-            None if client.awaits_alone(id.sequence) => self.route_blocking(id, client, call),
+            None if client.is_exclusive(id.sequence) => self.route_blocking(id, client, call),
             None if call.spec.is_write() => {
                 self.check_write(id, client, call.len_bytes())?;
                 Ok(self.route_write(id, client, call))
@@ -140,14 +140,14 @@ impl Data {
 
     /// Checks whether an exclusive request can start. It does not wait for its client to read
     /// earlier replies, because other clients may be queued behind a woken pop.
-    fn check_alone(&self, id: RequestId, client: &Client, bytes: usize) -> Result<(), Hold> {
+    fn check_exclusive(&self, id: RequestId, client: &Client, bytes: usize) -> Result<(), Hold> {
         hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
         self.check_batch(id, bytes)
     }
 
     fn check_batch(&self, id: RequestId, bytes: usize) -> Result<(), Hold> {
         let (batches, serves) = (&self.batches, self.consensus_status.service.serves());
-        hold_if(batches.holds_back(bytes), Hold::LargeWrites)?;
+        hold_if(batches.must_hold_large_write(bytes), Hold::LargeWrites)?;
         if batches.is_long(bytes) {
             let is_behind_other =
                 batches.long_writer(&self.clients.table).is_some_and(|it| it != id);
@@ -167,7 +167,7 @@ impl Data {
         let mode = client.mode(id.sequence);
         match self.admit(Growth::of(call.spec), mode.sender(), &[call.command.encoded()]) {
             Ok(may_grow) => {
-                let first = First { bytes: call.len_bytes(), transaction: None };
+                let first = FirstCommand { bytes: call.len_bytes(), transaction: None };
                 Route::Write { call, chunk: self.plan_chunk(id, client, first), may_grow }
             }
             Err(limit) => Route::Reject(limit, Reply::error(self.store.limit_error(limit))),
@@ -177,15 +177,15 @@ impl Data {
     fn route_read<'a>(&self, id: RequestId, client: &Client, call: Call<'a>) -> Routed<'a> {
         hold_if(self.blocking.has_pops_woken_by(id.client_id), Hold::OlderPops)?;
         if rule!(ReadWaitsForEarlierWrites, client.count_in_batches() > 0) {
-            return self.route_read_behind_write(id, client, call);
+            return self.route_read_after_write(id, client, call);
         }
         if !self.consensus_status.service.serves() {
-            return Err(hold_of_unconfirmed(id, client));
+            return Err(unconfirmed_hold_reason(id, client));
         }
         Ok(Route::Read(Some(call)))
     }
 
-    fn route_read_behind_write<'a>(
+    fn route_read_after_write<'a>(
         &self,
         id: RequestId,
         client: &Client,
@@ -197,16 +197,16 @@ impl Data {
         hold_if(call.is_watch() || call.len_bytes() > LARGE_BYTES, Hold::EarlierWrite)?;
         self.check_write(id, client, 0)?;
         self.check_value(id, client)?;
-        let tried = self.try_read(client.mode(id.sequence), call.command);
-        let (steps, reply_bytes) = tried.ok_or(Hold::EarlierWrite)?;
+        let estimate = self.estimate_read(client.mode(id.sequence), call.command);
+        let (steps, reply_bytes) = estimate.ok_or(Hold::EarlierWrite)?;
         Ok(Route::ReadInBatch { call, steps, reply_bytes })
     }
 
     fn route_blocking<'a>(&self, id: RequestId, client: &Client, call: Call<'a>) -> Routed<'a> {
-        self.check_alone(id, client, call.len_bytes())?;
+        self.check_exclusive(id, client, call.len_bytes())?;
         match self.blocking.next_attempt(&self.store, id, call, self.clients.table.now_us) {
             Attempt::Execute => Ok(self.route_write(id, client, call)),
-            Attempt::Look => Ok(Route::Read(Some(call))),
+            Attempt::CheckKeys => Ok(Route::Read(Some(call))),
             Attempt::Sleep => Ok(Route::Sleep),
             Attempt::Yield => Err(Hold::OlderPops),
         }
@@ -218,7 +218,7 @@ impl Data {
         client: &Client,
         exec: &'a mut Box<Exec>,
     ) -> Routed<'a> {
-        if exec.has_failed_watch() || !exec.needs_the_log() {
+        if exec.has_failed_watch() || !exec.needs_log_entry() {
             return Ok(Route::LocalExec(exec));
         }
         if self.redirects(client) {
@@ -237,13 +237,13 @@ impl Data {
         let bytes_max = self.command_bytes_max();
         if parts[0].len() + parts[1].len() > total_bytes_max(bytes_max) {
             let longer = longer_than(bytes_max);
-            let because = format!("the transaction, together with its watched keys, is {longer}");
-            return Ok(Route::Reject(Limit::Size, Transaction::discarded(&because)));
+            let reason = format!("the transaction, together with its watched keys, is {longer}");
+            return Ok(Route::Reject(Limit::Size, Transaction::discarded(&reason)));
         }
         Ok(match self.admit(exec.queue.growth, mode.sender(), &parts) {
             Ok(may_grow) => {
                 let bytes = parts[0].len() + exec.queue.bytes;
-                let first = First { bytes, transaction: Some(&exec.queue) };
+                let first = FirstCommand { bytes, transaction: Some(&exec.queue) };
                 let chunk = self.plan_chunk(id, client, first);
                 Route::Exec { exec, chunk, head, may_grow }
             }
@@ -269,6 +269,6 @@ impl Data {
 
 /// Returns the hold reason for a read that no leader has confirmed. It may have spent its time
 /// waiting behind unread replies.
-pub(super) fn hold_of_unconfirmed(id: RequestId, client: &Client) -> Hold {
+pub(super) fn unconfirmed_hold_reason(id: RequestId, client: &Client) -> Hold {
     if client.has_room_for_reply(id.sequence) { Hold::NoLeader } else { Hold::UnreadReplies }
 }

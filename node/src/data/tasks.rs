@@ -89,7 +89,7 @@ impl Data {
     }
 
     pub fn finish_task(&mut self, FinishedTask(ticket, outcome): FinishedTask) {
-        self.cancel_needless_scripts();
+        self.cancel_obsolete_scripts();
         self.background.end(&ticket);
         match outcome {
             _ if ticket.cancel.is_set() => {}
@@ -126,14 +126,14 @@ impl Data {
     /// Cancels and rejects the scripts that are running on copies of the store. Call this when
     /// memory is low, because a copy retains every value that other clients overwrite.
     pub fn reject_scripts_on_copies(&mut self) {
-        self.cancel_needless_scripts();
+        self.cancel_obsolete_scripts();
         for ticket in Vec::from_iter(self.background.running_scripts().cloned()) {
             ticket.cancel.set();
             self.reject_task(&ticket, Limit::Memory);
         }
     }
 
-    pub(super) fn cancel_needless_scripts(&mut self) {
+    pub(super) fn cancel_obsolete_scripts(&mut self) {
         let store = (!self.has_dropped_store).then_some(&self.store);
         for Ticket { id, kind, .. } in Vec::from_iter(self.background.scripts().cloned()) {
             // A direct client that has half-closed its connection may still be reading. A gateway

@@ -98,13 +98,13 @@ impl Trackers {
     }
 
     /// Disconnects all trackers and their `REDIRECT` targets.
-    pub(super) fn close_all(&mut self, clients: &mut ClientTable, because: &str) {
+    pub(super) fn close_all(&mut self, clients: &mut ClientTable, reason: &str) {
         let ids = std::mem::take(self).ids;
         if !ids.is_empty() {
             let count = ids.len();
             tracing::warn!(
                 count,
-                "disconnected all tracking clients because they could miss writes: {because}"
+                "disconnected all tracking clients because they could miss writes: {reason}"
             );
         }
         for id in ids {
@@ -138,7 +138,7 @@ impl Trackers {
         let Some(read) = read else { return };
         let Some(mode) = tracking_of(clients, id).map(|tracking| tracking.mode) else { return };
         let old = rule!(OldReplyIsInvalidated, old);
-        if read.are_all() {
+        if read.covers_all_keys() {
             if old.is_some() || mode != TrackingMode::Broadcast {
                 self.keys.remove_client(id);
                 send_invalidation(clients, id, Invalidation::All);
@@ -177,7 +177,7 @@ impl Trackers {
         changed: &KeyList,
         client: Option<ClientId>,
     ) {
-        if changed.are_all() {
+        if changed.covers_all_keys() {
             return self.invalidate_all(clients);
         }
         let skips = |id: &ClientId| tracking_of(clients, *id).is_some_and(|it| it.skips_own_writes);
@@ -243,7 +243,7 @@ fn send_invalidation(clients: &mut ClientTable, id: ClientId, invalidation: Inva
     if protocol == Protocol::Resp2 && !(redirect.is_some() && client.connection.is_subscriber()) {
         return;
     }
-    if !clients.send_unasked(receiver, &invalidation.encode(protocol)) {
+    if !clients.send_push(receiver, &invalidation.encode(protocol)) {
         report_broken_redirect(clients, id);
     }
 }
@@ -263,7 +263,7 @@ fn report_broken_redirect(clients: &mut ClientTable, id: ClientId) {
     writer.push(2);
     writer.bulk("tracking-redir-broken");
     writer.integer(target as i64);
-    clients.send_unasked(id, &writer.into_bytes());
+    clients.send_push(id, &writer.into_bytes());
 }
 
 impl Invalidation<'_> {

@@ -74,20 +74,20 @@ impl Data {
             }
             (Step::Discard, true) => {
                 let log = self.clients.statistics.activity.call_log();
-                Transaction::note_multi(&log, self.clients.table.selected_db(id));
+                Transaction::record_multi(&log, self.clients.table.selected_db(id));
                 self.clients.executed(id, log);
-                self.clients.executed_at_once(id, call);
+                self.clients.executed_locally(id, call);
                 return self.discard(id, Reply::OK);
             }
             (Step::Watch, false) => {
-                self.clients.executed_at_once(id, call);
+                self.clients.executed_locally(id, call);
                 return self.submit_command(id, call);
             }
             // Inside `MULTI`, `UNWATCH` has no effect, because `EXEC` checks the watched keys
             // before it executes the queued commands.
             (Step::Unwatch, true) => return self.queue_precomputed(id, Reply::OK),
             (Step::Unwatch, false) => {
-                self.clients.executed_at_once(id, call);
+                self.clients.executed_locally(id, call);
                 return self.discard(id, Reply::OK);
             }
         };

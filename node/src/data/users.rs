@@ -18,8 +18,8 @@ use store::resp::{CommandBuf, Reply};
 use store::{UserId, Users, UsersError, UsersRequest, commands};
 
 use super::Data;
-use super::batching::{BatchedRequest, RequestKind, own_steps};
-use super::clients::{Client, ClientId, NOBODY, RequestId};
+use super::batching::{BatchedRequest, RequestKind, argument_steps};
+use super::clients::{Client, ClientId, NO_CLIENT, RequestId};
 use crate::exchange::UsersReply;
 use crate::log::batch::Mode;
 
@@ -40,16 +40,16 @@ impl Data {
     /// Adds an operator's user management request to the open batch. The request does not count as
     /// new data, so it works even when disks are full.
     pub fn request_users(&mut self, request: &UsersRequest, responder: UsersReply) {
-        if let Some(why) = self.consensus_status.service.why_not() {
+        if let Some(why) = self.consensus_status.service.not_ready_reason() {
             return responder.send(Err(UsersError::TryAgain(why.to_lowercase())));
         }
         let command = request.command();
         let encoded = command.as_command().encoded();
         self.batches.add_command(Mode::default(), &[encoded], false);
         self.batches.add_request(
-            NOBODY,
+            NO_CLIENT,
             RequestKind::Users(responder),
-            own_steps(0, encoded.len()),
+            argument_steps(0, encoded.len()),
         );
     }
 

@@ -22,7 +22,7 @@ pub(super) struct WriteKind {
 
 /// The number of writes that one line covers, and the duration and slot of the slowest.
 #[derive(Default)]
-struct Writes {
+struct WriteSummary {
     count: u64,
     took_us: u64,
     slot: u64,
@@ -35,7 +35,7 @@ pub(super) struct WriteLogging {
     flush_count: u64,
     slow_count: u64,
     /// Writes to be summarized at the end of this period.
-    waiting: BTreeMap<WriteKind, Writes>,
+    waiting: BTreeMap<WriteKind, WriteSummary>,
 }
 
 impl WriteLogging {
@@ -44,7 +44,7 @@ impl WriteLogging {
             if kind.flushed.is_some() { &mut self.flush_count } else { &mut self.slow_count };
         *count += 1;
         if *count <= LINES_MAX {
-            return write_line(&kind, Writes { count: 1, took_us, slot });
+            return write_line(&kind, WriteSummary { count: 1, took_us, slot });
         }
         let writes = self.waiting.entry(kind).or_default();
         writes.count += 1;
@@ -65,7 +65,7 @@ impl WriteLogging {
     }
 }
 
-fn write_line(kind: &WriteKind, Writes { count, took_us, slot }: Writes) {
+fn write_line(kind: &WriteKind, WriteSummary { count, took_us, slot }: WriteSummary) {
     let WriteKind { user, command, flushed } = kind;
     let took_ms = took_us as f64 / 1_000.0;
     match flushed {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use super::connection_scheduler::WorkPermit;
 use super::connections::ClientSocket;
 use super::next_step::{Intake, NextStep, READ_BYTES, SHORT_READ_BYTES, Unparsed, next_step};
-use super::stopping::close_if_all_is_read;
+use super::stopping::close_if_fully_read;
 use super::transport::Transport;
 use super::view::NodeView;
 use super::{DataThread, Handle};
@@ -52,7 +52,7 @@ pub async fn accept(handle: Rc<Handle>, listener: TcpListener) {
     loop {
         tokio::select! {
             first = sockets::accept(|| listener.accept(), "cannot accept a client") => {
-                welcome_waiting(&handle, &listener, first).await;
+                accept_backlog(&handle, &listener, first).await;
             }
             _ = stop_accepting.wait_for(|stop| *stop) => break,
         }
@@ -64,7 +64,9 @@ pub async fn accept(handle: Rc<Handle>, listener: TcpListener) {
         let waiting = std::iter::from_fn(|| listener.accept().ok()).take(sockets::BACKLOG as usize);
         for (stream, peer) in waiting {
             match stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)) {
-                Ok(stream) if !descriptors::is_reserved(&stream) => welcome(&handle, stream, peer),
+                Ok(stream) if !descriptors::is_reserved(&stream) => {
+                    start_serving(&handle, stream, peer)
+                }
                 _ => break,
             }
         }
@@ -74,13 +76,13 @@ pub async fn accept(handle: Rc<Handle>, listener: TcpListener) {
 /// Starts serving `first` and any other clients that have already connected. In the scheduler, all
 /// new clients share a single connection's turn, which counts as an unauthenticated client's if
 /// authentication is required. A connection flood therefore cannot starve other clients.
-async fn welcome_waiting(
+async fn accept_backlog(
     handle: &Rc<Handle>,
     listener: &TcpListener,
     first: (TcpStream, SocketAddr),
 ) {
     let is_open = handle.thread.borrow().data.profile.is_open;
-    let _pass = match is_open {
+    let _permit = match is_open {
         true => handle.scheduler.enter().await,
         false => handle.scheduler.enter_as_unauthenticated(&Default::default()).await,
     };
@@ -89,8 +91,8 @@ async fn welcome_waiting(
         // If few file descriptors are left, displaced connections must close before more are
         // accepted.
         let is_last = descriptors::is_reserved(&stream);
-        welcome(handle, stream, peer);
-        if is_last || handle.scheduler.is_over() {
+        start_serving(handle, stream, peer);
+        if is_last || handle.scheduler.is_interval_over() {
             return;
         }
         next = listener.poll_accept(&mut Context::from_waker(Waker::noop()));
@@ -98,14 +100,14 @@ async fn welcome_waiting(
 }
 
 /// Starts serving a client.
-fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
+fn start_serving(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     let _ = stream.set_nodelay(true);
     let socket = socket2::SockRef::from(&stream);
     let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(60));
     let _ = socket.set_tcp_keepalive(&keepalive);
     let mut thread = handle.thread.borrow_mut();
     let (open, connections_max) = (thread.data.profile.is_open, thread.behaviour.connections_max);
-    if !open && sockets::is_bloated(&stream) {
+    if !open && sockets::exceeds_memory_limit(&stream) {
         return;
     }
     let admitted = thread.connections.admit(stream, peer, connections_max);
@@ -126,7 +128,7 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     let handle = Rc::clone(handle);
     tokio::task::spawn_local(async move {
         let until_closed = async {
-            let ended_here = Task::new(&handle, id, &connection).serve().await.is_ok();
+            let ended_here = ConnectionTask::new(&handle, id, &connection).serve().await.is_ok();
             // If a command was too long, the client sends the rest of it before it reads the error.
             // Unauthenticated commands must be short, so the node discards only a few bytes in that
             // case.
@@ -136,48 +138,54 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
             // be logged.
             handle.mailboxes.wake_data.notify_one();
             if ended_here {
-                connection.transport.announce_end(&connection.stream);
-                sockets::say_goodbye(&connection.stream, CLOSE_TIMEOUT, ignored_bytes_max).await;
+                connection.transport.send_close_notify(&connection.stream);
+                sockets::close_gracefully(&connection.stream, CLOSE_TIMEOUT, ignored_bytes_max)
+                    .await;
             }
         };
         tokio::select! {
             () = until_closed => {}
-            () = connection.ends_now.notified() => handle.thread.borrow_mut().data.close(id),
+            () = connection.abort.notified() => handle.thread.borrow_mut().data.close(id),
         }
         handle.thread.borrow_mut().connections.close(id);
     });
 }
 
 /// The state of the task that serves one client.
-struct Task<'a> {
+struct ConnectionTask<'a> {
     handle: &'a Rc<Handle>,
     id: ClientId,
     connection: &'a ClientSocket,
     parser: RequestParser,
     /// Received bytes that have not been submitted yet.
-    rest: BytesMut,
-    /// True if `parse_requests` stopped early, so `rest` may contain complete requests.
+    buffered: BytesMut,
+    /// True if `parse_requests` stopped early, so `buffered` may contain complete requests.
     has_requests: bool,
-    /// True if the client half-closed the connection after the requests in `rest`.
+    /// True if the client half-closed the connection after the requests in `buffered`.
     has_sent_all: bool,
     /// True if data, presumably credentials, arrived together with the connection. It is read
     /// before more connections are accepted. Otherwise clients could not authenticate fast enough,
     /// and would displace each other.
-    is_early: bool,
+    has_early_data: bool,
     next_heartbeat_at: Cell<Instant>,
 }
 
-impl<'a> Task<'a> {
-    fn new(handle: &'a Rc<Handle>, id: ClientId, connection: &'a ClientSocket) -> Task<'a> {
-        Task {
+impl<'a> ConnectionTask<'a> {
+    fn new(
+        handle: &'a Rc<Handle>,
+        id: ClientId,
+        connection: &'a ClientSocket,
+    ) -> ConnectionTask<'a> {
+        ConnectionTask {
             handle,
             id,
             connection,
             parser: RequestParser::default(),
-            rest: BytesMut::new(),
+            buffered: BytesMut::new(),
             has_requests: false,
             has_sent_all: false,
-            is_early: rustix::io::ioctl_fionread(&connection.stream).is_ok_and(|bytes| bytes > 0),
+            has_early_data: rustix::io::ioctl_fionread(&connection.stream)
+                .is_ok_and(|bytes| bytes > 0),
             next_heartbeat_at: Cell::new(Instant::now()),
         }
     }
@@ -204,7 +212,7 @@ impl<'a> Task<'a> {
                 }
                 ready = stream.writable(), if backlog.get() => {
                     ready?;
-                    let _pass = self.wait_for_turn(is_unauthenticated).await;
+                    let _permit = self.acquire_permit(is_unauthenticated).await;
                     backlog.set(false);
                     self.handle.thread.borrow_mut().flush_replies(self.id);
                 }
@@ -224,7 +232,7 @@ impl<'a> Task<'a> {
         let data = &self.handle.thread.borrow().data;
         let client = data.clients.table.get(self.id).ok_or(ErrorKind::NotConnected)?;
         let unparsed = Unparsed {
-            bytes: self.rest.len(),
+            bytes: self.buffered.len(),
             has_requests: self.has_requests,
             is_last: self.has_sent_all,
         };
@@ -248,26 +256,28 @@ impl<'a> Task<'a> {
         self.handle.thread.borrow().connections.is_heartbeat(self.id)
     }
 
-    async fn wait_for_turn(&self, is_unauthenticated: bool) -> WorkPermit<'a> {
+    async fn acquire_permit(&self, is_unauthenticated: bool) -> WorkPermit<'a> {
         let scheduler = &self.handle.scheduler;
         match is_unauthenticated {
             true if self.is_heartbeat() => {
                 scheduler.enter_as_heartbeat(&self.next_heartbeat_at).await
             }
-            true if self.is_early => scheduler.enter_as_unauthenticated(&Default::default()).await,
-            true => scheduler.enter_as_unauthenticated(&self.connection.turns).await,
+            true if self.has_early_data => {
+                scheduler.enter_as_unauthenticated(&Default::default()).await
+            }
+            true => scheduler.enter_as_unauthenticated(&self.connection.source_locks).await,
             false => scheduler.enter_as_user(self.connection.last_requests.get()).await,
         }
     }
 
     async fn receive(&mut self, intake: Intake, is_unauthenticated: bool) -> io::Result<()> {
-        let mut pass = self.wait_for_turn(is_unauthenticated).await;
+        let mut permit = self.acquire_permit(is_unauthenticated).await;
         let outcome = match intake {
             Intake::Parse => {
                 self.parse(&[]);
                 Ok(())
             }
-            Intake::Read => self.read(&mut pass, is_unauthenticated),
+            Intake::Read => self.read(&mut permit, is_unauthenticated),
             Intake::ReadAhead => self.read_ahead(),
             Intake::Pause => Ok(()),
         };
@@ -283,21 +293,21 @@ impl<'a> Task<'a> {
     }
 
     fn parse(&mut self, bytes: &[u8]) {
-        let Task { handle, id, connection, parser, rest, .. } = self;
-        self.has_requests = parse_requests(handle, *id, connection, parser, rest, bytes);
+        let ConnectionTask { handle, id, connection, parser, buffered, .. } = self;
+        self.has_requests = parse_requests(handle, *id, connection, parser, buffered, bytes);
     }
 
-    fn read(&mut self, pass: &mut WorkPermit<'_>, is_unauthenticated: bool) -> io::Result<()> {
-        let Task { handle, id, connection, .. } = *self;
+    fn read(&mut self, permit: &mut WorkPermit<'_>, is_unauthenticated: bool) -> io::Result<()> {
+        let ConnectionTask { handle, id, connection, .. } = *self;
         let ClientSocket { stream, transport, .. } = connection;
         // Other connections may have reached the memory limit while this task was waiting for its
         // turn.
         if !handle.thread.borrow().data.clients.table.has_room(id) {
             return Ok(());
         }
-        self.is_early = false;
+        self.has_early_data = false;
         if transport.is_in_handshake() {
-            pass.use_for_handshake();
+            permit.use_for_handshake();
         }
         if transport.is_undecided()
             && !handle.thread.borrow_mut().choose_transport(id, connection)?
@@ -324,7 +334,7 @@ impl<'a> Task<'a> {
         })
     }
 
-    /// Buffers requests that the node cannot start yet in `rest`.
+    /// Buffers requests that the node cannot start yet in `buffered`.
     fn read_ahead(&mut self) -> io::Result<()> {
         let mut bytes = [0; READ_BYTES];
         let mut thread = self.handle.thread.borrow_mut();
@@ -339,14 +349,14 @@ impl<'a> Task<'a> {
             }
             0 => self.has_sent_all = true,
             count => {
-                self.rest.extend_from_slice(&bytes[..count]);
+                self.buffered.extend_from_slice(&bytes[..count]);
                 data.clients.statistics.activity.totals.received_bytes += count as u64;
                 data.clients
                     .table
-                    .received(self.id, self.rest.len() + self.parser.released_bytes());
+                    .received(self.id, self.buffered.len() + self.parser.released_bytes());
             }
         }
-        self.has_requests = !self.rest.is_empty();
+        self.has_requests = !self.buffered.is_empty();
         Ok(())
     }
 
@@ -354,7 +364,7 @@ impl<'a> Task<'a> {
     /// so the connection is closed only after all replies are sent.
     fn end_input(&mut self) {
         self.parser = RequestParser::default();
-        self.rest = BytesMut::new();
+        self.buffered = BytesMut::new();
         let clients = &mut self.handle.thread.borrow_mut().data.clients.table;
         clients.received(self.id, 0);
         clients.announced(self.id, 0);
@@ -364,22 +374,22 @@ impl<'a> Task<'a> {
 }
 
 /// Parses and submits the received requests. Stops early if the event loop has to run or the client
-/// has reached a limit. Returns true if `rest` may still contain complete requests.
+/// has reached a limit. Returns true if `buffered` may still contain complete requests.
 pub(super) fn parse_requests(
     handle: &Rc<Handle>,
     id: ClientId,
     connection: &ClientSocket,
     parser: &mut RequestParser,
-    rest: &mut BytesMut,
+    buffered: &mut BytesMut,
     bytes: &[u8],
 ) -> bool {
     let mut thread = handle.thread.borrow_mut();
     thread.data.clients.statistics.activity.totals.received_bytes += bytes.len() as u64;
-    let had_rest = !rest.is_empty();
-    if had_rest {
-        rest.extend_from_slice(bytes);
+    let had_buffered = !buffered.is_empty();
+    if had_buffered {
+        buffered.extend_from_slice(bytes);
     }
-    let buffer: &[u8] = if had_rest { rest } else { bytes };
+    let buffer: &[u8] = if had_buffered { buffered } else { bytes };
     let (mut consumed, mut stops) = (0, false);
     let commands_before = thread.connections.commands;
     // This loop runs for about a millisecond at most, so reading the clocks once is enough.
@@ -395,7 +405,8 @@ pub(super) fn parse_requests(
                     thread.command(now, id, request.command);
                     thread.data.has_more_input = false;
                 }
-                stops = handle.scheduler.is_over() || !thread.data.clients.table.has_room(id);
+                stops =
+                    handle.scheduler.is_interval_over() || !thread.data.clients.table.has_room(id);
                 // Requests after a `QUIT` are not executed.
                 if thread.data.clients.table.get(id).is_none_or(Client::is_ending) {
                     consumed = buffer.len();
@@ -420,14 +431,14 @@ pub(super) fn parse_requests(
     consumed += parser.release();
     // Copying frees the consumed bytes. For a long pipeline, copy only each time its length halves.
     let left_bytes = buffer.len() - consumed;
-    if had_rest && left_bytes > READ_BYTES && left_bytes.ilog2() == buffer.len().ilog2() {
-        rest.advance(consumed);
-    } else if consumed > 0 || !had_rest {
-        *rest = buffer[consumed..].into();
+    if had_buffered && left_bytes > READ_BYTES && left_bytes.ilog2() == buffer.len().ilog2() {
+        buffered.advance(consumed);
+    } else if consumed > 0 || !had_buffered {
+        *buffered = buffer[consumed..].into();
     }
-    // The memory limit counts only received bytes, so `rest` must not reserve space for bytes that
-    // have not arrived.
-    thread.data.clients.table.received(id, rest.len() + parser.released_bytes());
+    // The memory limit counts only received bytes, so `buffered` must not reserve space for bytes
+    // that have not arrived.
+    thread.data.clients.table.received(id, buffered.len() + parser.released_bytes());
     thread.data.clients.table.announced(id, parser.missing_bytes());
     let requests = thread.connections.commands - commands_before;
     if requests > 0 {
@@ -437,11 +448,11 @@ pub(super) fn parse_requests(
             thread.connections.note_heartbeat(id);
         }
         if thread.stopping_since_us.is_some() {
-            close_if_all_is_read(&mut thread.data.clients.table, id, connection);
+            close_if_fully_read(&mut thread.data.clients.table, id, connection);
         }
     }
     handle.mailboxes.wake_data.notify_one();
-    stops && !rest.is_empty()
+    stops && !buffered.is_empty()
 }
 
 impl DataThread {
@@ -514,7 +525,7 @@ impl DataThread {
         self.flush_replies(id);
         self.data.close(id);
         if let Some(socket) = self.connections.sockets.get(&id) {
-            socket.ends_now.notify_one();
+            socket.abort.notify_one();
         }
     }
 }

@@ -100,9 +100,9 @@ impl ConnectionScheduler {
     /// from each other network.
     pub(super) async fn enter_as_unauthenticated(
         &self,
-        turns: &[Rc<Mutex<()>>; 2],
+        source_locks: &[Rc<Mutex<()>>; 2],
     ) -> WorkPermit<'_> {
-        let _turns = (turns[0].lock().await, turns[1].lock().await);
+        let _source_guards = (source_locks[0].lock().await, source_locks[1].lock().await);
         let place = self.unauthenticated.lock().await;
         let due_at = self.unauthenticated_due_at.get();
         if due_at > Instant::now() + INTERVAL {
@@ -126,7 +126,7 @@ impl ConnectionScheduler {
 
     /// Returns true if connections have run for `INTERVAL` since the event loop last ran. The task
     /// should then stop after its current request.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_interval_over(&self) -> bool {
         self.interval_ends_at.get().is_some_and(|end| Instant::now() >= end)
     }
 
@@ -152,7 +152,7 @@ impl Drop for WorkPermit<'_> {
             let due_at = &self.scheduler.unauthenticated_due_at;
             due_at.set(due_at.get().max(began_at) + UNAUTHENTICATED_SHARE * worked);
         }
-        if self.scheduler.is_over() {
+        if self.scheduler.is_interval_over() {
             self.scheduler.is_closed.set(true);
             self.scheduler.closed.notify_one();
         } else {
@@ -173,11 +173,11 @@ mod tests {
         let test = async {
             let scheduler = Rc::new(ConnectionScheduler::default());
             let done = Rc::new(Cell::new(0));
-            let pass = scheduler.enter().await;
+            let permit = scheduler.enter().await;
             for _ in 0..UNAUTHENTICATED_CLIENTS {
                 let (scheduler, done) = (Rc::clone(&scheduler), Rc::clone(&done));
                 tokio::task::spawn_local(async move {
-                    let _pass = scheduler.enter_as_unauthenticated(&Default::default()).await;
+                    let _permit = scheduler.enter_as_unauthenticated(&Default::default()).await;
                     done.set(done.get() + 1);
                     scheduler.reopen();
                 });
@@ -186,14 +186,14 @@ mod tests {
             let user = tokio::task::spawn_local({
                 let (scheduler, done) = (Rc::clone(&scheduler), Rc::clone(&done));
                 async move {
-                    let _pass = scheduler.enter().await;
+                    let _permit = scheduler.enter().await;
                     done.get()
                 }
             });
             tokio::task::yield_now().await;
             // Use up the interval, as on a busy machine. `reopen` stands in for the event loop.
             tokio::time::advance(INTERVAL).await;
-            drop(pass);
+            drop(permit);
             scheduler.reopen();
             assert_eq!(user.await.expect("the task does not panic"), 1);
         };
@@ -208,24 +208,24 @@ mod tests {
         let test = async {
             let shared = Rc::new((ConnectionScheduler::default(), Cell::new(0), Cell::new(0)));
             let (scheduler, waiting, done) = &*shared;
-            let pass = scheduler.enter().await;
+            let permit = scheduler.enter().await;
             let start = |shared: Rc<(ConnectionScheduler, Cell<u32>, Cell<u32>)>| async move {
                 let (scheduler, waiting, done) = &*shared;
                 waiting.set(waiting.get() + 1);
-                let pass = scheduler.enter_as_user(REQUESTS).await;
+                let permit = scheduler.enter_as_user(REQUESTS).await;
                 done.set(done.get() + 1);
-                drop(pass);
+                drop(permit);
                 scheduler.reopen();
             };
             let tasks = [(); 1_000].map(|()| tokio::task::spawn_local(start(Rc::clone(&shared))));
             while waiting.get() < 1_000 {
                 tokio::task::yield_now().await;
             }
-            drop(pass);
+            drop(permit);
             scheduler.reopen();
-            let pass = scheduler.enter_as_user(1).await;
+            let permit = scheduler.enter_as_user(1).await;
             assert_eq!(done.get(), PIPELINED_MAX / REQUESTS);
-            drop(pass);
+            drop(permit);
             scheduler.reopen();
             for task in tasks {
                 task.await.expect("the task does not panic");
@@ -240,21 +240,21 @@ mod tests {
     async fn new_client_waits_for_at_most_one_unauthenticated_client_per_network() {
         let test = async {
             let shared = Rc::new((ConnectionScheduler::default(), Rc::default(), Cell::new(0)));
-            let pass = shared.0.enter().await;
+            let permit = shared.0.enter().await;
             for shared in (0..150).map(|_| Rc::clone(&shared)) {
                 tokio::task::spawn_local(async move {
                     let (scheduler, busy_network, done) = &*shared;
-                    let turns = [Rc::default(), Rc::clone(busy_network)];
-                    let _pass = scheduler.enter_as_unauthenticated(&turns).await;
+                    let source_locks = [Rc::default(), Rc::clone(busy_network)];
+                    let _permit = scheduler.enter_as_unauthenticated(&source_locks).await;
                     done.set(done.get() + 1);
                     scheduler.reopen();
                 });
             }
             tokio::task::yield_now().await;
             let (scheduler, _, done) = &*shared;
-            drop(pass);
+            drop(permit);
             scheduler.reopen();
-            let _pass = scheduler.enter_as_unauthenticated(&Default::default()).await;
+            let _permit = scheduler.enter_as_unauthenticated(&Default::default()).await;
             assert_eq!(done.get(), 1);
         };
         tokio::task::LocalSet::new().run_until(test).await;
@@ -266,9 +266,9 @@ mod tests {
     async fn unauthenticated_clients_get_only_a_share_of_the_time() {
         let (scheduler, began_at) = (ConnectionScheduler::default(), Instant::now());
         for _ in 0..11 {
-            let pass = scheduler.enter_as_unauthenticated(&Default::default()).await;
+            let permit = scheduler.enter_as_unauthenticated(&Default::default()).await;
             tokio::time::advance(INTERVAL).await;
-            drop(pass);
+            drop(permit);
             scheduler.reopen();
         }
         assert_eq!(began_at.elapsed(), 10 * UNAUTHENTICATED_SHARE * INTERVAL + INTERVAL);
@@ -278,10 +278,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn long_handshake_counts_in_full_against_the_share_of_unauthenticated_clients() {
         let (scheduler, began_at) = (ConnectionScheduler::default(), Instant::now());
-        let mut pass = scheduler.enter_as_unauthenticated(&Default::default()).await;
-        pass.use_for_handshake();
+        let mut permit = scheduler.enter_as_unauthenticated(&Default::default()).await;
+        permit.use_for_handshake();
         tokio::time::advance(6 * INTERVAL).await;
-        drop(pass);
+        drop(permit);
         let due_after = scheduler.unauthenticated_due_at.get() - began_at;
         assert_eq!(due_after, 6 * UNAUTHENTICATED_SHARE * INTERVAL);
     }
@@ -289,7 +289,7 @@ mod tests {
     /// Five connections each have a full interval of work. The scheduler must run one of them per
     /// interval, in order, and must let the event loop run after each interval.
     #[tokio::test(start_paused = true)]
-    async fn busy_connections_take_turns_with_the_event_loop_in_between() {
+    async fn busy_connections_alternate_with_the_event_loop() {
         const TASKS: usize = 5;
         let test = async {
             let scheduler = Rc::new(ConnectionScheduler::default());
@@ -297,7 +297,7 @@ mod tests {
             for place in 0..TASKS {
                 let (scheduler, done) = (Rc::clone(&scheduler), Rc::clone(&done));
                 tokio::task::spawn_local(async move {
-                    let _pass = scheduler.enter().await;
+                    let _permit = scheduler.enter().await;
                     assert_eq!(done.replace(place + 1), place, "tasks run in arrival order");
                     tokio::time::advance(INTERVAL).await;
                 });

@@ -16,7 +16,8 @@ use super::transport::Transport;
 use crate::data::clients::ClientId;
 use crate::os::descriptors;
 use crate::os::sockets::{
-    Places, first_to_close, lift_limits, limit_unauthenticated, network, say_goodbye,
+    ConnectionPermits, close_gracefully, eviction_candidate, lift_limits, limit_unauthenticated,
+    network,
 };
 use crate::status::logging::LogLimiter;
 
@@ -41,7 +42,7 @@ pub(super) struct ClientSocket {
     /// Unauthenticated clients from the same address share the first lock, and those from the same
     /// network share the second. Only the holder of both may queue in the scheduler, so that each
     /// source delays other clients' authentication by only one turn.
-    pub(super) turns: [Rc<Mutex<()>>; 2],
+    pub(super) source_locks: [Rc<Mutex<()>>; 2],
     /// Wakes the connection's task, so that it writes, resumes reading, or closes the connection.
     pub(super) wake: Notify,
     /// True if the connection's task has to write replies that the socket did not accept.
@@ -54,7 +55,7 @@ pub(super) struct ClientSocket {
     pub(super) last_requests: Cell<u32>,
     /// Stops the connection's task immediately, because the connection was displaced or its user
     /// was removed.
-    pub(super) ends_now: Notify,
+    pub(super) abort: Notify,
 }
 
 #[derive(Default)]
@@ -64,11 +65,11 @@ pub(super) struct Connections {
     unauthenticated: BTreeMap<ClientId, Rc<ClientSocket>>,
     /// The unauthenticated clients that are gateway heartbeats.
     heartbeats: BTreeSet<ClientId>,
-    quiet: LogLimiter,
+    log_limiter: LogLimiter,
     /// Authentication failures have their own rate limit, so that they cannot suppress other log
     /// lines.
     auth_log_limiter: LogLimiter,
-    rejected: Places,
+    rejected: ConnectionPermits,
     /// Set to true when the node must stop accepting clients.
     pub(super) stop_accepting: watch::Sender<bool>,
     /// Number of requests since the process started.
@@ -97,16 +98,16 @@ impl Connections {
                 )
             })
         };
-        let has_made_place = self.make_place(limit.as_deref());
-        let Some(limit) = limit.filter(|_| !has_made_place) else { return Some(stream) };
+        let has_made_room = self.make_room(limit.as_deref());
+        let Some(limit) = limit.filter(|_| !has_made_room) else { return Some(stream) };
         let text = format!("-ERR max number of clients reached: {limit}\r\n");
-        self.quiet.log(limit.clone(), |more| {
+        self.log_limiter.log(limit.clone(), |more| {
             tracing::warn!(%from, "rejected a client because the connection limit is {limit}{more}");
         });
-        tokio::task::spawn_local(self.rejected.take(from.ip(), REJECTED_MAX).keep(async move {
+        tokio::task::spawn_local(self.rejected.acquire(from.ip(), REJECTED_MAX).run(async move {
             limit_unauthenticated(&stream);
             let _ = stream.try_write(text.as_bytes());
-            say_goodbye(&stream, REJECTED_READ_TIMEOUT, REJECTED_BYTES_MAX).await;
+            close_gracefully(&stream, REJECTED_READ_TIMEOUT, REJECTED_BYTES_MAX).await;
         }));
         None
     }
@@ -120,23 +121,23 @@ impl Connections {
         is_unauthenticated: bool,
     ) -> Rc<ClientSocket> {
         let address = address.to_canonical();
-        let turn = |at: usize, key: fn(IpAddr) -> IpAddr| {
+        let shared_lock = |at: usize, key: fn(IpAddr) -> IpAddr| {
             let neighbour =
                 self.unauthenticated.values().find(|it| key(it.address) == key(address));
-            neighbour.map(|it| Rc::clone(&it.turns[at])).unwrap_or_default()
+            neighbour.map(|it| Rc::clone(&it.source_locks[at])).unwrap_or_default()
         };
         let socket = Rc::new(ClientSocket {
             stream,
             transport,
             address,
-            turns: [turn(0, |address| address), turn(1, network)],
+            source_locks: [shared_lock(0, |address| address), shared_lock(1, network)],
             opened_at: Instant::now(),
             wake: Notify::new(),
             backlog: Cell::new(false),
             paused: Cell::new(false),
             last_request_at: Cell::new(Instant::now()),
             last_requests: Cell::new(0),
-            ends_now: Notify::new(),
+            abort: Notify::new(),
         });
         self.sockets.insert(id, Rc::clone(&socket));
         self.set_unauthenticated(id, is_unauthenticated);
@@ -165,7 +166,7 @@ impl Connections {
     }
 
     pub(super) fn log_tls_failure(&mut self, socket: &ClientSocket, why: impl Display) {
-        self.quiet.log("TLS".to_owned(), |more| {
+        self.log_limiter.log("TLS".to_owned(), |more| {
             tracing::warn!(client = %socket.address, "TLS failed: {why}; closing the connection{more}");
         });
     }
@@ -182,7 +183,7 @@ impl Connections {
     /// Call this when a client authenticates, and when it logs out with `RESET`.
     pub(super) fn set_unauthenticated(&mut self, id: ClientId, is_unauthenticated: bool) {
         if is_unauthenticated {
-            self.make_place(None);
+            self.make_room(None);
         }
         let Some(socket) = self.sockets.get(&id) else { return };
         if is_unauthenticated {
@@ -198,7 +199,7 @@ impl Connections {
     /// Makes room for one more client if `limit` is reached or there are too many unauthenticated
     /// clients. Only an unauthenticated connection is ever closed. Returns false if none had to be
     /// closed, or if there is none.
-    fn make_place(&mut self, limit: Option<&str>) -> bool {
+    fn make_room(&mut self, limit: Option<&str>) -> bool {
         if limit.is_none() && self.unauthenticated.len() < UNAUTHENTICATED_MAX {
             return false;
         }
@@ -211,11 +212,11 @@ impl Connections {
             .filter(|(id, _)| !(spares_heartbeats && self.is_heartbeat(**id)));
         let (ids, all): (Vec<_>, Vec<_>) =
             candidates.map(|(id, it)| (*id, (it.address, it.opened_at))).unzip();
-        let Some(at) = first_to_close(&all) else { return false };
+        let Some(at) = eviction_candidate(&all) else { return false };
         let socket = Rc::clone(&self.unauthenticated[&ids[at]]);
         self.close(ids[at]);
-        socket.ends_now.notify_one();
-        self.quiet.log(socket.address.to_string(), |more| {
+        socket.abort.notify_one();
+        self.log_limiter.log(socket.address.to_string(), |more| {
             tracing::warn!(
                 client = %socket.address,
                 "closed an unauthenticated connection to make room for a new client: the limit is \

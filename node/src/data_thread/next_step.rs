@@ -51,7 +51,7 @@ pub(super) fn next_step(
     let ahead_bytes_max = if is_blocked {
         // The node must notice a disconnect, or it would pop an element that no client receives.
         if clients.memory.is_reached() { SHORT_READ_BYTES } else { BLOCKED_BYTES_MAX }
-    } else if client.reads_replies()
+    } else if client.is_below_output_limit()
         || client.is_ending()
         || unparsed.is_last
         || is_unauthenticated
@@ -68,7 +68,7 @@ pub(super) fn next_step(
         false if unparsed.bytes < ahead_bytes_max => Intake::ReadAhead,
         false => Intake::Pause,
     };
-    let is_stuck = if is_blocked { !client.reads_replies() } else { !client.has_room() };
+    let is_stuck = if is_blocked { !client.is_below_output_limit() } else { !client.has_room() };
     NextStep { intake, is_unauthenticated, needs_checks: is_unauthenticated || is_stuck }
 }
 
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn received_requests_come_before_the_socket() {
+    fn buffered_requests_are_parsed_before_reading_more() {
         let (clients, id) = connected(true);
         assert_eq!(intake(&clients, id, 0, false), Intake::Read);
         assert_eq!(intake(&clients, id, 9, false), Intake::Parse);
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn end_of_a_blocked_client_is_read_even_at_the_memory_limit() {
+    fn disconnect_of_blocked_client_is_noticed_even_at_the_memory_limit() {
         let (mut clients, id) = with_unread_replies(true);
         clients.table.update(id, |client| client.connection.is_blocked = true);
         assert_eq!(intake(&clients, id, BLOCKED_BYTES_MAX, false), Intake::Pause);

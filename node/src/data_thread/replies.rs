@@ -26,7 +26,7 @@ impl DataThread {
                     written_bytes = count;
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
-                Err(_) if client.outlives_socket() => return connection.ends_now.notify_one(),
+                Err(_) if client.outlives_socket() => return connection.abort.notify_one(),
                 Err(_) => client.close_now(),
             }
         }
@@ -34,7 +34,7 @@ impl DataThread {
         let (closing, is_blocked) = (client.is_closing(), client.connection.is_blocked);
         let has_written = written_bytes > 0;
         if has_written && client.has_ended() {
-            connection.transport.announce_end(&connection.stream);
+            connection.transport.send_close_notify(&connection.stream);
             let _ = SockRef::from(&connection.stream).shutdown(Shutdown::Write);
         }
         self.data.clients.statistics.activity.totals.sent_bytes += written_bytes as u64;
@@ -51,7 +51,7 @@ impl DataThread {
 
     /// Evicts one client if the shared client memory limit requires it. Once memory is available
     /// again, wakes the connections that had stopped reading. Call this in each iteration.
-    pub(super) fn keep_within_budget(&mut self, now: Now) {
+    pub(super) fn enforce_memory_limit(&mut self, now: Now) {
         self.data.clients.table.evict(now.mono_us);
         if self.data.clients.table.memory.take_relieved() {
             let paused = self.connections.sockets.values().filter(|socket| socket.paused.get());

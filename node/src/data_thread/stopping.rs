@@ -30,7 +30,7 @@ impl DataThread {
         let Some(since_us) = self.stopping_since_us else { return false };
         let closing_us = now.mono_us.saturating_sub(since_us);
         let has_no_leader = matches!(
-            self.news.consensus_status.service.contact,
+            self.inbox.consensus_status.service.contact,
             Contact::Electing | Contact::NoLeader | Contact::Removed
         );
         if has_no_leader || closing_us >= REJECT_AFTER_US {
@@ -41,25 +41,25 @@ impl DataThread {
         let clients = &mut self.data.clients.table;
         for (id, socket) in &self.connections.sockets {
             if closing_us >= NEXT_REQUEST_US || clients.get(*id).is_some_and(Client::has_pending) {
-                close_if_all_is_read(clients, *id, socket);
+                close_if_fully_read(clients, *id, socket);
             }
         }
         let is_listening = self.connections.stop_accepting.receiver_count() > 0;
         self.connections.sockets.is_empty() && !is_listening
     }
 
-    /// See [`Effects::sent_away`](crate::data::Effects::sent_away).
-    pub(super) fn close_sent_away(&mut self) {
-        for id in std::mem::take(&mut self.effects.sent_away) {
+    /// See [`Effects::rejected_connections`](crate::data::Effects::rejected_connections).
+    pub(super) fn close_rejected_connections(&mut self) {
+        for id in std::mem::take(&mut self.effects.rejected_connections) {
             if let Some(socket) = self.connections.sockets.get(&id) {
-                close_if_all_is_read(&mut self.data.clients.table, id, socket);
+                close_if_fully_read(&mut self.data.clients.table, id, socket);
             }
         }
     }
 }
 
 /// Closes a connection after its last reply, unless there are still request bytes to read.
-pub(super) fn close_if_all_is_read(clients: &mut ClientTable, id: ClientId, socket: &ClientSocket) {
+pub(super) fn close_if_fully_read(clients: &mut ClientTable, id: ClientId, socket: &ClientSocket) {
     let is_between_requests =
         |client: &Client| !client.is_ending() && !client.has_partial_request();
     let has_read_all = rustix::io::ioctl_fionread(&socket.stream).unwrap_or(0) == 0

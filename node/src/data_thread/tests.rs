@@ -6,7 +6,7 @@ use std::time::Duration;
 use faulty_disk::FaultyDisk;
 
 use super::*;
-use crate::consensus_thread::tests::{Alone, ask, live};
+use crate::consensus_thread::tests::{SingleNode, ask, with_single_node};
 
 mod gateways;
 mod unauthenticated;
@@ -20,8 +20,8 @@ async fn until(handle: &Handle, holds: impl Fn(&DataThread) -> bool) {
 
 /// The memory limit counts only the received bytes of a request.
 #[test]
-fn announced_length_of_a_value_takes_no_memory() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+fn announced_value_length_is_not_preallocated() {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let _client =
             std::net::TcpStream::connect(alone.listen().await).expect("the node is listening");
         until(&alone.handle, |thread| {
@@ -42,7 +42,7 @@ fn announced_length_of_a_value_takes_no_memory() {
 /// node. It must still read its own clients' requests between iterations.
 #[test]
 fn busy_event_loop_reads_requests_between_two_iterations() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let mut client =
             std::net::TcpStream::connect(alone.listen().await).expect("the node is listening");
         until(&alone.handle, |thread| {
@@ -51,11 +51,13 @@ fn busy_event_loop_reads_requests_between_two_iterations() {
         .await;
         client.write_all(b"PING\r\n").expect("the connection is open");
         client.set_nonblocking(true).expect("the connection is open");
-        (0..20).for_each(|_| alone.handle.mailboxes.order(Order::Sleep(Duration::from_millis(1))));
+        (0..20).for_each(|_| {
+            alone.handle.mailboxes.request(ControlRequest::Sleep(Duration::from_millis(1)))
+        });
         let (send, has_reply) = tokio::sync::oneshot::channel();
-        let look =
+        let check_reply =
             move |_| send.send(client.read(&mut [0; 64]).is_ok()).expect("the test is waiting");
-        alone.handle.mailboxes.order(Order::SetOpen(true, Box::new(look)));
+        alone.handle.mailboxes.request(ControlRequest::SetOpen(true, Box::new(check_reply)));
         assert_eq!(has_reply.await, Ok(true));
     });
 }
@@ -64,7 +66,7 @@ fn busy_event_loop_reads_requests_between_two_iterations() {
 /// and then close the connections without a reset, which would drop the replies.
 #[test]
 fn stopping_node_replies_to_requests_already_received() {
-    live(&FaultyDisk::new(1), async |alone, ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, ended| {
         let address = alone.listen().await;
         let connect = || std::net::TcpStream::connect(address).expect("the node is listening");
         let (mut known, mut unread) = (connect(), String::new());
@@ -72,15 +74,15 @@ fn stopping_node_replies_to_requests_already_received() {
         until(&alone.handle, |thread| thread.connections.commands == 1).await;
         // Connect, send the request and stop the node with no await in between, so that the node
         // cannot read the request before it is told to stop.
-        let mut at_the_door = connect();
-        at_the_door.write_all(b"PING\r\n").expect("the connection is open");
+        let mut unaccepted = connect();
+        unaccepted.write_all(b"PING\r\n").expect("the connection is open");
         known.write_all(b"INCR k\r\nGET k\r\n").expect("the connection is open");
         alone.stop();
         ended.await.expect("the node does not panic").expect("a graceful shutdown");
         known.read_to_string(&mut unread).expect("the connection is not reset");
         assert_eq!(unread, "+OK\r\n:2\r\n$1\r\n2\r\n");
         unread.clear();
-        at_the_door.read_to_string(&mut unread).expect("the connection is not reset");
+        unaccepted.read_to_string(&mut unread).expect("the connection is not reset");
         assert_eq!(unread, "+PONG\r\n");
         let verdict = alone.handle.thread.borrow().latest_status.check_service();
         assert_eq!(verdict, Err("this node is stopping".to_owned()));
@@ -91,7 +93,7 @@ fn stopping_node_replies_to_requests_already_received() {
 /// has the reply.
 #[test]
 fn stopping_node_closes_a_connection_together_with_its_last_reply() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let mut client =
             std::net::TcpStream::connect(alone.listen().await).expect("the node is listening");
         until(&alone.handle, |thread| {

@@ -15,7 +15,7 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use crate::client_tls::ClientTls;
-use crate::os::sockets::forget_readiness;
+use crate::os::sockets::clear_readiness;
 
 /// The first byte of a TLS connection: the type of a handshake record.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -133,7 +133,7 @@ impl Transport {
 
     /// Sends `close_notify` to a TLS client, whose library would otherwise report a broken
     /// connection.
-    pub(super) fn announce_end(&self, stream: &TcpStream) {
+    pub(super) fn send_close_notify(&self, stream: &TcpStream) {
         if let State::Tls(session) = &mut *self.0.borrow_mut() {
             session.tls.send_close_notify();
             // If the socket is full, the client still gets all replies, followed by EOF.
@@ -205,7 +205,7 @@ impl Session {
 fn read_socket(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
     let count = stream.try_read(buffer)?;
     if count < buffer.len() {
-        forget_readiness(stream);
+        clear_readiness(stream);
     }
     Ok(count)
 }

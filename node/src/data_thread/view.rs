@@ -13,7 +13,7 @@ use crate::data::clients::{Client, ClientId};
 use store::Users;
 use store::commands::{
     ClusterView, ConnectionState, MemberView, ServerStats, ServerView, split_address,
-    switch_master_texts,
+    switch_master_messages,
 };
 
 pub(super) struct NodeView<'a> {
@@ -33,7 +33,7 @@ impl DataThread {
         let (status, consensus_status) = (self.status(), &self.data.consensus_status);
         // If the consensus thread is hung, this node knows nothing about the cluster.
         let is_current = self.latest_status.check_age().is_ok();
-        let is_usable = is_current && !consensus_status.service.sends_clients_away();
+        let is_usable = is_current && !consensus_status.service.should_reroute_clients();
         let members = status.configuration.members.iter().map(|member| {
             let (id, (host, port)) = (member.id, split_address(&member.client));
             let is_connected = status.peers.iter().any(|peer| peer.id == id && peer.connected);
@@ -65,7 +65,7 @@ impl DataThread {
             return;
         };
         if let Some(previous) = self.announced_leader.replace(leader).filter(|id| *id != leader) {
-            for text in switch_master_texts(&self.cluster(), previous.0, leader.0) {
+            for text in switch_master_messages(&self.cluster(), previous.0, leader.0) {
                 self.data.announce_master(&text);
             }
         }

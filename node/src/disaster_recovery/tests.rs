@@ -196,7 +196,7 @@ fn salvaged_value_outranks_a_newer_configuration() {
 /// Slot 6 holds a new configuration. The entry in slot 7 has a lower ballot, so it was never
 /// chosen. It must be dropped, because its client may have received an error.
 #[test]
-fn entries_of_ballots_that_a_configuration_has_ended_are_dropped() {
+fn entries_from_ballots_superseded_by_a_configuration_are_dropped() {
     let id = BatchId::default();
     let value = Value::Configuration { id, configuration: configuration(1, 6) };
     let mut log = Log::default();

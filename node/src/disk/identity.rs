@@ -176,11 +176,11 @@ pub fn load(config: &NodeConfig) -> Result<Identity> {
     let mut text = Vec::new();
     file.take(IDENTITY_LEN_MAX).read_to_end(&mut text).map_err(|error| read_error(&path, error))?;
     let identity = decode(&path, &text)?;
-    check_place(&path, (identity.cluster, identity.id), (wanted, NodeId(config.id)))?;
+    check_owner(&path, (identity.cluster, identity.id), (wanted, NodeId(config.id)))?;
     Ok(identity)
 }
 
-pub fn check_place(
+pub fn check_owner(
     path: &Path,
     found: (ClusterUuid, NodeId),
     wanted: (ClusterUuid, NodeId),
@@ -247,7 +247,7 @@ pub fn count_process(data_dir: &Path, owner: Owner, process: &Process) -> Result
     // this node. If a write is interrupted, the other entry remains valid. The entry written first
     // is the one in which release 0.2 left the older count.
     let places = [process.starts % 2, (process.starts + 1) % 2];
-    for place in rules::rule!(StartIsCountedTwice, &places[..], instead_of = &places[..1]) {
+    for place in rules::rule!(StartCountIsWrittenTwice, &places[..], instead_of = &places[..1]) {
         let entry = encode_starts(process, owner);
         file.write_all_at(&entry, place * ENTRY_LEN).with_context(cannot("write", &path))?;
         file.sync_data().with_context(cannot("fsync", &path))?;
@@ -363,8 +363,8 @@ fn ensure_unused(dir: &Path) -> Result<()> {
             entry.with_context(cannot("list", dir))?.file_name().to_string_lossy().into_owned();
         let is_allowed = ALLOWED_NAMES.contains(&name.as_str())
             || config::is_name_of_disk(&name)
-            || ALLOWED_PREFIXES.iter().any(|beginning| name.starts_with(beginning))
-            || ALLOWED_SUFFIXES.iter().any(|ending| name.ends_with(ending));
+            || ALLOWED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            || ALLOWED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
         ensure!(
             is_allowed,
             "{dir} already contains `{name}`: a data directory can be formatted only once. If this \

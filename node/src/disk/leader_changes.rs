@@ -25,7 +25,7 @@ pub fn read(data_dir: &Path, cluster_uuid: &str) -> LeaderChanges {
 pub fn start_writer(data_dir: &Path, cluster_uuid: String) -> io::Result<Sender<LeaderChanges>> {
     let (sender, received) = mpsc::channel();
     let held = HeldDir::open(data_dir)?;
-    threads::start_behind("leader-changes", move || {
+    threads::start_low_priority("leader-changes", move || {
         for changes in received {
             let data_dir = held.path();
             if let Err(error) = write(&data_dir, &cluster_uuid, changes) {

@@ -49,7 +49,7 @@ pub enum LockoutError {
          paxosctl member replace {name} NEW. If the other members do not form a quorum, choose \
          whose data to keep: `paxosctl stop --all`, then `paxosctl recover --from NODE`"
     )]
-    Divided { name: String, data_dir: PathBuf, contradiction: String },
+    Disputed { name: String, data_dir: PathBuf, contradiction: String },
 }
 
 /// Returns an error if a file forbids this release from starting, or if such a file cannot be read.

@@ -39,7 +39,7 @@ impl StoredLog {
             Ok(())
         })?;
         for record in &mut records {
-            skip::leave_out(record, &self.skipped);
+            skip::replace_skipped(record, &self.skipped);
         }
         Ok(records)
     }
@@ -143,7 +143,7 @@ impl ReadWorker {
 
     /// Runs the pending reads on the calling thread, for a simulator. Returns each read and whether
     /// it succeeded.
-    pub fn work_off(&self) -> Vec<(JournalRead, bool)> {
+    pub fn run_pending(&self) -> Vec<(JournalRead, bool)> {
         self.reads.try_iter().map(|read| (read.clone(), self.work(read))).collect()
     }
 

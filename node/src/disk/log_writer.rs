@@ -15,14 +15,14 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use journal::{Error, Journal, Leeway};
+use journal::{Error, Headroom, Journal};
 use paxos::{Message, Position, Replica};
 use tokio::sync::Notify;
 
 use crate::log::entry;
 use crate::os::{clock, threads};
 
-pub use self::appender::{Append, Appender, Settled};
+pub use self::appender::{Append, Appender, SyncOutcome};
 pub use self::disk_full::DiskFullPolicy;
 
 /// The journal's state, updated by the sync thread and readable from any thread.
@@ -44,9 +44,9 @@ pub struct SyncState {
     /// While the disk is full: the remaining byte budget for `Chosen` and `Promise` messages whose
     /// values add data.
     learn_bytes: AtomicU64,
-    /// Bytes of values that [`SyncState::takes_in`] has admitted, but whose records have not been
+    /// Bytes of values that [`SyncState::admits`] has admitted, but whose records have not been
     /// submitted yet. They will use up part of `accept_bytes` and `learn_bytes`.
-    taken_bytes: AtomicU64,
+    admitted_bytes: AtomicU64,
     /// Whether this node accepts proposals although its disk is full: see [`DiskFullPolicy`].
     participates_when_full: AtomicBool,
     /// Whether the last write failed because the disk was out of space.
@@ -91,7 +91,7 @@ impl SyncState {
     /// Returns false if the node must ignore this message because its disk is full or unresponsive,
     /// so that pending records cannot exhaust memory (PITFALLS 44, 45, 59). The sender will resend
     /// it.
-    pub fn takes_in(&self, message: &Message, replica: &Replica) -> bool {
+    pub fn admits(&self, message: &Message, replica: &Replica) -> bool {
         match message {
             Message::Accept { .. } | Message::Chosen { .. } if self.is_blocked() => false,
             Message::AcceptHeld { .. } => !self.is_blocked() && !self.is_behind(),
@@ -117,7 +117,7 @@ impl SyncState {
         if !self.is_full() {
             return true;
         }
-        let values = replica.unheld(message);
+        let values = replica.values_to_persist(message);
         let participates_when_full = self.participates_when_full.load(Relaxed);
         let room_bytes = match (message, values.iter().any(|value| entry::may_grow(value))) {
             (_, true) if !participates_when_full => return false,
@@ -131,10 +131,10 @@ impl SyncState {
             (_, false) => return true,
         };
         let bytes = values.iter().map(|value| value.len_bytes() as u64).sum::<u64>();
-        let ahead_bytes = self.unsynced_bytes.load(Relaxed) + self.taken_bytes.load(Relaxed);
+        let ahead_bytes = self.unsynced_bytes.load(Relaxed) + self.admitted_bytes.load(Relaxed);
         let fits = values.is_empty() || ahead_bytes + bytes <= room_bytes.load(Relaxed);
         if fits {
-            self.taken_bytes.fetch_add(bytes, Relaxed);
+            self.admitted_bytes.fetch_add(bytes, Relaxed);
         }
         fits
     }
@@ -154,7 +154,7 @@ impl SyncState {
     /// Adds newly submitted records to the count of unsynced bytes.
     pub fn add_unsynced(&self, bytes: u64, now_us: u64) {
         self.unsynced_bytes.fetch_add(bytes, Relaxed);
-        self.taken_bytes.store(0, Relaxed);
+        self.admitted_bytes.store(0, Relaxed);
         self.begin(now_us);
     }
 
@@ -172,7 +172,7 @@ impl SyncState {
     }
 
     /// Updates this state after a write. `waiting` is true if more records are pending.
-    pub fn settle(&self, settled: &Settled, waiting: bool, now_us: u64) {
+    pub fn settle(&self, settled: &SyncOutcome, waiting: bool, now_us: u64) {
         self.full.store(settled.full, Relaxed);
         self.blocked.store(settled.waits_for_space, Relaxed);
         let unsynced_bytes = self.unsynced_bytes.load(Relaxed);
@@ -198,15 +198,15 @@ impl SyncState {
     }
 
     /// Sets whether this node accepts proposals although its disk is full. Call this on every tick.
-    /// It also resets `taken_bytes`, because those values are now counted in `unsynced_bytes`.
+    /// It also resets `admitted_bytes`, because those values are now counted in `unsynced_bytes`.
     pub fn set_participates_when_full(&self, participates_when_full: bool) {
         self.participates_when_full.store(participates_when_full, Relaxed);
-        self.taken_bytes.store(0, Relaxed);
+        self.admitted_bytes.store(0, Relaxed);
     }
 
-    pub fn set_leeway(&self, leeway: Leeway) {
-        self.accept_bytes.store(leeway.urgent_bytes, Relaxed);
-        self.learn_bytes.store(leeway.deferrable_bytes, Relaxed);
+    pub fn set_headroom(&self, headroom: Headroom) {
+        self.accept_bytes.store(headroom.urgent_bytes, Relaxed);
+        self.learn_bytes.store(headroom.deferrable_bytes, Relaxed);
     }
 
     /// Delays each fsync by this much. Only for tests, through the `chaos` admin request.
@@ -221,7 +221,7 @@ impl SyncState {
     }
 
     pub fn publish(&self, appender: &Appender) {
-        self.set_leeway(appender.journal.leeway());
+        self.set_headroom(appender.journal.headroom());
         let stats = appender.journal.stats();
         self.journal_bytes.store(stats.bytes, Relaxed);
         self.written_bytes.store(stats.written_bytes, Relaxed);
@@ -361,7 +361,7 @@ const IDLE: Duration = Duration::from_millis(100);
 /// interval.
 const LONG_IDLE: Duration = Duration::from_secs(1);
 /// Delay before retrying a write to a full disk, unless new records arrive first.
-const FULL_PAUSE: Duration = Duration::from_millis(50);
+const FULL_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// An fsync that takes this long is logged as a warning.
 const SLOW_SYNC: Duration = Duration::from_millis(250);
 /// If records wait this long for their fsync, the node reports that it cannot accept proposals. The
@@ -414,7 +414,7 @@ fn write_received(writer: &mut Writer, appends: &Receiver<Append>) -> Result<(),
             );
         }
         writer.wake.notify_one();
-        pause = if writer.is_idle() { IDLE } else { FULL_PAUSE };
+        pause = if writer.is_idle() { IDLE } else { FULL_RETRY_DELAY };
     }
 }
 

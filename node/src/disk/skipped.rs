@@ -35,15 +35,15 @@ pub fn add(data_dir: &Path, cluster: ClusterUuid, position: Position) -> Result<
     let mut positions = read(data_dir, cluster)?;
     positions.push(position);
     positions.insert(0, checksum(cluster, &positions));
-    let written = SKIPPED.write(data_dir, &words(&positions));
+    let written = SKIPPED.write(data_dir, &encode(&positions));
     written.with_context(|| format!("cannot write {}", SKIPPED.path(data_dir).display()))
 }
 
 fn checksum(cluster: ClusterUuid, positions: &[Position]) -> Position {
-    let crc = crc32fast::hash(format!("{cluster} {}", words(positions)).as_bytes());
+    let crc = crc32fast::hash(format!("{cluster} {}", encode(positions)).as_bytes());
     Position { node: positions.len() as u64, start: crc.into(), ..Position::default() }
 }
 
-fn words(positions: &[Position]) -> String {
+fn encode(positions: &[Position]) -> String {
     Vec::from_iter(positions.iter().map(Position::to_string)).join(" ")
 }

@@ -1,7 +1,6 @@
 //! Tests both sides of a node without sockets or disks, focusing on requests that wait for a slot,
 //! for a leader, or for a slow reader.
 
-mod alone;
 mod batches;
 mod commands;
 mod expired;
@@ -10,6 +9,7 @@ mod greedy;
 mod holding;
 mod long_requests;
 mod memory;
+mod single_node;
 mod threads;
 
 use paxos::{
@@ -86,10 +86,10 @@ impl TestNode {
 
     /// Runs event loop iterations until the node has no more work and no more records to write.
     /// Each record is treated as fsynced immediately.
-    pub(super) fn turn(&mut self) {
+    pub(super) fn run_until_idle(&mut self) {
         loop {
             self.effects.records.clear();
-            self.engine.turn(self.now, &mut self.effects);
+            self.engine.run_iteration(self.now, &mut self.effects);
             if self.effects.records.is_empty() && !self.effects.more {
                 self.engine.check_invariants();
                 return;
@@ -106,15 +106,15 @@ impl TestNode {
     fn single_with_steps(steps_max: u64) -> (TestNode, ClientId) {
         let behaviour = config::Behaviour { hold_ms: 1_000, steps_max, ..Default::default() };
         let mut node = TestNode::with(1, 0, behaviour);
-        node.pass(500_000);
+        node.advance(500_000);
         let client = node.connect();
         (node, client)
     }
 
-    pub(super) fn pass(&mut self, us: u64) {
+    pub(super) fn advance(&mut self, us: u64) {
         self.now.mono_us += us;
         self.engine.tick(self.now);
-        self.turn();
+        self.run_until_idle();
     }
 
     fn deliver(&mut self, from: u32, message: Message) {
@@ -123,16 +123,16 @@ impl TestNode {
 
     fn receive(&mut self, from: u32, message: Message) {
         self.deliver(from, message);
-        self.turn();
+        self.run_until_idle();
     }
 
     /// Makes this node the leader of three voters. n2 votes for this node and grants it a lease.
     fn lead_under_a_lease(&mut self) -> Ballot {
         // After startup, a node must wait until any older lease has expired.
-        self.pass(150_000);
+        self.advance(150_000);
         let (replica, output) = self.engine.replica_mut();
         assert!(replica.take_over(self.now, output));
-        self.turn();
+        self.run_until_idle();
         let ballot = self.engine.replica.preparing().expect("phase 1");
         let first = Slot::FIRST;
         let (entries, wall_ms) = (Vec::new(), 1);
@@ -146,9 +146,9 @@ impl TestNode {
             self.receive(2, Message::Accepted { ballot, slot, first_unchosen: slot });
         }
         self.effects.sends.clear();
-        self.pass(25_000);
+        self.advance(25_000);
         let sequence = self.effects.sends.iter().find_map(|envelope| match &envelope.message {
-            Message::Heartbeat(heartbeat) if heartbeat.asks_grant => Some(heartbeat.sequence),
+            Message::Heartbeat(heartbeat) if heartbeat.requests_grant => Some(heartbeat.sequence),
             _ => None,
         });
         let (sequence, length_us) = (sequence.expect("a heartbeat"), 100_000);
@@ -165,7 +165,7 @@ impl TestNode {
             .open(|id| ConnectionState::new(id, "a:1".into(), "b:1".into(), true, 0))
     }
 
-    pub(super) fn ask(&mut self, client: ClientId, words: &[&[u8]]) {
+    pub(super) fn submit(&mut self, client: ClientId, words: &[&[u8]]) {
         let left = self.engine.data.command(self.now, client, CommandBuf::of(words).as_command());
         assert!(left.is_none(), "expected a command that needs the store");
     }
@@ -185,10 +185,10 @@ impl TestNode {
 
     /// Reads this client's replies for `ticks` ticks. Returns all bytes, and the largest number of
     /// bytes read in one tick.
-    fn read_on(&mut self, client: ClientId, ticks: usize) -> (Vec<u8>, usize) {
+    fn read_for_ticks(&mut self, client: ClientId, ticks: usize) -> (Vec<u8>, usize) {
         let (mut received, mut longest) = (Vec::new(), 0);
         for _ in 0..ticks {
-            self.pass(5_000);
+            self.advance(5_000);
             let out = self.read(client);
             longest = longest.max(out.len());
             received.extend(out);
@@ -200,30 +200,30 @@ impl TestNode {
 /// PITFALLS 42: a client requests many long values and reads slowly. The node produces replies only
 /// as fast as the client reads them, and loses none.
 #[test]
-fn replies_wait_for_their_reader() {
+fn replies_are_produced_only_as_fast_as_the_client_reads() {
     const VALUE_BYTES: usize = 1 << 20;
-    const ASKED: usize = 100;
+    const REQUESTS: usize = 100;
     let mut node = TestNode::new(1);
-    node.pass(500_000);
+    node.advance(500_000);
     assert!(node.engine.replica.is_ready_to_serve());
     let client = node.connect();
-    node.ask(client, &[b"SET", b"k", &vec![b'v'; VALUE_BYTES]]);
-    node.turn();
+    node.submit(client, &[b"SET", b"k", &vec![b'v'; VALUE_BYTES]]);
+    node.run_until_idle();
     assert_eq!(node.read(client), b"+OK\r\n");
-    for _ in 0..ASKED {
-        node.ask(client, &[b"GET", b"k"]);
+    for _ in 0..REQUESTS {
+        node.submit(client, &[b"GET", b"k"]);
     }
-    let (received, longest) = node.read_on(client, 10 * ASKED);
-    assert_eq!(received.len(), ASKED * (VALUE_BYTES + "$1048576\r\n\r\n".len()));
+    let (received, longest) = node.read_for_ticks(client, 10 * REQUESTS);
+    assert_eq!(received.len(), REQUESTS * (VALUE_BYTES + "$1048576\r\n\r\n".len()));
     assert!(longest <= 10 << 20, "{longest} bytes were buffered at once");
     // Send more requests without reading the replies. The node must stop producing replies for this
     // client.
-    for _ in 0..ASKED {
+    for _ in 0..REQUESTS {
         let value = vec![b'v'; VALUE_BYTES];
-        node.ask(client, &[b"GETSET", b"k", &value]);
-        node.ask(client, &[b"GET", b"k"]);
+        node.submit(client, &[b"GETSET", b"k", &value]);
+        node.submit(client, &[b"GET", b"k"]);
     }
-    (0..50).for_each(|_| node.pass(5_000));
+    (0..50).for_each(|_| node.advance(5_000));
     let waiting =
         node.engine.data.clients.table.get(client).expect("the client exists").reply_bytes();
     assert!(waiting <= 64 << 20, "{waiting} bytes are buffered for a client that is not reading");
@@ -233,10 +233,10 @@ fn replies_wait_for_their_reader() {
 #[test]
 fn heavy_read_with_a_short_reply_is_long() {
     let (mut node, client) = TestNode::single();
-    node.ask(client, &[b"MSET", b"a", &[b'a'; 1_000], b"b", &[b'b'; 1_000]]);
-    node.turn();
+    node.submit(client, &[b"MSET", b"a", &[b'a'; 1_000], b"b", &[b'b'; 1_000]]);
+    node.run_until_idle();
     node.read(client);
-    node.ask(client, &[b"LCS", b"a", b"b", b"LEN"]);
+    node.submit(client, &[b"LCS", b"a", b"b", b"LEN"]);
     let read = node.long_read();
     assert_eq!(node.read(client), b"");
     node.engine.data.finish_task(read.run());
@@ -246,23 +246,23 @@ fn heavy_read_with_a_short_reply_is_long() {
 /// PITFALLS 29: the leader's process is paused for longer than its lease while a client waits for a
 /// read. The lease must not confirm the read, so the leader starts a quorum round.
 #[test]
-fn a_read_in_flight_while_the_process_stood_still_is_not_served_by_the_lease() {
-    for stopped_us in [0, 10_000, 90_000, 5_000_000] {
+fn lease_does_not_confirm_a_read_after_a_long_process_pause() {
+    for paused_us in [0, 10_000, 90_000, 5_000_000] {
         let mut node = TestNode::new(3);
         node.lead_under_a_lease();
         let client = node.connect();
-        node.ask(client, &[b"GET", b"k"]);
-        node.now.mono_us += stopped_us;
+        node.submit(client, &[b"GET", b"k"]);
+        node.now.mono_us += paused_us;
         node.effects.sends.clear();
         // The data thread resumes first. The lease in its mailbox dates from before the pause.
-        node.engine.turn_data(node.now, &mut Default::default());
-        node.engine.consensus.turn(node.now, &mut node.effects);
+        node.engine.run_data_iteration(node.now, &mut Default::default());
+        node.engine.consensus.run_iteration(node.now, &mut node.effects);
         let asks = |envelope: &Envelope| matches!(envelope.message, Message::Confirm { .. });
         let asks_a_quorum = node.effects.sends.iter().any(asks);
         let replies = node.read(client);
-        let in_time = stopped_us < 79_000;
-        assert_eq!(replies.is_empty(), !in_time, "paused for {stopped_us} µs: {replies:?}");
-        assert_eq!(asks_a_quorum, !in_time, "paused for {stopped_us} µs");
+        let in_time = paused_us < 79_000;
+        assert_eq!(replies.is_empty(), !in_time, "paused for {paused_us} µs: {replies:?}");
+        assert_eq!(asks_a_quorum, !in_time, "paused for {paused_us} µs");
     }
 }
 
@@ -271,21 +271,21 @@ fn a_read_in_flight_while_the_process_stood_still_is_not_served_by_the_lease() {
 fn keys_sees_only_the_earlier_writes_of_its_connection() {
     const KEYS: usize = 30_000;
     let mut node = TestNode::new(1);
-    node.pass(500_000);
+    node.advance(500_000);
     let one = node.connect();
     for first in (0..KEYS).step_by(1_000) {
         let keys: Vec<String> = (first..first + 1_000).map(|key| format!("key{key}")).collect();
         let pairs = keys.iter().flat_map(|key| [key.as_bytes(), b"v"]);
         let words: Vec<&[u8]> = [&b"MSET"[..]].into_iter().chain(pairs).collect();
-        node.ask(one, &words);
-        node.turn();
+        node.submit(one, &words);
+        node.run_until_idle();
     }
     node.read(one);
     // One connection sends a write, `KEYS` and another write. `KEYS` must see only the first write.
-    node.ask(one, &[b"SET", b"key-own", b"v"]);
-    node.ask(one, &[b"KEYS", b"key*"]);
-    node.ask(one, &[b"SET", b"key-late", b"v"]);
-    node.pass(50_000);
+    node.submit(one, &[b"SET", b"key-own", b"v"]);
+    node.submit(one, &[b"KEYS", b"key*"]);
+    node.submit(one, &[b"SET", b"key-late", b"v"]);
+    node.advance(50_000);
     let text = node.read_text(one);
     assert!(text.starts_with(&format!("+OK\r\n*{}\r\n", KEYS + 1)), "{}", &text[..40]);
     assert!(text.contains("key-own") && !text.contains("key-late"));
@@ -296,16 +296,16 @@ fn keys_sees_only_the_earlier_writes_of_its_connection() {
 /// A key has expired by the clock but not yet by the log's timestamps. `KEYS` waits until the log
 /// contains a new timestamp.
 #[test]
-fn keys_command_waits_for_a_new_time_stamp() {
+fn keys_command_waits_for_a_new_timestamp() {
     let (mut node, client) = TestNode::single();
-    node.ask(client, &[b"SET", b"short", b"v", b"PX", b"100"]);
-    node.ask(client, &[b"SET", b"long", b"v"]);
-    node.turn();
+    node.submit(client, &[b"SET", b"short", b"v", b"PX", b"100"]);
+    node.submit(client, &[b"SET", b"long", b"v"]);
+    node.run_until_idle();
     assert_eq!(node.read(client), b"+OK\r\n+OK\r\n");
     node.now.mono_us += 200_000;
-    node.ask(client, &[b"KEYS", b"*"]);
-    node.turn();
-    (0..3).for_each(|_| node.pass(20_000));
+    node.submit(client, &[b"KEYS", b"*"]);
+    node.run_until_idle();
+    (0..3).for_each(|_| node.advance(20_000));
     assert_eq!(node.read(client), b"*1\r\n$4\r\nlong\r\n");
 }
 
@@ -315,18 +315,18 @@ fn keys_command_waits_for_a_new_time_stamp() {
 fn slow_pattern_is_rejected() {
     let (mut node, client) = TestNode::single_with_steps(1_000_000);
     let key = vec![b'a'; 60_000];
-    node.ask(client, &[b"SET", &key, b"v"]);
+    node.submit(client, &[b"SET", &key, b"v"]);
     let slow = [&b"*"[..], &[b'a'; 4_000], b"b"].concat();
     for words in [&[&b"KEYS"[..], &slow][..], &[b"SCAN", b"0", b"MATCH", &slow]] {
-        node.ask(client, words);
-        (0..5).for_each(|_| node.pass(5_000));
+        node.submit(client, words);
+        (0..5).for_each(|_| node.advance(5_000));
         let reply = node.read_text(client);
         assert!(reply.contains("it ran too long"), "{reply}");
     }
     // A pattern with many stars is allowed if it is fast.
     let stars = [&b"a*".repeat(50)[..], b"b"].concat();
-    node.ask(client, &[b"KEYS", &stars]);
-    (0..5).for_each(|_| node.pass(5_000));
+    node.submit(client, &[b"KEYS", &stars]);
+    (0..5).for_each(|_| node.advance(5_000));
     assert_eq!(node.read(client), b"*0\r\n");
 }
 
@@ -335,20 +335,20 @@ fn slow_pattern_is_rejected() {
 #[test]
 fn long_reads_after_a_write_wait_for_the_client() {
     const VALUE_BYTES: usize = 1 << 20;
-    const ASKED: usize = 60;
+    const REQUESTS: usize = 60;
     let (mut node, client) = TestNode::single();
-    node.ask(client, &[b"SET", b"k", &vec![b'v'; VALUE_BYTES]]);
-    node.turn();
+    node.submit(client, &[b"SET", b"k", &vec![b'v'; VALUE_BYTES]]);
+    node.run_until_idle();
     assert_eq!(node.read(client), b"+OK\r\n");
-    node.ask(client, &[b"SET", b"x", b"1"]);
-    for _ in 0..ASKED {
-        node.ask(client, &[b"GET", b"k"]);
+    node.submit(client, &[b"SET", b"x", b"1"]);
+    for _ in 0..REQUESTS {
+        node.submit(client, &[b"GET", b"k"]);
     }
-    node.ask(client, &[b"GET", b"x"]);
-    node.ask(client, &[b"SET", b"x", b"2"]);
-    let (received, longest) = node.read_on(client, 10 * ASKED);
+    node.submit(client, &[b"GET", b"x"]);
+    node.submit(client, &[b"SET", b"x", b"2"]);
+    let (received, longest) = node.read_for_ticks(client, 10 * REQUESTS);
     assert!(received.ends_with(b"$1\r\n1\r\n+OK\r\n"), "the last two requests must run in order");
-    assert!(received.len() > ASKED * VALUE_BYTES);
+    assert!(received.len() > REQUESTS * VALUE_BYTES);
     assert!(longest <= 10 << 20, "{longest} bytes were buffered at once");
 }
 
@@ -360,15 +360,15 @@ fn oversized_transaction_is_rejected() {
     let most = config::Behaviour::default().command_bytes() as usize - 200;
     let watched: Vec<Vec<u8>> = (0..most / 60_000).map(|n| vec![n as u8; 60_000]).collect();
     let watched: Vec<&[u8]> = watched.iter().map(Vec::as_slice).collect();
-    node.ask(client, &[&[&b"WATCH"[..]], &watched[..]].concat());
-    node.ask(client, &[b"MULTI"]);
-    node.ask(client, &[b"SET", b"k", &vec![b'v'; most]]);
-    node.ask(client, &[b"EXEC"]);
-    node.turn();
+    node.submit(client, &[&[&b"WATCH"[..]], &watched[..]].concat());
+    node.submit(client, &[b"MULTI"]);
+    node.submit(client, &[b"SET", b"k", &vec![b'v'; most]]);
+    node.submit(client, &[b"EXEC"]);
+    node.run_until_idle();
     let replies = node.read_text(client);
     assert!(replies.contains("-EXECABORT Transaction discarded because of: the transaction, together with its watched keys, is longer"), "{replies}");
-    node.ask(client, &[b"EXISTS", b"k"]);
-    node.turn();
+    node.submit(client, &[b"EXISTS", b"k"]);
+    node.run_until_idle();
     assert_eq!(node.read(client), b":0\r\n");
 }
 
@@ -378,17 +378,17 @@ fn oversized_transaction_is_rejected() {
 fn full_disk_rejects_only_transactions_that_add_data() {
     let (mut node, client) = TestNode::single();
     node.engine.set_can_accept(true, true);
-    node.turn();
+    node.run_until_idle();
     for (command, expected) in [
         (&[&b"DEL"[..], b"k"][..], "*1\r\n:0"),
         (&[b"SET", b"k", b"v"], "-EXECABORT"),
         (&[b"SET", b"k", b"v", b"NONSENSE"], "-EXECABORT"),
         (&[b"GET", b"k"], "*1\r\n$-1"),
     ] {
-        node.ask(client, &[b"MULTI"]);
-        node.ask(client, command);
-        node.ask(client, &[b"EXEC"]);
-        node.turn();
+        node.submit(client, &[b"MULTI"]);
+        node.submit(client, command);
+        node.submit(client, &[b"EXEC"]);
+        node.run_until_idle();
         let replies = node.read_text(client);
         let replies = replies.strip_prefix("+OK\r\n+QUEUED\r\n").unwrap_or(&replies);
         assert!(replies.starts_with(expected), "{command:?}: {replies}");
@@ -397,7 +397,7 @@ fn full_disk_rejects_only_transactions_that_add_data() {
 
 /// Otherwise the node would trust a removed member's key again after a crash.
 #[test]
-fn change_is_under_way_until_it_is_on_the_disk_of_a_follower() {
+fn change_is_in_progress_until_the_follower_has_it_on_disk() {
     let mut node = TestNode::new(3);
     let removal = node.engine.configuration().changed(&paxos::Change::Remove(NodeId(3))).unwrap();
     let configuration = Configuration { slot: Slot(1), ..removal };
@@ -405,9 +405,9 @@ fn change_is_under_way_until_it_is_on_the_disk_of_a_follower() {
         vec![Value::Configuration { id: BatchId { incarnation: 2, counter: 1 }, configuration }];
     node.deliver(2, Message::Chosen { first: Slot(1), values });
     assert!(!node.engine.configuration().contains(NodeId(3)));
-    assert!(node.engine.replica.change_is_under_way());
-    node.turn();
-    assert!(!node.engine.replica.change_is_under_way());
+    assert!(node.engine.replica.change_is_in_progress());
+    node.run_until_idle();
+    assert!(!node.engine.replica.change_is_in_progress());
 }
 
 /// The configuration in slot 1 requires a store version that this binary does not support. The node
@@ -426,17 +426,17 @@ fn unsupported_store_version_stops_apply() {
     ];
     let message = Message::Chosen { first: Slot(1), values };
     node.engine.received(node.now, Envelope { from: NodeId(2), to: NodeId(1), message });
-    node.turn();
-    let beyond =
+    node.run_until_idle();
+    let error =
         node.engine.unsupported_store_version().expect("this binary does not support version 2");
     assert!(
-        beyond.to_string().contains("version 2, but this release supports only up to 1"),
-        "{beyond}"
+        error.to_string().contains("version 2, but this release supports only up to 1"),
+        "{error}"
     );
     assert_eq!((node.engine.first_unapplied(), node.engine.data.store.len()), (Slot(2), 0));
     assert_eq!(node.engine.configuration(), &configuration);
     // The node must also reject a snapshot that requires the unsupported store version.
     let mut node = TestNode::new(3);
-    assert!(!node.engine.give_up_store(node.now, Slot(9), &configuration));
+    assert!(!node.engine.discard_store(node.now, Slot(9), &configuration));
     assert!(node.engine.unsupported_store_version().is_some() && node.engine.replica.has_store());
 }

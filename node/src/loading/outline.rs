@@ -33,12 +33,12 @@ pub(super) struct Outline {
 pub(super) struct FirstPass<'a> {
     pub(super) outline: &'a mut Outline,
     /// Called with the size of each record.
-    pub(super) watch: &'a mut dyn FnMut(usize),
+    pub(super) on_read: &'a mut dyn FnMut(usize),
 }
 
 impl Replayer for FirstPass<'_> {
     fn visit(&mut self, entry: Entry<'_>) -> Result<(), Rejection> {
-        (self.watch)(self.outline.read(entry)?);
+        (self.on_read)(self.outline.read(entry)?);
         Ok(())
     }
 

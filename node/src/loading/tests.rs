@@ -7,7 +7,7 @@ use super::*;
 use crate::disk::identity::PREVIOUS_COUNT;
 use crate::engine::tests::entry;
 use crate::log::entry::Head;
-use crate::peers::{DiskHistory, Remembered};
+use crate::peers::{DiskHistory, VotingState};
 use crate::snapshot::{Files, SnapshotError, SnapshotTask};
 use crate::wire::{self, Hello, Lane, Versions};
 
@@ -56,8 +56,8 @@ fn snapshot_of(node: &mut Engine, disk: &FaultyDisk) {
     Files::new(Arc::new(disk.clone())).work(SnapshotTask::write(node.snapshot()));
 }
 
-fn origin(journal: &FaultyDisk, snapshots: &FaultyDisk) -> Origin {
-    Origin {
+fn origin(journal: &FaultyDisk, snapshots: &FaultyDisk) -> LoadParams {
+    LoadParams {
         name: "n1".to_owned(),
         journal: Arc::new(journal.clone()),
         options: OPTIONS,
@@ -84,12 +84,12 @@ fn journal_with(records: &[Record]) -> FaultyDisk {
     disk
 }
 
-fn start(journal: &FaultyDisk, snapshots: &FaultyDisk) -> Start {
+fn start(journal: &FaultyDisk, snapshots: &FaultyDisk) -> LoadedNode {
     journal.kill();
     load(origin(journal, snapshots), now(), &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}"))
 }
 
-fn hello(starts: u64, remembered: Remembered) -> Hello {
+fn hello(starts: u64, remembered: VotingState) -> Hello {
     let mut previous_processes = [0; PREVIOUS_COUNT];
     previous_processes[0] = starts - 1;
     Hello {
@@ -105,7 +105,7 @@ fn hello(starts: u64, remembered: Remembered) -> Hello {
         promised: remembered.promised,
         last_slot: remembered.last_slot,
         store_version_newest: None,
-        led: None,
+        leader_activity: None,
     }
 }
 
@@ -114,7 +114,7 @@ fn hello(starts: u64, remembered: Remembered) -> Hello {
 /// hold if the node stopped right after installing the snapshot, when the journal has no record
 /// beyond it.
 #[test]
-fn a_node_that_falls_back_to_the_older_snapshot_is_no_older_copy() {
+fn node_that_falls_back_to_the_older_snapshot_is_not_stale() {
     let ballot = Ballot { configuration: 0, round: 7, node: NodeId(1) };
     let installed = [Record::Promised(ballot), Record::TrimmedBelow(Slot(20))];
     let voted = (10..=24).map(|slot| accepted(slot, 7)).collect::<Vec<_>>();
@@ -131,18 +131,18 @@ fn a_node_that_falls_back_to_the_older_snapshot_is_no_older_copy() {
         // `memory` is what a peer remembers about this node's disk. The peer checks the first
         // message from each new process of this node against it.
         let memory = DiskHistory::default();
-        let first = hello(1, Remembered::of(&intact.engine.replica));
+        let first = hello(1, VotingState::of(&intact.engine.replica));
         memory.check(&first, "here").expect("the peer has no history yet");
-        memory.met(&first);
-        let Remembered { promised, last_slot } = Remembered::durable(&intact.engine.replica);
-        memory.stated(promised, last_slot);
+        memory.record_process(&first);
+        let VotingState { promised, last_slot } = VotingState::durable(&intact.engine.replica);
+        memory.record_durable(promised, last_slot);
         drop(intact);
 
         let length = snapshots.contents("snapshot-00000000000000000020").len() as u64;
         snapshots.flip("snapshot-00000000000000000020", length / 2, 1);
         let fallen_back = start(&journal, &snapshots);
         assert_eq!(fallen_back.snapshots.last().map(|(below, _)| *below), Some(Slot(10)));
-        let again = hello(2, Remembered::of(&fallen_back.engine.replica));
+        let again = hello(2, VotingState::of(&fallen_back.engine.replica));
         memory.check(&again, "here").unwrap_or_else(|error| panic!("{error}"));
         // The node no longer has the entries below slot 10. Its log must begin at this slot or
         // later, so that the node does not vote on earlier slots.
@@ -267,7 +267,7 @@ fn hashes(node: &Engine) -> Vec<(u64, u128)> {
 /// After a restart, each slot is applied with the store version that is in effect at that slot. The
 /// snapshot may be older or newer than the slot that raises the version.
 #[test]
-fn each_slot_is_applied_by_the_version_in_effect() {
+fn each_slot_is_applied_with_the_version_in_effect() {
     let log = a_log(true);
     let nowhere = FaultyDisk::new(2);
     let full_replay = start_newer(&journal_with(&log), &nowhere);
@@ -283,12 +283,12 @@ fn each_slot_is_applied_by_the_version_in_effect() {
     assert_eq!(hashes(&never_raised)[0], expected[0]);
     assert_ne!(hashes(&never_raised)[1], expected[1]);
 
-    for taken_behind in [1, 63, RAISED - 1, RAISED, RAISED + 1, 127] {
+    for taken_after in [1, 63, RAISED - 1, RAISED, RAISED + 1, 127] {
         let snapshots = FaultyDisk::new(2);
         let mut node =
-            start_newer(&journal_with(&log[..taken_behind as usize]), &FaultyDisk::new(3));
+            start_newer(&journal_with(&log[..taken_after as usize]), &FaultyDisk::new(3));
         snapshot_of(&mut node, &snapshots);
-        let tail = &log[taken_behind as usize..];
+        let tail = &log[taken_after as usize..];
         let Value::Configuration { configuration, .. } = (match &log[RAISED as usize - 1] {
             Record::Chosen { value, .. } => value.clone(),
             other => panic!("{other:?}"),
@@ -299,7 +299,7 @@ fn each_slot_is_applied_by_the_version_in_effect() {
         for records in [tail, &known] {
             let node = start_newer(&journal_with(records), &snapshots);
             assert_eq!(node.first_unapplied(), Slot(LAST + 1));
-            let (what, since) = (hashes(&node), taken_behind);
+            let (what, since) = (hashes(&node), taken_after);
             let newer: Vec<_> =
                 expected.iter().filter(|(slot, _)| *slot > since).copied().collect();
             assert_eq!(what, newer, "from a snapshot taken after slot {since}");

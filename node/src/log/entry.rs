@@ -79,7 +79,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entry_reads_back_as_it_was_written(
+        fn entry_round_trips(
             batches in vec(vec(vec(vec(any::<u8>(), 0..20), 1..5), 0..8), 0..4),
             numbers: [u64; 8], configuration: u32, node: u32, steps_max: u64, working_bytes: u64,
         ) {

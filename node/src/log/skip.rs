@@ -22,7 +22,7 @@ pub fn position(slot: u64, batch: BatchName, index: u64) -> Position {
 }
 
 /// Replaces the `skipped` requests in a journal record.
-pub fn leave_out(record: &mut Record, skipped: &[Position]) {
+pub fn replace_skipped(record: &mut Record, skipped: &[Position]) {
     let (Record::Accepted { slot, value, .. } | Record::Chosen { slot, value }) = record else {
         return;
     };
@@ -63,13 +63,13 @@ mod tests {
     }
 
     #[test]
-    fn other_requests_of_the_batch_and_of_the_slot_stay() {
+    fn other_requests_in_batch_and_slot_are_kept() {
         let write: &[&[u8]] = &[b"INCR", b"n"];
         let clear = SessionAction::Clear.command();
         let clear = Vec::from_iter(clear.as_command().words());
         for (slot, expected) in [(7, &clear[..]), (8, write)] {
             let mut found = record(slot, [[write; 2]; 2]);
-            leave_out(&mut found, &[position(7, name(2), 0)]);
+            replace_skipped(&mut found, &[position(7, name(2), 0)]);
             assert_eq!(found, record(slot, [[write, write], [expected, write]]));
         }
     }

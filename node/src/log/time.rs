@@ -90,18 +90,26 @@ pub struct LogClock {
 
 impl LogClock {
     /// Starts a new leader's clock. `last` is the time of the newest log entry, `quorum_ms` is the
-    /// lower median of the quorum's wall clocks, and `led` is the last moment at which a leader was
-    /// known to be active.
-    pub fn start(mono_us: u64, last: LogTime, quorum_ms: u64, led: Option<LogTimeSample>) -> Self {
+    /// lower median of the quorum's wall clocks, and `leader_activity` is the last moment at which
+    /// a leader was known to be active.
+    pub fn start(
+        mono_us: u64,
+        last: LogTime,
+        quorum_ms: u64,
+        leader_activity: Option<LogTimeSample>,
+    ) -> Self {
         let last_wall_ms = last.ms.saturating_add_signed(last.behind_ms);
-        let (stopped_ms, gap_ms) = match rule!(HeardLogTimeOutranksWallClocks, led) {
-            Some(led) => (led.log_ms, led.ago_us(mono_us) / 1_000),
+        let (stopped_ms, gap_ms) = match rule!(ObservedLogTimeOverridesWallClocks, leader_activity)
+        {
+            Some(leader_activity) => {
+                (leader_activity.log_ms, leader_activity.ago_us(mono_us) / 1_000)
+            }
             None => (last.ms, quorum_ms.saturating_sub(last_wall_ms)),
         };
         let early_ms = last_wall_ms.saturating_sub(quorum_ms);
         let uncounted = if gap_ms > OUTAGE_MS_MAX {
             Some(UncountedOutage::TooLong { ms: gap_ms })
-        } else if led.is_none() && early_ms > GAP_MS_MAX {
+        } else if leader_activity.is_none() && early_ms > GAP_MS_MAX {
             Some(UncountedOutage::Negative { ms: early_ms })
         } else {
             None
@@ -111,7 +119,7 @@ impl LogClock {
         let resumed_ms = stopped_ms.saturating_add(counted_ms);
         // In a new cluster, log time starts at the wall-clock time.
         let begins = rule!(
-            LogTimeNeverGoesBack,
+            LogTimeIsMonotonic,
             last.ms == 0,
             instead_of = last.ms == 0 || quorum_ms < last.ms
         );
@@ -152,7 +160,7 @@ impl LogClock {
 
     /// Returns a new clock for a leader that was paused and is still the leader. Log time stops
     /// during the pause, just as it does while there is no leader.
-    pub fn after_sleep(self, slept_us: u64, woke_us: u64) -> LogClock {
+    pub fn after_pause(self, slept_us: u64, woke_us: u64) -> LogClock {
         let slept = LogTimeSample::new(slept_us, self.ms(slept_us));
         let last = LogTime { ms: slept.log_ms, behind_ms: self.behind_ms };
         let wall_ms = slept.ms(woke_us).saturating_add_signed(self.behind_ms);
@@ -165,7 +173,8 @@ mod tests {
     use super::*;
 
     const SECOND_US: u64 = 1_000_000;
-    const LED: Option<LogTimeSample> = Some(LogTimeSample { mono_us: 0, log_ms: 100_000 });
+    const LEADER_ACTIVITY: Option<LogTimeSample> =
+        Some(LogTimeSample { mono_us: 0, log_ms: 100_000 });
     const LAST: LogTime = LogTime { ms: 100_000, behind_ms: 0 };
 
     fn times(clock: &LogClock, mono_us: u64) -> (u64, u64) {
@@ -173,11 +182,11 @@ mod tests {
     }
 
     #[test]
-    fn a_short_gap_does_not_count_and_is_not_made_up() {
-        // With `LED`, this node measured the leaderless period. With `None`, it estimates the
-        // period from the wall clocks. Both must yield the same log time.
-        for led in [LED, None] {
-            let clock = LogClock::start(5 * SECOND_US, LAST, 105_000, led);
+    fn short_gap_is_not_counted_or_caught_up() {
+        // With `LEADER_ACTIVITY`, this node measured the leaderless period. With `None`, it
+        // estimates the period from the wall clocks. Both must yield the same log time.
+        for leader_activity in [LEADER_ACTIVITY, None] {
+            let clock = LogClock::start(5 * SECOND_US, LAST, 105_000, leader_activity);
             assert_eq!(times(&clock, 5 * SECOND_US), (100_000, 105_000), "log time was paused");
             assert_eq!(times(&clock, 13 * SECOND_US), (108_000, 113_000), "normal speed");
             assert_eq!(times(&clock, 1_005 * SECOND_US), (1_100_000, 1_105_000), "no catching up");
@@ -185,15 +194,15 @@ mod tests {
     }
 
     #[test]
-    fn of_a_long_gap_all_but_the_last_minute_counts() {
-        for led in [LED, None] {
-            let clock = LogClock::start(9_900 * SECOND_US, LAST, 10_000_000, led);
+    fn long_gap_counts_except_for_one_minute() {
+        for leader_activity in [LEADER_ACTIVITY, None] {
+            let clock = LogClock::start(9_900 * SECOND_US, LAST, 10_000_000, leader_activity);
             assert_eq!(times(&clock, 9_900 * SECOND_US), (10_000_000 - 60_000, 10_000_000));
         }
     }
 
     #[test]
-    fn log_time_does_not_advance_if_each_new_leader_fails_at_once() {
+    fn log_time_does_not_advance_if_each_new_leader_fails_immediately() {
         let mut last = LAST;
         for gap in 1..=10 {
             let (from_us, wall_ms) = (gap * 50 * SECOND_US, 100_000 + gap * 50_000);
@@ -208,15 +217,15 @@ mod tests {
     #[test]
     fn log_time_ignores_wall_clocks_if_the_gap_was_measured() {
         let year_ms = 365 * 24 * 3_600_000;
-        let clock = LogClock::start(SECOND_US, LAST, year_ms, LED);
+        let clock = LogClock::start(SECOND_US, LAST, year_ms, LEADER_ACTIVITY);
         assert_eq!(times(&clock, SECOND_US), (100_000, year_ms), "a short gap");
         assert_eq!(times(&clock, 9 * SECOND_US), (108_000, year_ms + 8_000));
-        let clock = LogClock::start(90 * SECOND_US, LAST, year_ms, LED);
+        let clock = LogClock::start(90 * SECOND_US, LAST, year_ms, LEADER_ACTIVITY);
         assert_eq!(clock.ms(90 * SECOND_US), 130_000, "the measured gap minus one minute");
     }
 
     #[test]
-    fn a_log_ahead_of_the_clocks_never_goes_back_and_never_stands_still() {
+    fn log_time_ahead_of_wall_clocks_keeps_advancing() {
         let year_ms = 365 * 24 * 3_600_000;
         let last = LogTime { ms: year_ms, behind_ms: 7_000 };
         let clock = LogClock::start(0, last, 1_000, None);
@@ -232,19 +241,19 @@ mod tests {
     /// A peer reports that the last leader was active before the new leader's machine booted. Log
     /// time must advance by the entire time since then, minus one minute.
     #[test]
-    fn gap_may_begin_before_this_machine_was_started() {
-        let led = LogTimeSample { mono_us: -3_600_000_000, log_ms: 100_000 };
-        let clock = LogClock::start(10 * SECOND_US, LAST, 0, Some(led));
+    fn gap_may_start_before_this_machine_booted() {
+        let leader_activity = LogTimeSample { mono_us: -3_600_000_000, log_ms: 100_000 };
+        let clock = LogClock::start(10 * SECOND_US, LAST, 0, Some(leader_activity));
         assert_eq!(clock.ms(10 * SECOND_US), 100_000 + 3_610_000 - 60_000);
     }
 
     #[test]
-    fn pause_of_the_leader_counts_as_a_time_without_leader() {
+    fn leader_pause_counts_as_leaderless_period() {
         let clock = LogClock::start(0, LAST, 102_000, None);
-        let clock = clock.after_sleep(4 * SECOND_US, 14 * SECOND_US);
+        let clock = clock.after_pause(4 * SECOND_US, 14 * SECOND_US);
         assert_eq!(times(&clock, 14 * SECOND_US), (104_000, 116_000), "only wall time advanced");
         assert_eq!(times(&clock, 58 * SECOND_US), (148_000, 160_000));
-        let clock = clock.after_sleep(58 * SECOND_US, 1_058 * SECOND_US);
+        let clock = clock.after_pause(58 * SECOND_US, 1_058 * SECOND_US);
         let wall_ms = 1_160_000;
         assert_eq!(times(&clock, 1_058 * SECOND_US), (148_000 + 940_000, wall_ms));
     }
@@ -255,12 +264,12 @@ mod tests {
     fn time_that_is_already_in_the_log_is_not_added_again() {
         let hour_us = 3_600 * SECOND_US;
         let last = LogTime { ms: 3_700_000, behind_ms: 0 };
-        let clock = LogClock::start(hour_us, last, 365 * 24 * 3_600_000, LED);
+        let clock = LogClock::start(hour_us, last, 365 * 24 * 3_600_000, LEADER_ACTIVITY);
         assert_eq!(clock.ms(hour_us), 3_700_000);
     }
 
     #[test]
-    fn the_first_leader_takes_the_quorums_time() {
+    fn first_leader_uses_quorum_wall_time() {
         let clock = LogClock::start(0, LogTime::default(), 1_700_000_000_000, None);
         assert_eq!(times(&clock, 0), (1_700_000_000_000, 1_700_000_000_000));
         assert_eq!(clock.uncounted, None, "a new cluster has had no outage");
@@ -269,8 +278,10 @@ mod tests {
     #[test]
     fn outage_counts_up_to_seven_days_and_not_at_all_beyond() {
         let week_ms = 7 * 24 * 3_600_000;
-        for led in [LED, None] {
-            let start = |gap_ms: u64| LogClock::start(gap_ms * 1_000, LAST, 100_000 + gap_ms, led);
+        for leader_activity in [LEADER_ACTIVITY, None] {
+            let start = |gap_ms: u64| {
+                LogClock::start(gap_ms * 1_000, LAST, 100_000 + gap_ms, leader_activity)
+            };
             let clock = start(week_ms);
             assert_eq!(times(&clock, week_ms * 1_000), (40_000 + week_ms, 100_000 + week_ms));
             assert_eq!(clock.uncounted, None);
@@ -282,10 +293,12 @@ mod tests {
     }
 
     #[test]
-    fn clocks_before_the_newest_entry_are_reported_only_if_the_outage_depends_on_them() {
-        let uncounted = |quorum_ms, led| LogClock::start(0, LAST, quorum_ms, led).uncounted;
+    fn clocks_behind_newest_entry_are_reported_only_if_outage_was_not_measured() {
+        let uncounted = |quorum_ms, leader_activity| {
+            LogClock::start(0, LAST, quorum_ms, leader_activity).uncounted
+        };
         assert_eq!(uncounted(1_000, None), Some(UncountedOutage::Negative { ms: 99_000 }));
-        assert_eq!(uncounted(1_000, LED), None, "the outage was measured");
+        assert_eq!(uncounted(1_000, LEADER_ACTIVITY), None, "the outage was measured");
         assert_eq!(uncounted(99_000, None), None, "small clock skew");
     }
 }

@@ -11,7 +11,7 @@ use rustix::time::{ClockId, Timespec, clock_gettime};
 pub fn now() -> Now {
     let wall = clock_gettime(ClockId::Realtime);
     let wall_ms = wall.tv_sec as u64 * 1_000 + wall.tv_nsec as u64 / 1_000_000;
-    Now { mono_us: mono_us(), wall_ms: wall_ms.saturating_add_signed(WALL_OFF_MS.load(Relaxed)) }
+    Now { mono_us: mono_us(), wall_ms: wall_ms.saturating_add_signed(WALL_OFFSET_MS.load(Relaxed)) }
 }
 
 pub fn mono_us() -> u64 {
@@ -24,7 +24,7 @@ pub(crate) fn thread_cpu_us() -> u64 {
 }
 
 /// Returns the total CPU time of all threads in this process.
-pub(crate) fn process_us() -> u64 {
+pub(crate) fn process_cpu_us() -> u64 {
     micros(clock_gettime(ClockId::ProcessCPUTime))
 }
 
@@ -33,11 +33,11 @@ fn micros(time: Timespec) -> u64 {
 }
 
 /// Offset that tests add to this process's wall clock.
-static WALL_OFF_MS: AtomicI64 = AtomicI64::new(0);
+static WALL_OFFSET_MS: AtomicI64 = AtomicI64::new(0);
 
 /// Skews this process's wall clock, for tests (`consensus_thread/fault_injection.rs`).
-pub(crate) fn set_wall_off_ms(off_ms: i64) {
-    WALL_OFF_MS.store(off_ms, Relaxed);
+pub(crate) fn set_wall_offset_ms(off_ms: i64) {
+    WALL_OFFSET_MS.store(off_ms, Relaxed);
 }
 
 #[cfg(test)]
@@ -48,14 +48,14 @@ mod tests {
 
     /// The test re-executes itself with this environment variable set. The child process only
     /// prints its clock.
-    const ASKED: &str = "PAXOS_TEST_PRINTS_THE_CLOCK";
+    const CHILD_ENV_VAR: &str = "PAXOS_TEST_PRINTS_THE_CLOCK";
 
     /// PITFALLS 80: the node's monotonic clock keeps running while the machine is suspended. The
     /// test uses a time namespace in which CLOCK_BOOTTIME is one day ahead and all other clocks are
     /// unchanged.
     #[test]
-    fn a_suspended_machine_is_a_day_older() {
-        if std::env::var_os(ASKED).is_some() {
+    fn monotonic_clock_includes_suspended_time() {
+        if std::env::var_os(CHILD_ENV_VAR).is_some() {
             return println!("boot time {}", mono_us());
         }
         let day_us = 24 * 3_600 * SECOND_US;
@@ -68,7 +68,7 @@ mod tests {
             "os::clock::tests::monotonic_clock_includes_suspended_time",
             "--nocapture",
         ]);
-        let printed = match asleep.env(ASKED, "1").output() {
+        let printed = match asleep.env(CHILD_ENV_VAR, "1").output() {
             Ok(output) if output.status.success() => output.stdout,
             _ => return eprintln!("skipped: cannot create a time namespace (requires root)"),
         };

@@ -95,7 +95,7 @@ impl Applying {
         // Write the slot last, because it marks the other fields as valid.
         page.slot.store(slot, Release);
         #[cfg(debug_assertions)]
-        crash_on_purpose(command);
+        inject_crash(command);
         Some(Applying(page))
     }
 }
@@ -229,7 +229,7 @@ extern "C" fn on_signal(signal: c_int) {
 
 /// For tests: with `PAXOS_CRASH="LREM kill"`, any `LREM` kills the process with SIGKILL.
 #[cfg(debug_assertions)]
-fn crash_on_purpose(command: &[u8]) {
+fn inject_crash(command: &[u8]) {
     static WANTED: OnceLock<String> = OnceLock::new();
     let wanted = WANTED.get_or_init(|| std::env::var("PAXOS_CRASH").unwrap_or_default());
     let Some((_, how)) = wanted.split_once(' ').filter(|(name, _)| name.as_bytes() == command)

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_is_written_into_the_renamed_directory_and_not_into_its_replacement() {
+    fn file_is_written_to_renamed_directory_not_its_replacement() {
         let root = tempfile::tempdir().unwrap();
         let (data, moved) = (root.path().join("data"), root.path().join("moved"));
         fs::create_dir(&data).unwrap();

@@ -1,7 +1,7 @@
 //! Determines how much memory this node may use and divides it among its components.
 //!
 //! The kernel kills a process when memory runs out, so every component that can grow gets a share,
-//! assigned by [`share_out`] (DESIGN §8). The shares are estimates and other processes may need
+//! assigned by [`assign_shares`] (DESIGN §8). The shares are estimates and other processes may need
 //! memory too, so [`MemoryGuard`] monitors how much is actually free.
 
 mod control_groups;
@@ -47,7 +47,7 @@ unsafe extern "C" {
 
 /// Fills in the memory limits that the settings omit, and lowers some limits if memory is scarce.
 /// Returns the log's share in bytes, or `u64::MAX` if the amount of memory is unknown.
-pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64 {
+pub fn assign_shares(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64 {
     let command_bytes = command_bytes_max(behaviour, available_bytes);
     behaviour.command_bytes_max = command_bytes;
     let clients_least = 4 * command_bytes;
@@ -138,7 +138,7 @@ fn command_bytes_max(behaviour: &Behaviour, available_bytes: Option<u64>) -> u64
 
 /// Lets this thread reuse memory freed by other threads, and returns unused memory to the kernel.
 /// Without this call, a 256 MiB node retained up to 50 MiB of unused memory.
-pub fn take_back_freed() {
+pub fn reclaim_freed() {
     mi_collect(true);
 }
 
@@ -148,14 +148,14 @@ pub fn start_purging() -> std::io::Result<()> {
     /// Index of the allocator option `page_max_reclaim`: how many pages of one size class a thread
     /// may take ownership of when it frees a block in them.
     const PAGE_MAX_RECLAIM: c_int = 41;
-    const PURGE_EVERY: Duration = Duration::from_secs(2);
+    const PURGE_INTERVAL: Duration = Duration::from_secs(2);
     // Only a page's owner can return it to the kernel. After many deletions, the data thread would
     // own every page.
     mi_option_set(PAGE_MAX_RECLAIM, 128);
     let purge = || {
         loop {
-            std::thread::sleep(PURGE_EVERY);
-            take_back_freed();
+            std::thread::sleep(PURGE_INTERVAL);
+            reclaim_freed();
         }
     };
     super::threads::start("purge", purge).map(drop)
@@ -197,7 +197,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn numbers_of_the_kernel_are_found_by_their_names() {
+    fn kernel_statistics_are_found_by_name() {
         let meminfo = "MemTotal:       16384 kB\nMemFree:          100 kB\n";
         assert_eq!(number_after("MemTotal:", meminfo), Some(16_384));
         assert_eq!(number_after("MemTotal:", "MemFree: 1 kB\n"), None);
@@ -208,13 +208,13 @@ mod tests {
     /// memory.
     fn shared(behaviour: Behaviour, available: u64) -> [u64; 3] {
         let mut behaviour = behaviour;
-        share_out(&mut behaviour, Some(available * MIB));
+        assign_shares(&mut behaviour, Some(available * MIB));
         let Behaviour { store_bytes_max, clients_bytes_max, .. } = behaviour;
         [store_bytes_max, clients_bytes_max, behaviour.window_bytes].map(|bytes| bytes / MIB)
     }
 
     #[test]
-    fn defaults_follow_the_memory() {
+    fn defaults_scale_with_memory() {
         assert_eq!(shared(Behaviour::default(), 256), [64, 32, 8]);
         assert_eq!(shared(Behaviour::default(), 512), [160, 64, 16]);
         assert_eq!(shared(Behaviour::default(), 1_024), [416, 128, 16]);
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn longest_command_follows_the_memory_and_fits_into_the_data() {
+    fn command_limit_scales_with_memory_and_fits_in_data_limit() {
         for [given, available, expected] in [
             [0, 240, 8],
             [0, 256, 8],
@@ -235,7 +235,7 @@ mod tests {
         ] {
             let mut behaviour =
                 Behaviour { command_bytes_max: given * MIB, ..Behaviour::default() };
-            share_out(&mut behaviour, Some(available * MIB));
+            assign_shares(&mut behaviour, Some(available * MIB));
             assert_eq!(behaviour.command_bytes_max, expected * MIB, "with {available} MiB");
             assert!(behaviour.store_bytes_max > 3 * expected * MIB, "with {available} MiB");
         }
@@ -245,13 +245,13 @@ mod tests {
     fn small_machine_allows_fewer_connections() {
         for (available, connections) in [(256, 8_192), (1_024, 20_000)] {
             let mut behaviour = Behaviour::default();
-            share_out(&mut behaviour, Some(available * MIB));
+            assign_shares(&mut behaviour, Some(available * MIB));
             assert_eq!(behaviour.connections_max, connections);
         }
     }
 
     #[test]
-    fn all_shares_fit_into_the_memory() {
+    fn all_shares_fit_in_memory() {
         for available in [256, 300, 512, 1_000, 2_048, 4_096, 100_000] {
             let [store, clients, window] = shared(Behaviour::default(), available);
             let all = store + available / 4 + clients + 4 * window + BASELINE_BYTES / MIB;
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn given_limits_of_data_and_clients_stay() {
+    fn explicit_data_and_client_limits_are_kept() {
         let given = Behaviour {
             store_bytes_max: 5 * MIB,
             clients_bytes_max: 70 * MIB,
@@ -268,7 +268,7 @@ mod tests {
         };
         assert_eq!(shared(given, 64 << 10), [5, 70, 16]);
         let mut unknown = Behaviour::default();
-        assert_eq!(share_out(&mut unknown, None), u64::MAX);
+        assert_eq!(assign_shares(&mut unknown, None), u64::MAX);
         assert_eq!((unknown.store_bytes_max, unknown.clients_bytes_max), (0, 1 << 30));
     }
 }

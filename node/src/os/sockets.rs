@@ -19,9 +19,9 @@ pub(crate) const BACKLOG: u32 = 1_024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// A connection counts as new for this long, which is enough time to authenticate or send a
 /// request.
-const NEW_FOR: Duration = Duration::from_secs(1);
+const NEW_CONNECTION_AGE_MAX: Duration = Duration::from_secs(1);
 /// A closing connection is dropped once the remote side has sent nothing for this long.
-const HANG_UP_WITHIN: Duration = Duration::from_millis(200);
+const CLOSE_IDLE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Maximum kernel receive buffer for an unauthenticated client. This is the kernel's initial size;
 /// with less, the kernel would drop bytes that a client sends right after its credentials. Note
@@ -34,7 +34,7 @@ const UNAUTHENTICATED_BACKLOG_BYTES_MAX: usize = 768 << 10;
 const UNAUTHENTICATED_SENT_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of unsent bytes that the kernel buffers for an unauthenticated client, and for how long.
 const UNAUTHENTICATED_UNSENT_BYTES_MAX: u32 = 16 << 10;
-const UNAUTHENTICATED_READS_WITHIN: Duration = Duration::from_secs(10);
+const UNAUTHENTICATED_SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Like `UNAUTHENTICATED_UNSENT_BYTES_MAX`, but after authentication. The kernel's default is up to
 /// 4 MiB, which cgroup v2 charges to the node's memory.
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
@@ -42,7 +42,7 @@ const UNSENT_BYTES_MAX: u32 = 256 << 10;
 /// Limits the kernel memory used for an unauthenticated client. Without a fixed size, both socket
 /// buffers can grow to many megabytes, including bytes that the node cannot read yet. Unread
 /// replies would linger for minutes after the node closes the connection, so closing it sends a
-/// reset. To close it without losing data, call [`say_goodbye`].
+/// reset. To close it without losing data, call [`close_gracefully`].
 ///
 /// The calls here and in [`lift_limits`] fail only if the connection is already closed.
 pub(crate) fn limit_unauthenticated(stream: &TcpStream) {
@@ -50,7 +50,7 @@ pub(crate) fn limit_unauthenticated(stream: &TcpStream) {
     let _ = socket.set_recv_buffer_size(UNAUTHENTICATED_RECEIVED_BYTES_MAX / 2);
     let _ = socket.set_send_buffer_size(UNAUTHENTICATED_SENT_BYTES_MAX / 2);
     let _ = socket.set_tcp_notsent_lowat(UNAUTHENTICATED_UNSENT_BYTES_MAX);
-    let _ = socket.set_tcp_user_timeout(Some(UNAUTHENTICATED_READS_WITHIN));
+    let _ = socket.set_tcp_user_timeout(Some(UNAUTHENTICATED_SEND_TIMEOUT));
     let _ = socket.set_linger(Some(Duration::ZERO));
 }
 
@@ -60,12 +60,12 @@ pub(crate) fn limit_unauthenticated(stream: &TcpStream) {
 /// The buffer can grow before the node accepts the connection, and [`limit_unauthenticated`] does
 /// not free memory. Setting a fixed size on the listener is not an option, because it would
 /// permanently limit the TCP window.
-pub(crate) fn is_bloated(stream: &TcpStream) -> bool {
-    let is_bloated = received_memory_bytes(stream) > UNAUTHENTICATED_BACKLOG_BYTES_MAX;
-    if is_bloated {
+pub(crate) fn exceeds_memory_limit(stream: &TcpStream) -> bool {
+    let exceeds_memory_limit = received_memory_bytes(stream) > UNAUTHENTICATED_BACKLOG_BYTES_MAX;
+    if exceeds_memory_limit {
         limit_unauthenticated(stream);
     }
-    is_bloated
+    exceeds_memory_limit
 }
 
 /// Returns the kernel memory used by received packets, including out-of-order ones.
@@ -120,7 +120,7 @@ pub(crate) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
 /// Blocks the port of `address` for the other IP version until the result is dropped. A host name
 /// often resolves to both an IPv4 and an IPv6 address. Another user could listen on the unused one
 /// to capture client passwords and keep members from connecting.
-pub(crate) fn block_twin_port(address: SocketAddr) -> Option<socket2::Socket> {
+pub(crate) fn block_other_ip_version(address: SocketAddr) -> Option<socket2::Socket> {
     let includes_ipv4 =
         || std::fs::read("/proc/sys/net/ipv6/bindv6only").ok() != Some("1\n".into());
     let twin = match address.ip().to_canonical() {
@@ -183,8 +183,8 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
 /// New connections are spared if there are older ones, because otherwise an application that opens
 /// many connections at once would evict its own. However, if more than a quarter of the connections
 /// are new, this is treated as an attack and none are spared.
-pub(crate) fn first_to_close(all: &[(IpAddr, Instant)]) -> Option<usize> {
-    let old = all.partition_point(|(_, opened_at)| opened_at.elapsed() >= NEW_FOR);
+pub(crate) fn eviction_candidate(all: &[(IpAddr, Instant)]) -> Option<usize> {
+    let old = all.partition_point(|(_, opened_at)| opened_at.elapsed() >= NEW_CONNECTION_AGE_MAX);
     let from = if all.len() - old <= all.len() / 4 { &all[..old] } else { all };
     let mut sorted: Vec<(IpAddr, usize)> = from.iter().map(|(from, _)| *from).zip(0..).collect();
     sorted.sort_unstable();
@@ -199,33 +199,33 @@ pub(crate) fn first_to_close(all: &[(IpAddr, Instant)]) -> Option<usize> {
 /// Limits the number of unauthenticated connections. When all permits are in use, a new connection
 /// evicts an older one, so idle connections cannot block a port.
 #[derive(Default)]
-pub(crate) struct Places {
+pub(crate) struct ConnectionPermits {
     /// The connections that hold a permit, oldest first. Dropping the sender revokes the permit.
     taken: VecDeque<((IpAddr, Instant), oneshot::Sender<Infallible>)>,
 }
 
 /// One connection's permit. Drop it when the connection closes or no longer needs it.
-pub(crate) struct Place(oneshot::Receiver<Infallible>);
+pub(crate) struct ConnectionPermit(oneshot::Receiver<Infallible>);
 
-impl Places {
+impl ConnectionPermits {
     /// Returns a permit for a new connection. If `count_max` permits are in use, evicts another
-    /// connection: see [`first_to_close`].
-    pub(crate) fn take(&mut self, from: IpAddr, count_max: usize) -> Place {
-        self.taken.retain(|(_, place)| !place.is_closed());
+    /// connection: see [`eviction_candidate`].
+    pub(crate) fn acquire(&mut self, from: IpAddr, count_max: usize) -> ConnectionPermit {
+        self.taken.retain(|(_, permit)| !permit.is_closed());
         if self.taken.len() >= count_max {
             let all = Vec::from_iter(self.taken.iter().map(|(opened, _)| *opened));
-            first_to_close(&all).and_then(|at| self.taken.remove(at));
+            eviction_candidate(&all).and_then(|at| self.taken.remove(at));
         }
-        let (sender, place) = oneshot::channel();
+        let (sender, permit) = oneshot::channel();
         self.taken.push_back(((from.to_canonical(), Instant::now()), sender));
-        Place(place)
+        ConnectionPermit(permit)
     }
 }
 
-impl Place {
+impl ConnectionPermit {
     /// Runs the connection's task. If a newer connection evicts this one, cancels the task and
     /// returns `None`.
-    pub(crate) async fn keep<T>(self, task: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn run<T>(self, task: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             done = task => Some(done),
@@ -239,7 +239,7 @@ impl Place {
 /// would lose the last replies. After `ignored_bytes_max` bytes the connection is reset anyway, so
 /// that discarding does not tie up the event loop. An unauthenticated client must also have
 /// received all its replies within `time_limit`.
-pub(crate) async fn say_goodbye(
+pub(crate) async fn close_gracefully(
     stream: &TcpStream,
     time_limit: Duration,
     ignored_bytes_max: usize,
@@ -249,7 +249,7 @@ pub(crate) async fn say_goodbye(
     let until_closed = async {
         let mut ignored_bytes = 0;
         while ignored_bytes < ignored_bytes_max
-            && let Ok(Ok(())) = timeout(HANG_UP_WITHIN, stream.readable()).await
+            && let Ok(Ok(())) = timeout(CLOSE_IDLE_TIMEOUT, stream.readable()).await
         {
             match stream.try_read(&mut [0; 8 << 10]) {
                 Ok(0) => break,
@@ -261,7 +261,7 @@ pub(crate) async fn say_goodbye(
             tokio::task::yield_now().await;
         }
         while socket.linger().is_ok_and(|linger| linger.is_some()) && has_undelivered(stream) {
-            sleep(HANG_UP_WITHIN).await;
+            sleep(CLOSE_IDLE_TIMEOUT).await;
         }
         let _ = socket.set_linger(None);
     };
@@ -280,7 +280,7 @@ fn has_undelivered(stream: &TcpStream) -> bool {
 /// Clears Tokio's read readiness for a socket. After a read that did not fill the buffer, this
 /// saves a needless system call. No data is missed: the kernel signals new data with a new event
 /// (epoll is edge-triggered), and Tokio remembers end of stream.
-pub(crate) fn forget_readiness(socket: &TcpStream) {
+pub(crate) fn clear_readiness(socket: &TcpStream) {
     let _: io::Result<()> = socket.try_io(Interest::READABLE, || Err(ErrorKind::WouldBlock.into()));
 }
 
@@ -292,7 +292,7 @@ mod tests {
     /// node closes the connection. A client that reads late, but within the time limit, receives
     /// all of them.
     #[tokio::test]
-    async fn kernel_keeps_no_replies_of_a_closed_unauthenticated_client() {
+    async fn kernel_discards_unread_replies_of_closed_unauthenticated_client() {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -303,13 +303,14 @@ mod tests {
             limit_unauthenticated(&stream);
             unauthenticated_client.shutdown().await.unwrap();
             let mut sent_bytes = 0;
-            while timeout(HANG_UP_WITHIN, stream.writable()).await.is_ok() {
+            while timeout(CLOSE_IDLE_TIMEOUT, stream.writable()).await.is_ok() {
                 sent_bytes += stream.try_write(&[0; 4_096]).unwrap_or(0);
             }
             let time_limit = Duration::from_millis(if reads_in_time { 60_000 } else { 50 });
-            let closed = tokio::spawn(async move { say_goodbye(&stream, time_limit, 1).await });
+            let closed =
+                tokio::spawn(async move { close_gracefully(&stream, time_limit, 1).await });
             match reads_in_time {
-                true => sleep(2 * HANG_UP_WITHIN).await,
+                true => sleep(2 * CLOSE_IDLE_TIMEOUT).await,
                 false => closed.await.unwrap(),
             }
             let read = unauthenticated_client.read_to_end(&mut Vec::new()).await;
@@ -321,7 +322,7 @@ mod tests {
     /// one-byte packets with sequence gaps between them. The node cannot read them, and each uses
     /// far more than one byte of memory.
     #[tokio::test]
-    async fn unauthenticated_client_that_has_filled_the_kernel_before_the_accept_is_noticed() {
+    async fn client_that_fills_kernel_buffer_before_accept_is_detected() {
         use socket2::{Domain, Protocol, Socket, Type};
         use std::io::Read;
 
@@ -365,7 +366,7 @@ mod tests {
             sleep(Duration::from_millis(1)).await;
         }
         // Older kernels drop most of these packets.
-        assert!(received_memory_bytes(&stream) <= 1 << 20 || is_bloated(&stream));
+        assert!(received_memory_bytes(&stream) <= 1 << 20 || exceeds_memory_limit(&stream));
     }
 
     /// The kernel grows the send buffer of a fast connection. An unauthenticated client could then
@@ -399,7 +400,7 @@ mod tests {
             };
             let address = node.local_addr().unwrap();
             // Two nodes share the port, and the first one stops.
-            let [first, _second] = [address; 2].map(block_twin_port);
+            let [first, _second] = [address; 2].map(block_other_ip_version);
             drop(first);
             assert!(TcpListener::bind((twin, address.port())).is_err(), "{own}");
             assert!(TcpStream::connect((twin, address.port())).is_err(), "{own}");
@@ -407,44 +408,48 @@ mod tests {
     }
 
     #[test]
-    fn sender_with_many_addresses_loses_its_own_connections() {
+    fn sender_with_many_addresses_evicts_its_own_connections() {
         for from in [
             ["fd33::1", "fd33::1", "fd44::1", "fd44::2", "fd44::3"],
             ["10.0.0.1", "10.0.0.1", "10.0.9.1", "10.0.9.2", "10.0.9.3"],
         ] {
             let all = from.map(|from| (from.parse().unwrap(), Instant::now()));
-            assert_eq!(first_to_close(&all), Some(2));
+            assert_eq!(eviction_candidate(&all), Some(2));
         }
     }
 
     /// Idle unauthenticated clients from many subnets hold all permits when health checks arrive
     /// from a single subnet.
     #[test]
-    fn idle_connections_lose_their_places_before_new_ones() {
-        let mut places = Places::default();
-        let _idle = Vec::from_iter((0..32).map(|net| places.take([10, net, 0, 1].into(), 32)));
-        places.taken.iter_mut().for_each(|((_, opened_at), _)| *opened_at -= NEW_FOR);
-        let checks = Vec::from_iter((0..8).map(|host| places.take([10, 99, 0, host].into(), 32)));
+    fn idle_connections_are_evicted_before_new_ones() {
+        let mut permits = ConnectionPermits::default();
+        let _idle = Vec::from_iter((0..32).map(|net| permits.acquire([10, net, 0, 1].into(), 32)));
+        permits
+            .taken
+            .iter_mut()
+            .for_each(|((_, opened_at), _)| *opened_at -= NEW_CONNECTION_AGE_MAX);
+        let checks =
+            Vec::from_iter((0..8).map(|host| permits.acquire([10, 99, 0, host].into(), 32)));
         for mut check in checks {
             assert_eq!(check.0.try_recv(), Err(oneshot::error::TryRecvError::Empty));
         }
     }
 
     #[test]
-    fn new_connection_replaces_the_oldest_one_of_the_busiest_address() {
-        let mut places = Places::default();
+    fn new_connection_evicts_oldest_from_busiest_address() {
+        let mut permits = ConnectionPermits::default();
         let mut held = Vec::new();
         // The last octet of each IP address, in connection order.
         for from in [1, 2, 2, 3, 3, 3, 4] {
-            held.push((from, places.take([10, 0, 0, from].into(), 4)));
+            held.push((from, permits.acquire([10, 0, 0, from].into(), 4)));
         }
-        let lost = |(_, place): &mut (u8, Place)| {
-            place.0.try_recv() == Err(oneshot::error::TryRecvError::Closed)
+        let lost = |(_, permit): &mut (u8, ConnectionPermit)| {
+            permit.0.try_recv() == Err(oneshot::error::TryRecvError::Closed)
         };
         let lost: Vec<bool> = held.iter_mut().map(lost).collect();
         assert_eq!(lost, [false, true, false, true, true, false, false]);
         held.remove(0);
-        held.push((5, places.take([10, 0, 0, 5].into(), 4)));
-        assert_eq!(places.taken.len(), 4);
+        held.push((5, permits.acquire([10, 0, 0, 5].into(), 4)));
+        assert_eq!(permits.taken.len(), 4);
     }
 }

@@ -24,7 +24,10 @@ pub(crate) fn start(
 }
 
 /// Starts a low-priority thread for background work.
-pub(crate) fn start_behind(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+pub(crate) fn start_low_priority(
+    name: &str,
+    work: impl FnOnce() + Send + 'static,
+) -> io::Result<()> {
     let lowered = move || {
         // Any user may lower the priority of their own threads.
         let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10);

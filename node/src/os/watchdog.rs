@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::threads;
 
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A thread counts as blocked after this many checks in which it neither iterated nor used CPU
 /// time. Counting checks is more robust than measuring time, because the whole process may be
 /// paused.
@@ -35,9 +35,9 @@ impl Watchdog {
             let mut checks = Checks::default();
             while let Some(iterations) = watched.upgrade().map(|count| count.load(Relaxed)) {
                 if checks.is_blocked(iterations, || cpu_ticks(thread_id)) {
-                    end_process(name);
+                    exit_process(name);
                 }
-                std::thread::sleep(CHECK_EVERY);
+                std::thread::sleep(CHECK_INTERVAL);
             }
         };
         threads::start("watchdog", watch)?;
@@ -81,7 +81,7 @@ fn cpu_ticks(thread_id: i32) -> Option<u64> {
 
 /// Bypasses logging and exit handlers, because the blocked thread may hold one of their locks.
 #[expect(unsafe_code, reason = "only libc can exit without running exit handlers")]
-fn end_process(name: &str) -> ! {
+fn exit_process(name: &str) -> ! {
     let text = format!(
         "error: the {name} thread is blocked, so this node cannot serve clients and is exiting. \
          Restart it. If this happens again, check this machine's memory, swap space and disk\n"

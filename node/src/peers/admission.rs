@@ -84,6 +84,6 @@ pub fn admit(
         );
         return reject(RejectionCode::SecondProcess, text);
     }
-    rules::rule!(OnlyActiveProcessIsRemembered, (), instead_of = known.disk.met(hello));
+    rules::rule!(OnlyActiveProcessIsRecorded, (), instead_of = known.disk.record_process(hello));
     Ok(version)
 }

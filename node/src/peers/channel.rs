@@ -26,7 +26,7 @@ const READ_BYTES: usize = 64 << 10;
 /// frame can still cause a lot of work. A handshake needs less than 1 KiB.
 const UNTRUSTED_BYTES_MAX: u64 = 4 << 10;
 /// How long a rejected peer has to receive the reason.
-const GOODBYE_MAX: Duration = Duration::from_millis(500);
+const REJECTION_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Socket = Join<BufReader<Take<OwnedReadHalf>>, OwnedWriteHalf>;
 
@@ -129,8 +129,11 @@ impl Channel {
     pub(super) async fn reject(&mut self, rejection: &Rejection) {
         if self.write_frame(Frame::Rejected(rejection.clone())).await.is_ok() {
             let _ = self.stream.shutdown().await;
-            let _ = timeout(GOODBYE_MAX, tokio::io::copy(&mut self.stream, &mut tokio::io::sink()))
-                .await;
+            let _ = timeout(
+                REJECTION_TIMEOUT,
+                tokio::io::copy(&mut self.stream, &mut tokio::io::sink()),
+            )
+            .await;
         }
     }
 }

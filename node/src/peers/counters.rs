@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use paxos::Message;
 
-use super::error::{ConnectionError, OlderCopy};
+use super::error::{ConnectionError, StaleDisk};
 
 /// The counters for one peer.
 #[derive(Debug, Default)]
@@ -47,11 +47,11 @@ impl PeerCounters {
 
     /// If one node rejects the other's disk, returns the reason and, if known, which disk is stale.
     /// Returns `None` during the first few seconds of a rejection.
-    pub fn disk_rejection(&self) -> Option<(String, Option<OlderCopy>)> {
+    pub fn disk_rejection(&self) -> Option<(String, Option<StaleDisk>)> {
         let last_error = self.last_error.borrow();
         let last_error = last_error.as_ref()?;
         (last_error.rejected_since?.elapsed() >= REJECTION_REPORT_DELAY)
-            .then(|| (last_error.error.to_string(), last_error.error.older_copy()))
+            .then(|| (last_error.error.to_string(), last_error.error.stale_disk()))
     }
 
     /// Records why the peer is not connected. Pass `None` once the connection is established.

@@ -19,42 +19,42 @@ pub struct DiskHistory {
     /// The disk's node id and incarnation are filled in only when writing to the journal.
     known: Cell<PeerDisk>,
     /// Whether `known` has changed since it was last written to the journal.
-    has_news: Cell<bool>,
+    is_dirty: Cell<bool>,
 }
 
 impl DiskHistory {
     /// Restores the state that an earlier process of this node recorded in the journal.
-    pub fn recall(&self, disk: &PeerDisk) {
+    pub fn restore(&self, disk: &PeerDisk) {
         rule!(KnownDisksSurviveRestart, self.known.set(*disk));
     }
 
-    fn note(&self, known: PeerDisk) {
+    fn set_known(&self, known: PeerDisk) {
         if self.known.replace(known) != known {
-            self.has_news.set(true);
+            self.is_dirty.set(true);
         }
     }
 
-    pub(super) fn has_news(&self) -> bool {
-        self.has_news.get()
+    pub(super) fn is_dirty(&self) -> bool {
+        self.is_dirty.get()
     }
 
     /// Records a promise or log entry that the peer must have fsynced before sending this message.
     /// Other messages prove nothing, because the peer may have an entry only in a snapshot file.
     /// Leaders and learners do not send such messages, so each node also reports its promise and
-    /// last slot periodically: see [`DiskHistory::stated`].
-    pub fn heard(&self, message: &Message) {
+    /// last slot periodically: see [`DiskHistory::record_durable`].
+    pub fn record_message(&self, message: &Message) {
         match message {
-            Message::Promise { ballot, .. } => self.stated(*ballot, Slot::ZERO),
-            Message::Accepted { ballot, slot, .. } => self.stated(*ballot, *slot),
+            Message::Promise { ballot, .. } => self.record_durable(*ballot, Slot::ZERO),
+            Message::Accepted { ballot, slot, .. } => self.record_durable(*ballot, *slot),
             _ => {}
         }
     }
 
     /// Records the promise and last slot that the peer reported as durable.
-    pub fn stated(&self, promised: Ballot, last_slot: Slot) {
+    pub fn record_durable(&self, promised: Ballot, last_slot: Slot) {
         let known = self.known.get();
         let (promised, last_slot) = (known.promised.max(promised), known.last_slot.max(last_slot));
-        self.note(PeerDisk { promised, last_slot, ..known });
+        self.set_known(PeerDisk { promised, last_slot, ..known });
     }
 
     /// Returns an error if the sender of `hello` is running on a stale copy of this disk.
@@ -74,7 +74,7 @@ impl DiskHistory {
                  stale, so it must not vote",
                 hello.promised, hello.last_slot
             );
-            return Err(Rejection::new(RejectionCode::OlderCopy, text));
+            return Err(Rejection::new(RejectionCode::StaleDisk, text));
         }
         Ok(())
     }
@@ -82,8 +82,12 @@ impl DiskHistory {
     /// Records the accepted sender of `hello` as the latest process on this disk. Call this only
     /// once it sends more than handshakes. Until then, another witness may fence it and the
     /// operator may restore the correct directory, which has no record of this process.
-    pub fn met(&self, hello: &Hello) {
-        self.note(PeerDisk { starts: hello.starts, process: hello.process, ..self.known.get() });
+    pub fn record_process(&self, hello: &Hello) {
+        self.set_known(PeerDisk {
+            starts: hello.starts,
+            process: hello.process,
+            ..self.known.get()
+        });
     }
 }
 
@@ -94,7 +98,7 @@ pub fn for_journal<'a>(disks: impl Iterator<Item = ((NodeId, u64), &'a DiskHisto
     for ((node, incarnation), disk) in disks {
         let known = PeerDisk { node, incarnation, ..disk.known.get() };
         found.all.push(known);
-        found.news.extend(disk.has_news.take().then_some(known));
+        found.changed.extend(disk.is_dirty.take().then_some(known));
     }
     found
 }
@@ -110,7 +114,7 @@ fn check_successor(hello: &Hello, seen: PeerDisk, at: &str) -> Result<(), Reject
              data directory is stale and has forgotten promises",
             process.starts, seen.starts
         );
-        return Err(Rejection::new(RejectionCode::OlderCopy, text));
+        return Err(Rejection::new(RejectionCode::StaleDisk, text));
     }
     let ancestor = process.ancestor(seen.starts).filter(|_| seen.starts > 0);
     if ancestor.is_some_and(|ancestor| ancestor != seen.process) {
@@ -119,7 +123,7 @@ fn check_successor(hello: &Hello, seen: PeerDisk, at: &str) -> Result<(), Reject
              earlier process {:016x} (start {} of {id})",
             process.nonce, seen.process, seen.starts
         );
-        return Err(Rejection::new(RejectionCode::OlderCopy, text));
+        return Err(Rejection::new(RejectionCode::StaleDisk, text));
     }
     Ok(())
 }

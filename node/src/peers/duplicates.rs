@@ -35,22 +35,22 @@ const OWN_PULSES_MAX: usize = 512;
 /// A member that has sent no heartbeat for this long is omitted from reports to other members.
 const SILENT_US: u64 = 300_000;
 /// A received pulse expires after this long.
-const FORGET_US: u64 = 1_000_000;
+const PULSE_EXPIRY_US: u64 = 1_000_000;
 
 pub(super) struct DuplicateCheck {
     /// This process's most recent pulses, oldest first. Never empty.
     own: VecDeque<Pulse>,
     /// The latest pulse that each witness has received from each member. This node is a witness
     /// too.
-    sightings: BTreeMap<(Member, Witness), Sighting>,
+    observations: BTreeMap<(Member, Witness), Observation>,
     /// Whether this process has detected a duplicate of itself.
-    runs_twice: bool,
+    is_duplicate: bool,
 }
 
 type Member = NodeId;
 type Witness = NodeId;
 
-struct Sighting {
+struct Observation {
     pulse: Pulse,
     at_us: u64,
     /// False if the witness no longer receives pulses from this member.
@@ -60,7 +60,7 @@ struct Sighting {
 impl DuplicateCheck {
     pub(super) fn new(node: NodeId, starts: u64, process: u64) -> DuplicateCheck {
         let own = [Pulse { node, starts, process, number: 0, mark: process }].into();
-        DuplicateCheck { own, sightings: BTreeMap::new(), runs_twice: false }
+        DuplicateCheck { own, observations: BTreeMap::new(), is_duplicate: false }
     }
 
     fn newest(&self) -> Pulse {
@@ -68,16 +68,16 @@ impl DuplicateCheck {
     }
 
     /// Returns the pulses for a heartbeat to member `to`: this process's own, and those received
-    /// from others. `chance` must be random and must differ between clones.
-    fn report(&mut self, now_us: u64, to: NodeId, chance: u64) -> (Pulse, Vec<Pulse>) {
+    /// from others. `entropy` must be random and must differ between clones.
+    fn report(&mut self, now_us: u64, to: NodeId, entropy: u64) -> (Pulse, Vec<Pulse>) {
         let (last, number) = (self.newest(), now_us >> NUMBER_SHIFT);
         if number > last.number {
-            let mark = xxhash_rust::xxh3::xxh3_64_with_seed(&chance.to_le_bytes(), last.mark);
+            let mark = xxhash_rust::xxh3::xxh3_64_with_seed(&entropy.to_le_bytes(), last.mark);
             self.own.push_back(Pulse { number, mark, ..last });
             self.own.drain(..self.own.len().saturating_sub(OWN_PULSES_MAX));
         }
-        self.sightings.retain(|_, seen| now_us < seen.at_us + FORGET_US);
-        let heard = self.sightings.iter().filter(|((member, witness), seen)| {
+        self.observations.retain(|_, seen| now_us < seen.at_us + PULSE_EXPIRY_US);
+        let heard = self.observations.iter().filter(|((member, witness), seen)| {
             let is_heard_here = *witness == last.node && seen.is_current;
             *member == to || is_heard_here && now_us < seen.at_us + SILENT_US
         });
@@ -85,18 +85,18 @@ impl DuplicateCheck {
     }
 
     /// Handles the pulses in a heartbeat from member `from`.
-    fn hear(&mut self, at_us: u64, from: NodeId, own: Pulse, heard: &[Pulse]) {
+    fn on_pulses(&mut self, at_us: u64, from: NodeId, own: Pulse, heard: &[Pulse]) {
         let me = self.newest().node;
-        for ((_, witness), seen) in &mut self.sightings {
+        for ((_, witness), seen) in &mut self.observations {
             seen.is_current &= *witness != from;
         }
-        self.sightings.insert((from, me), Sighting { pulse: own, at_us, is_current: true });
+        self.observations.insert((from, me), Observation { pulse: own, at_us, is_current: true });
         for &pulse in heard {
             if pulse.node == me {
-                self.runs_twice |= self.is_of_twin(pulse);
+                self.is_duplicate |= self.is_from_duplicate(pulse);
             } else {
-                self.sightings
-                    .insert((pulse.node, from), Sighting { pulse, at_us, is_current: true });
+                self.observations
+                    .insert((pulse.node, from), Observation { pulse, at_us, is_current: true });
             }
         }
     }
@@ -104,7 +104,7 @@ impl DuplicateCheck {
     /// Returns true if this pulse, which carries this node's id, came from a later process or a
     /// clone. A pulse from an earlier process proves nothing, because it may predate an ordinary
     /// restart.
-    fn is_of_twin(&self, pulse: Pulse) -> bool {
+    fn is_from_duplicate(&self, pulse: Pulse) -> bool {
         let oldest = self.own[0];
         if pulse.process != oldest.process {
             return (pulse.starts, pulse.process) > (oldest.starts, oldest.process);
@@ -113,14 +113,16 @@ impl DuplicateCheck {
     }
 
     /// Called when the connection from member `node` closes.
-    pub(super) fn lost(&mut self, node: NodeId) {
-        self.sightings.entry((node, self.newest().node)).and_modify(|seen| seen.is_current = false);
+    pub(super) fn on_disconnect(&mut self, node: NodeId) {
+        self.observations
+            .entry((node, self.newest().node))
+            .and_modify(|seen| seen.is_current = false);
     }
 
     /// Describes a process other than `process` that is currently running as member `node`, if any.
     pub(super) fn other(&self, now_us: u64, node: NodeId, process: u64) -> Option<String> {
-        let ((_, witness), seen) = self.sightings.iter().find(|((member, _), seen)| {
-            let is_alive = seen.is_current && now_us < seen.at_us + FORGET_US;
+        let ((_, witness), seen) = self.observations.iter().find(|((member, _), seen)| {
+            let is_alive = seen.is_current && now_us < seen.at_us + PULSE_EXPIRY_US;
             *member == node && is_alive && seen.pulse.process != process
         })?;
         Some(format!(
@@ -132,7 +134,7 @@ impl DuplicateCheck {
 
     /// Returns why this process rejects all connections, if it does.
     pub(super) fn rejection(&self) -> Option<Rejection> {
-        let id = self.runs_twice.then(|| self.newest().node)?;
+        let id = self.is_duplicate.then(|| self.newest().node)?;
         let text = format!(
             "{id} is running twice, because its disk or its entire machine was copied. One of its \
              processes has closed all connections: stop one of the two permanently, then restart \
@@ -146,22 +148,22 @@ impl Shared {
     pub(super) fn pulse(&self, to: NodeId) -> Frame {
         // Use the clock's nanoseconds as the random value, because they differ even between clones.
         let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        let chance = since_1970.unwrap_or_default().as_nanos() as u64;
-        let (own, heard) = self.twins.borrow_mut().report(clock::mono_us(), to, chance);
+        let entropy = since_1970.unwrap_or_default().as_nanos() as u64;
+        let (own, heard) = self.duplicates.borrow_mut().report(clock::mono_us(), to, entropy);
         Frame::Pulse { own, heard }
     }
 
     /// Handles a peer's pulses. Closes all connections if they show that this node is running
     /// twice.
-    pub(super) fn hear_pulse(
+    pub(super) fn handle_pulses(
         &self,
         from: NodeId,
         own: Pulse,
         heard: &[Pulse],
     ) -> Result<(), ConnectionError> {
-        let mut twins = self.twins.borrow_mut();
-        twins.hear(clock::mono_us(), from, own, heard);
-        let Some(rejection) = twins.rejection() else { return Ok(()) };
+        let mut duplicates = self.duplicates.borrow_mut();
+        duplicates.on_pulses(clock::mono_us(), from, own, heard);
+        let Some(rejection) = duplicates.rejection() else { return Ok(()) };
         tracing::error!(heard_from = %from, "{rejection}");
         for peer in self.peers.borrow().values() {
             peer.gone.send_replace(true);
@@ -200,25 +202,25 @@ mod tests {
             for _ in 0..beats {
                 self.now_us += BEAT_US;
                 for (from, to) in links.iter().flat_map(|at| [(*at, at + 1), (at + 1, *at)]) {
-                    if self.nodes[from].runs_twice || self.nodes[to].runs_twice {
+                    if self.nodes[from].is_duplicate || self.nodes[to].is_duplicate {
                         let gone = self.nodes[from].newest().node;
-                        self.nodes[to].lost(gone);
+                        self.nodes[to].on_disconnect(gone);
                         continue;
                     }
                     let [from_us, to_us] = [from, to].map(|at| self.now_us + self.ahead_us[at]);
                     let [sender, receiver] = [from, to].map(|at| self.nodes[at].newest().node);
                     let (own, heard) = self.nodes[from].report(from_us, receiver, from as u64);
-                    self.nodes[to].hear(to_us, sender, own, &heard);
+                    self.nodes[to].on_pulses(to_us, sender, own, &heard);
                 }
             }
-            assert!(!self.nodes[1].runs_twice && !self.nodes[2].runs_twice);
-            [0, 3].map(|at| self.nodes[at].runs_twice)
+            assert!(!self.nodes[1].is_duplicate && !self.nodes[2].is_duplicate);
+            [0, 3].map(|at| self.nodes[at].is_duplicate)
         }
     }
 
     /// Both processes were accepted while n2 and n3 could not reach each other.
     #[test]
-    fn earlier_of_two_processes_stops_when_the_peers_meet() {
+    fn earlier_of_two_processes_stops_when_partition_heals() {
         for (first, second, stops) in [
             ((4, 9), (5, 1), [true, false]),
             ((5, 1), (4, 9), [false, true]),
@@ -249,7 +251,7 @@ mod tests {
 
     /// n1 restarts and connects to n3, while n2 has not yet detected that the old process exited.
     #[test]
-    fn restart_is_no_second_process() {
+    fn restart_is_not_mistaken_for_duplicate() {
         let mut chain = Chain::new((4, 9), (5, 1));
         chain.beat(2_000, &[0, 1]);
         let other = |chain: &Chain| chain.nodes[2].other(chain.now_us, NodeId(1), 1);
@@ -261,11 +263,11 @@ mod tests {
 
     /// A pulse is echoed back so late that its sender has forgotten it.
     #[test]
-    fn very_old_own_pulse_is_no_clone() {
+    fn late_echo_of_own_pulse_is_not_mistaken_for_clone() {
         let mut chain = Chain::new((4, 9), (4, 9));
         chain.beat(10, &[0]);
         let old = chain.nodes[0].newest();
         chain.beat(2_000, &[0]);
-        assert!(!chain.nodes[0].own.contains(&old) && !chain.nodes[0].is_of_twin(old));
+        assert!(!chain.nodes[0].own.contains(&old) && !chain.nodes[0].is_from_duplicate(old));
     }
 }

@@ -31,7 +31,7 @@ pub(super) enum ConnectionError {
     #[error("packets were lost, and reconnecting is faster than waiting for retransmission")]
     Stalled,
     #[error("an injected fault partitions this node from the peer")]
-    Deaf,
+    Partitioned,
     #[error("the peer rejected this node: {0}")]
     RejectedByPeer(Rejection),
     #[error("this node rejected the peer: {0}")]
@@ -40,9 +40,9 @@ pub(super) enum ConnectionError {
 
 /// Which of the two nodes has a stale data directory, and is therefore rejected by the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OlderCopy {
-    OfThisNode,
-    OfPeer,
+pub enum StaleDisk {
+    ThisNode,
+    Peer,
 }
 
 impl ConnectionError {
@@ -60,17 +60,17 @@ impl ConnectionError {
     /// Whether a node's disk was rejected as a copy or as reformatted.
     pub(super) fn is_disk_rejection(&self) -> bool {
         let copies = [
-            RejectionCode::OlderCopy,
+            RejectionCode::StaleDisk,
             RejectionCode::SecondProcess,
             RejectionCode::WrongIncarnation,
         ];
         self.rejection().is_some_and(|rejection| copies.contains(&rejection.code))
     }
 
-    pub(super) fn older_copy(&self) -> Option<OlderCopy> {
-        self.rejection().filter(|rejection| rejection.code == RejectionCode::OlderCopy)?;
+    pub(super) fn stale_disk(&self) -> Option<StaleDisk> {
+        self.rejection().filter(|rejection| rejection.code == RejectionCode::StaleDisk)?;
         let is_this_node = matches!(self, ConnectionError::RejectedByPeer(_));
-        Some(if is_this_node { OlderCopy::OfThisNode } else { OlderCopy::OfPeer })
+        Some(if is_this_node { StaleDisk::ThisNode } else { StaleDisk::Peer })
     }
 
     /// Returns the kind of error without details such as ports, so that repeated errors can be

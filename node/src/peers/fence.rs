@@ -19,7 +19,7 @@ pub const WITNESS_WAIT_US: u64 = 2_000_000;
 #[derive(Debug)]
 pub struct Fence {
     /// The other members at process startup.
-    asked: BTreeSet<NodeId>,
+    witnesses: BTreeSet<NodeId>,
     deadline_us: u64,
     welcomed_by: BTreeSet<NodeId>,
     /// Why this node is fenced. Never cleared.
@@ -27,8 +27,8 @@ pub struct Fence {
 }
 
 impl Fence {
-    pub fn new(asked: BTreeSet<NodeId>, deadline_us: u64) -> Fence {
-        Fence { asked, deadline_us, welcomed_by: BTreeSet::new(), reason: None }
+    pub fn new(witnesses: BTreeSet<NodeId>, deadline_us: u64) -> Fence {
+        Fence { witnesses, deadline_us, welcomed_by: BTreeSet::new(), reason: None }
     }
 
     pub fn on_welcome(&mut self, member: NodeId) {
@@ -38,13 +38,13 @@ impl Fence {
     /// The caller must have verified that `rejection` came from a current member.
     pub fn on_rejection(&mut self, member: NodeId, rejection: &Rejection) {
         // An ordinary restart causes other kinds of rejection, such as `SecondProcess`.
-        let is_accusation =
-            required!(OnlyOlderCopyFences, rejection.code == RejectionCode::OlderCopy);
+        let reports_stale_disk =
+            required!(OnlyStaleDiskFences, rejection.code == RejectionCode::StaleDisk);
         // A running process forgets nothing. If a member first accepts this process and later
         // rejects it, that member's own records are wrong, and it must not be able to stop all
         // other nodes.
         let has_welcomed = rule!(WelcomeIsFinal, self.welcomed_by.contains(&member));
-        if rule!(OneWitnessFences, is_accusation && !has_welcomed) {
+        if rule!(OneWitnessFences, reports_stale_disk && !has_welcomed) {
             self.reason.get_or_insert_with(|| format!("{member} reports: {rejection}"));
         }
     }
@@ -58,16 +58,16 @@ impl Fence {
     /// `None`, the process must exchange only handshakes.
     pub fn wait_us(&self, now_us: u64) -> Option<u64> {
         let is_reply_missing = rule!(
-            AllWitnessesAreAsked,
-            self.silent().next().is_some(),
-            instead_of = 2 * self.welcomed_by.len() < self.asked.len()
+            AllWitnessesAreConsulted,
+            self.pending_witnesses().next().is_some(),
+            instead_of = 2 * self.welcomed_by.len() < self.witnesses.len()
         );
         let waits = is_reply_missing && self.reason.is_none() && now_us < self.deadline_us;
         waits.then(|| self.deadline_us - now_us)
     }
 
     /// Returns the members that have not accepted this process yet.
-    pub fn silent(&self) -> impl Iterator<Item = NodeId> {
-        self.asked.difference(&self.welcomed_by).copied()
+    pub fn pending_witnesses(&self) -> impl Iterator<Item = NodeId> {
+        self.witnesses.difference(&self.welcomed_by).copied()
     }
 }

@@ -19,17 +19,17 @@ use super::Shared;
 use super::admission::{KnownPeer, admit};
 use super::channel::Channel;
 use super::error::{ConnectionError, io_error};
-use super::inbound::Arrival;
+use super::inbound::IncomingConnection;
 use super::lane::Connection;
 use super::members::Peer;
 use crate::os::clock;
-use crate::wire::{FRAME_BYTES_MAX, Frame, Hello, Lane, Led, Rejection, RejectionCode};
+use crate::wire::{FRAME_BYTES_MAX, Frame, Hello, Lane, LeaderActivity, Rejection, RejectionCode};
 
 /// Timeout for one TCP connection attempt. The kernel's own retries are slower.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for the short attempts that run in parallel with it. They quickly detect that a nearby
 /// peer is back up.
-const SHORT_CONNECT_MAX: Duration = Duration::from_millis(100);
+const SHORT_CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Shared {
     /// Waits for the connection to `peer`, sends this node's identity, and validates the reply.
@@ -39,7 +39,7 @@ impl Shared {
         lane: Lane,
         connected: impl Future<Output = Result<TcpStream, ConnectionError>>,
     ) -> Result<Connection, ConnectionError> {
-        if let Some(rejection) = self.twins.borrow().rejection() {
+        if let Some(rejection) = self.duplicates.borrow().rejection() {
             return Err(ConnectionError::Rejected(rejection));
         }
         let dial = async {
@@ -71,7 +71,7 @@ impl Shared {
         &self,
         socket: TcpStream,
         from: SocketAddr,
-    ) -> Result<Arrival, ConnectionError> {
+    ) -> Result<IncomingConnection, ConnectionError> {
         let own_address = socket.local_addr().ok().map(|address| address.ip().to_canonical());
         let mut channel = self.channel(socket, false).await?;
         let Frame::Hello(hello) = channel.read_frame().await? else {
@@ -79,12 +79,12 @@ impl Shared {
         };
         let (peer, _) = self.check(&mut channel, &hello, None, &from.to_string()).await?;
         channel.write_frame(Frame::Welcome(self.hello(hello.id, hello.lane))).await?;
-        peer.knows_us_at.set(own_address);
+        peer.local_address.set(own_address);
         if !peer.is_removed() {
             channel.trust(self.settings.limits.idle);
         }
         (channel.decoder.limit, channel.decoder.versions) = (FRAME_BYTES_MAX, self.me.versions);
-        Ok(Arrival { peer, hello, from, channel, is_accepted: false })
+        Ok(IncomingConnection { peer, hello, from, channel, is_accepted: false })
     }
 
     pub(super) fn welcomed_by(&self, peer: &Peer) {
@@ -101,7 +101,7 @@ impl Shared {
         rejection: Rejection,
     ) -> ConnectionError {
         let is_member = channel.key == peer.member.key && !peer.is_removed();
-        if !required!(OnlyMembersFence, is_member) && rejection.code == RejectionCode::OlderCopy {
+        if !required!(OnlyMembersFence, is_member) && rejection.code == RejectionCode::StaleDisk {
             return ConnectionError::Unexpected(
                 "a rejection of this disk from a sender without this member's key",
             );
@@ -112,8 +112,9 @@ impl Shared {
 
     fn hello(&self, to: NodeId, lane: Lane) -> Hello {
         let stamp = self.reports.log_time.get().filter(|stamp| stamp.log_ms > 0);
-        let led = stamp.map(|it| Led { log_ms: it.log_ms, ago_us: it.ago_us(clock::mono_us()) });
-        Hello { to, lane, led, ..self.me.clone() }
+        let leader_activity = stamp
+            .map(|it| LeaderActivity { log_ms: it.log_ms, ago_us: it.ago_us(clock::mono_us()) });
+        Hello { to, lane, leader_activity, ..self.me.clone() }
     }
 
     /// Verifies that the sender of `hello` is a member running on its original disk, and sends it a
@@ -127,8 +128,8 @@ impl Shared {
         at: &str,
     ) -> Result<(Rc<Peer>, u8), ConnectionError> {
         let key = channel.key;
-        let judge = || {
-            if let Some(rejection) = self.twins.borrow().rejection() {
+        let evaluate = || {
+            if let Some(rejection) = self.duplicates.borrow().rejection() {
                 return Err(rejection);
             }
             if let Some(expected) = expected.filter(|expected| *expected != hello.id) {
@@ -143,19 +144,19 @@ impl Shared {
                 disk: &peer.disk,
                 other_process: peer
                     .other_process(hello.process)
-                    .or_else(|| self.twins.borrow().other(now_us, hello.id, hello.process)),
+                    .or_else(|| self.duplicates.borrow().other(now_us, hello.id, hello.process)),
             });
             let version = admit(&self.me, known, hello, key, at)?;
             Ok((peer.expect("`admit` accepts only known members"), version))
         };
-        match judge() {
-            Ok((peer, _)) if peer.is_deaf.get() => Err(ConnectionError::Deaf),
+        match evaluate() {
+            Ok((peer, _)) if peer.is_partitioned.get() => Err(ConnectionError::Partitioned),
             Ok(accepted) => Ok(accepted),
             Err(rejection) => {
-                if rejection.code == RejectionCode::OlderCopy
+                if rejection.code == RejectionCode::StaleDisk
                     && let Some(peer) = self.peer(hello.id)
                 {
-                    peer.older_copy.replace(Some(rejection.clone()));
+                    peer.stale_disk_rejection.replace(Some(rejection.clone()));
                     self.rejections.record(peer.id).await;
                 }
                 channel.reject(&rejection).await;
@@ -182,9 +183,9 @@ pub(super) async fn connect(
             socket.connect(address).await
         };
         let short_attempts = async {
-            sleep(SHORT_CONNECT_MAX).await;
+            sleep(SHORT_CONNECT_TIMEOUT).await;
             loop {
-                if let Ok(outcome) = timeout(SHORT_CONNECT_MAX, attempt()).await {
+                if let Ok(outcome) = timeout(SHORT_CONNECT_TIMEOUT, attempt()).await {
                     return outcome;
                 }
             }
@@ -195,7 +196,7 @@ pub(super) async fn connect(
                 outcome = short_attempts => outcome,
             }
         };
-        match timeout(CONNECT_MAX, connect).await {
+        match timeout(CONNECT_TIMEOUT, connect).await {
             Ok(Ok(socket)) => return Ok(socket),
             Ok(Err(error)) => failure = error,
             Err(_) => failure = ErrorKind::TimedOut.into(),

@@ -16,28 +16,28 @@ use super::channel::Channel;
 use super::error::ConnectionError;
 use super::members::{Inbound, Peer};
 use super::{PeerEvent, Shared};
-use crate::os::sockets::{self, Place, Places};
+use crate::os::sockets::{self, ConnectionPermit, ConnectionPermits};
 use crate::wire::{Frame, Hello, Lane, kind_index};
 
 /// How many times per `idle` timeout a connection is checked for new bytes. It is closed after more
 /// than this many consecutive checks without any. A single check is not enough: after this process
 /// was paused, the peer's bytes may not have been read yet.
-const LOOKS: u32 = 4;
+const IDLE_CHECKS: u32 = 4;
 /// The task yields to other tasks after reading this many bytes.
 const BURST_BYTES_MAX: usize = 256 << 10;
 /// How often a connection checks whether an injected partition has ended.
-const DEAF_CHECK_EVERY: Duration = Duration::from_millis(20);
+const PARTITION_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Each [`HandshakeQueue`] starts at most one handshake per interval. Handshakes run on the
 /// consensus thread, so a flood of them would delay heartbeats.
-const HANDSHAKE_EVERY: Duration = Duration::from_millis(2);
+const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Incoming connections that have not completed the handshake.
 #[derive(Default)]
 struct HandshakeQueue {
-    places: Places,
+    permits: ConnectionPermits,
     /// Spaces out handshakes: a connection holds this lock while it waits for its handshake to
     /// start.
-    turn: Rc<Mutex<()>>,
+    start_lock: Rc<Mutex<()>>,
 }
 
 pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
@@ -49,7 +49,7 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
         let (socket, from) = sockets::accept(|| listener.accept(), failure).await;
         let is_forbidden =
             shared.settings.security == PeerSecurity::Plain && !from.ip().is_loopback();
-        if is_forbidden || sockets::is_bloated(&socket) {
+        if is_forbidden || sockets::exceeds_memory_limit(&socket) {
             continue;
         }
         sockets::limit_unauthenticated(&socket);
@@ -58,39 +58,40 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
         };
         let is_member = shared.peers.borrow().values().any(is_sender);
         let queue = if is_member { &mut of_members } else { &mut of_unauthenticated };
-        let place = queue.places.take(from.ip(), shared.settings.limits.half_open_max);
-        shared.spawn(serve(shared.clone(), place, queue.turn.clone(), socket, from));
+        let permit = queue.permits.acquire(from.ip(), shared.settings.limits.half_open_max);
+        shared.spawn(serve(shared.clone(), permit, queue.start_lock.clone(), socket, from));
     }
 }
 
 async fn serve(
     shared: Rc<Shared>,
-    half_open: Place,
-    turn: Rc<Mutex<()>>,
+    half_open: ConnectionPermit,
+    start_lock: Rc<Mutex<()>>,
     socket: TcpStream,
     from: SocketAddr,
 ) {
     let welcome = timeout(shared.settings.limits.handshake, async {
         // The lock is held during the sleep, so connections proceed one at a time.
-        let _ = (turn.lock().await, sleep(HANDSHAKE_EVERY).await);
+        let _ = (start_lock.lock().await, sleep(HANDSHAKE_INTERVAL).await);
         shared.welcome(socket, from).await
     });
-    let Some(welcomed) = half_open.keep(welcome).await else { return };
+    let Some(welcomed) = half_open.run(welcome).await else { return };
     match welcomed.unwrap_or(Err(ConnectionError::TimedOut)) {
-        Ok(arrival) => arrival.receive(&shared).await,
-        Err(error) => {
-            shared.quiet_unauthenticated.log(format!("{} {}", from.ip(), error.kind()), |more| {
+        Ok(incoming) => incoming.receive(&shared).await,
+        Err(error) => shared.unauthenticated_log_limiter.log(
+            format!("{} {}", from.ip(), error.kind()),
+            |more| {
                 tracing::warn!(
                     %from,
                     "closed an incoming connection on the peer port: {error}{more}"
                 );
-            })
-        }
+            },
+        ),
     }
 }
 
 /// An incoming connection that has completed the handshake.
-pub(super) struct Arrival {
+pub(super) struct IncomingConnection {
     pub(super) peer: Rc<Peer>,
     pub(super) hello: Hello,
     pub(super) from: SocketAddr,
@@ -99,7 +100,7 @@ pub(super) struct Arrival {
     pub(super) is_accepted: bool,
 }
 
-impl Arrival {
+impl IncomingConnection {
     async fn receive(mut self, shared: &Shared) {
         let (peer, from, lane) = (self.peer.clone(), self.from, self.hello.lane);
         let close = Rc::new(Notify::new());
@@ -125,21 +126,21 @@ impl Arrival {
             () = close.notified() => Ok(()),
         };
         if let Err(error) = outcome {
-            shared.quiet.log(format!("{} in {}", peer.id, error.kind()), |more| {
+            shared.log_limiter.log(format!("{} in {}", peer.id, error.kind()), |more| {
                 tracing::warn!(peer = %peer.id, %from, %lane, "lost an incoming connection: {error}{more}");
             });
         }
         let mut inbound = peer.inbound.borrow_mut();
         let is_newest = |inbound: &mut Inbound| Rc::ptr_eq(&inbound.close, &close);
         if inbound[lane as usize].take_if(is_newest).is_some() && lane == Lane::Control {
-            shared.twins.borrow_mut().lost(peer.id);
+            shared.duplicates.borrow_mut().on_disconnect(peer.id);
         }
     }
 
     async fn read_frames(&mut self, shared: &Shared) -> Result<(), ConnectionError> {
-        let mut look = tokio::time::interval(shared.settings.limits.idle / LOOKS);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut silent_looks = 0;
+        let mut idle_check = tokio::time::interval(shared.settings.limits.idle / IDLE_CHECKS);
+        idle_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut silent_checks = 0;
         let mut read_bytes = 0;
         loop {
             // Check on every wakeup, because TLS can consume many bytes before a read completes.
@@ -151,11 +152,11 @@ impl Arrival {
             });
             let count = tokio::select! {
                 biased;
-                count = read, if !self.peer.is_deaf.get() => count?,
-                () = async { sleep(DEAF_CHECK_EVERY).await }, if self.peer.is_deaf.get() => continue,
-                _ = look.tick() => {
-                    silent_looks += 1;
-                    if silent_looks > LOOKS {
+                count = read, if !self.peer.is_partitioned.get() => count?,
+                () = async { sleep(PARTITION_CHECK_INTERVAL).await }, if self.peer.is_partitioned.get() => continue,
+                _ = idle_check.tick() => {
+                    silent_checks += 1;
+                    if silent_checks > IDLE_CHECKS {
                         return Err(ConnectionError::Silent(shared.settings.limits.idle));
                     }
                     continue;
@@ -164,10 +165,10 @@ impl Arrival {
             if count == 0 {
                 return Ok(());
             }
-            if self.peer.is_deaf.get() {
+            if self.peer.is_partitioned.get() {
                 continue;
             }
-            silent_looks = 0;
+            silent_checks = 0;
             read_bytes += count;
             self.peer.counters.received_bytes.update(|bytes| bytes + count as u64);
             let mut frames = Vec::new();
@@ -200,22 +201,24 @@ impl Arrival {
                 shared.welcomed_by(peer);
             }
             if !is_rejection && !matches!(frame, Frame::KeepAlive) {
-                peer.disk.met(&self.hello);
-                peer.older_copy.take();
+                peer.disk.record_process(&self.hello);
+                peer.stale_disk_rejection.take();
             }
             match frame {
-                Frame::Paxos(ref message) if !peer.may_say(message) => {}
+                Frame::Paxos(ref message) if !peer.admits_message(message) => {}
                 Frame::Snapshot(_) | Frame::States(_) | Frame::Stats(_) | Frame::Pulse { .. }
                     if peer.is_removed() => {}
                 Frame::Paxos(ref message) => {
                     peer.counters.received[kind_index(message)].update(|count| count + 1);
-                    peer.disk.heard(message);
+                    peer.disk.record_message(message);
                     frames.push(frame);
                 }
                 Frame::Snapshot(_) | Frame::States(_) | Frame::Stats(_) => frames.push(frame),
                 Frame::KeepAlive => {}
-                Frame::Durable { promised, last_slot } => peer.disk.stated(promised, last_slot),
-                Frame::Pulse { own, heard } => shared.hear_pulse(peer.id, own, &heard)?,
+                Frame::Durable { promised, last_slot } => {
+                    peer.disk.record_durable(promised, last_slot)
+                }
+                Frame::Pulse { own, heard } => shared.handle_pulses(peer.id, own, &heard)?,
                 Frame::Rejected(rejection) => {
                     return Err(shared.rejected_by(peer, &self.channel, rejection));
                 }

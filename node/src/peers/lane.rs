@@ -14,7 +14,7 @@ use super::channel::Stream;
 use super::error::ConnectionError;
 use crate::log::time::LogTimeSample;
 use crate::os::{clock, sockets};
-use crate::wire::{EncodedFrame, Frame, Hello, Lane, Led};
+use crate::wire::{EncodedFrame, Frame, Hello, Lane, LeaderActivity};
 
 /// Approximate maximum size of one write. A larger write would delay heartbeats.
 const WRITE_BYTES_MAX: usize = 256 << 10;
@@ -38,12 +38,12 @@ pub(super) struct Connection {
     task: Waker,
     pub(super) version: u8,
     pub(super) process: u64,
-    pub(super) introduction: Introduction,
+    pub(super) handshake_info: HandshakeInfo,
 }
 
 /// What a peer reported about itself in the handshake.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Introduction {
+pub struct HandshakeInfo {
     /// The newest store version that the peer's binary supports, if reported.
     pub store_version_newest: Option<u32>,
     /// The log time (see `log/time.rs`) reported by the peer, if it knew it.
@@ -54,15 +54,14 @@ impl Connection {
     /// `welcome` is the peer's handshake reply.
     pub(super) fn new(stream: Pin<Box<dyn Stream>>, welcome: &Hello, version: u8) -> Connection {
         let now_us = clock::mono_us() as i64;
-        let introduction = Introduction {
+        let handshake_info = HandshakeInfo {
             store_version_newest: welcome.store_version_newest,
-            log_time: welcome.led.map(|Led { log_ms, ago_us }| LogTimeSample {
-                mono_us: now_us.saturating_sub_unsigned(ago_us),
-                log_ms,
+            log_time: welcome.leader_activity.map(|LeaderActivity { log_ms, ago_us }| {
+                LogTimeSample { mono_us: now_us.saturating_sub_unsigned(ago_us), log_ms }
             }),
         };
         let (out, task) = (OutBuffer::default(), Waker::noop().clone());
-        Connection { stream, out, task, version, process: welcome.process, introduction }
+        Connection { stream, out, task, version, process: welcome.process, handshake_info }
     }
 
     /// Writes as much as the socket accepts without blocking. Returns `Ready` only on error or

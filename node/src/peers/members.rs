@@ -46,7 +46,7 @@ pub(super) struct Peer {
     pub(super) disk: Rc<DiskHistory>,
     /// Why this node rejected the peer's disk as stale. Cleared when an accepted process sends
     /// frames.
-    pub(super) older_copy: RefCell<Option<Rejection>>,
+    pub(super) stale_disk_rejection: RefCell<Option<Rejection>>,
     /// Set when all connections to the peer must be closed for good.
     pub(super) gone: watch::Sender<bool>,
     /// Notified when the peer connects to this node, so that this node connects back.
@@ -55,15 +55,15 @@ pub(super) struct Peer {
     pub(super) reached_at: Cell<Option<IpAddr>>,
     /// The local IP address at which the peer last reached this node. If this node connects from a
     /// different address, the peer limits it like an unknown host until the handshake completes.
-    pub(super) knows_us_at: Cell<Option<IpAddr>>,
+    pub(super) local_address: Cell<Option<IpAddr>>,
     /// Whether the event loop has been notified that this peer is connected.
     announced: Cell<bool>,
     /// Rate limit state for a removed member: the interval of its latest message, and the message
     /// count in that interval.
-    heard: Cell<(u64, u32)>,
+    rate_limit: Cell<(u64, u32)>,
     /// While set, the node reads nothing from the peer, as if the network dropped its packets. Set
     /// only by fault injection (`consensus_thread/fault_injection.rs`).
-    pub(super) is_deaf: Cell<bool>,
+    pub(super) is_partitioned: Cell<bool>,
     /// The nonce of the last process that connected on the control lane.
     pub(super) last_process: Cell<Option<u64>>,
 }
@@ -103,23 +103,24 @@ impl Peer {
 
     /// Returns whether to deliver this message to the event loop. Only a few messages from a
     /// removed member are delivered.
-    pub(super) fn may_say(&self, message: &Message) -> bool {
+    pub(super) fn admits_message(&self, message: &Message) -> bool {
         !self.is_removed()
             || (message.is_allowed_after_removal() && self.count_message() <= REMOVED_MESSAGES_MAX)
     }
 
     /// Counts a message. Returns the number of messages in the current interval.
     fn count_message(&self) -> u32 {
-        let (interval, (last, count)) = (clock::mono_us() / REMOVED_INTERVAL_US, self.heard.get());
+        let (interval, (last, count)) =
+            (clock::mono_us() / REMOVED_INTERVAL_US, self.rate_limit.get());
         let count = if interval == last { count + 1 } else { 1 };
-        self.heard.set((interval, count));
+        self.rate_limit.set((interval, count));
         count
     }
 
     /// Updates this peer from its new member entry. Returns true if it is still the same node with
     /// the same key. If the address changed, new connections use the new one. Existing connections
     /// stay open, because the peer may still be running at its old address.
-    fn goes_on_as(&self, now: &Member) -> bool {
+    fn update_from(&self, now: &Member) -> bool {
         let Member { incarnation, key, address, is_removed } = &self.member;
         let is_same = (*incarnation, *key) == (now.incarnation, now.key);
         is_removed.set(now.is_removed.get() || !is_same);
@@ -144,14 +145,14 @@ impl Peer {
                     return sent;
                 }
                 if sent == Sent::Full {
-                    shared.quiet.log(format!("{peer} {lane} full"), |more| {
+                    shared.log_limiter.log(format!("{peer} {lane} full"), |more| {
                         tracing::warn!(%peer, %lane, "the send buffer is full; dropping messages{more}");
                     });
                 }
                 sent
             }
             Err(error) => {
-                shared.quiet.log(format!("{peer} too long"), |more| {
+                shared.log_limiter.log(format!("{peer} too long"), |more| {
                     tracing::error!(%peer, "dropped a message that is too long: {error}{more}");
                 });
                 Sent::TooLong
@@ -190,7 +191,7 @@ impl Shared {
             tls.replace_members(members.values().filter_map(|member| member.key).collect());
         }
         self.peers.borrow_mut().retain(|id, peer| {
-            let stays = members.get(id).is_some_and(|member| peer.goes_on_as(member));
+            let stays = members.get(id).is_some_and(|member| peer.update_from(member));
             if !stays {
                 tracing::info!(
                     peer = %id,
@@ -217,14 +218,14 @@ impl Shared {
                 inbound: RefCell::default(),
                 counters: Rc::default(),
                 disk,
-                older_copy: RefCell::default(),
+                stale_disk_rejection: RefCell::default(),
                 gone: watch::Sender::new(false),
                 alive: Notify::new(),
                 announced: Cell::new(false),
-                heard: Cell::default(),
+                rate_limit: Cell::default(),
                 reached_at: Cell::default(),
-                knows_us_at: Cell::default(),
-                is_deaf: Cell::new(false),
+                local_address: Cell::default(),
+                is_partitioned: Cell::new(false),
                 last_process: Cell::default(),
             });
             added.push(Rc::clone(&peer));

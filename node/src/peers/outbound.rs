@@ -21,7 +21,7 @@ use super::members::Peer;
 use crate::wire::{Frame, Lane};
 
 /// A connection that lasts this long resets the reconnect delay to its minimum.
-const STEADY: Duration = Duration::from_secs(1);
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(shared: Rc<Shared>, peer: Rc<Peer>, lane: Lane) {
     let mut gone = peer.gone.subscribe();
@@ -40,7 +40,7 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
     loop {
         // Connect from the address that the peer knows. It may be outdated, so let the kernel
         // choose the address on every other attempt.
-        let from = peer.knows_us_at.get().filter(|_| !kernel_chooses);
+        let from = peer.local_address.get().filter(|_| !kernel_chooses);
         let began = Instant::now();
         let connected = async {
             match replacement.take() {
@@ -58,7 +58,7 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
             Ok(connection) => {
                 replacement = use_connection(shared, peer, lane, connection).await;
                 pause_begins = Instant::now();
-                if began.elapsed() >= STEADY {
+                if began.elapsed() >= STABLE_AFTER {
                     pause = limits.retry_min;
                 }
             }
@@ -94,7 +94,7 @@ async fn use_connection(
         peer.lane(lane).push_short(Frame::States(vec![state]));
     }
     peer.counters.set_last_error(None);
-    shared.quiet.log(format!("{id} {lane} connected"), |more| {
+    shared.log_limiter.log(format!("{id} {lane} connected"), |more| {
         tracing::info!(peer = %id, address, %lane, "connected{more}");
     });
     peer.connected(shared).await;
@@ -103,7 +103,7 @@ async fn use_connection(
         socket = replace_if_stalled(peer, lane) => (ConnectionError::Stalled, Some(socket)),
     };
     peer.disconnected(shared, lane).await;
-    shared.quiet.log(format!("{id} {lane} {ended}"), |more| {
+    shared.log_limiter.log(format!("{id} {lane} {ended}"), |more| {
         tracing::warn!(peer = %id, %lane, "lost the connection to the peer: {ended}{more}");
     });
     peer.counters.set_last_error(Some(ended));
@@ -114,7 +114,7 @@ async fn use_connection(
 async fn replace_if_stalled(peer: &Peer, lane: Lane) -> TcpStream {
     loop {
         peer.lane(lane).stalled.notified().await;
-        if let Ok(socket) = connect(&peer.address(), peer.knows_us_at.get()).await
+        if let Ok(socket) = connect(&peer.address(), peer.local_address.get()).await
             && peer.lane(lane).is_stalled(lane)
         {
             return socket;
@@ -146,7 +146,7 @@ fn report_error(shared: &Shared, peer: &Peer, lane: Lane, error: ConnectionError
     // Log an error only when its kind changes, because a peer may be down for a week.
     let (id, kind) = (peer.id, error.kind());
     if peer.counters.last_error_kind().as_ref() != Some(&kind) {
-        shared.quiet.log(format!("{id} {kind}"), |more| {
+        shared.log_limiter.log(format!("{id} {kind}"), |more| {
             tracing::warn!(
                 peer = %id,
                 address = peer.address(),

@@ -13,7 +13,7 @@ use crate::disk::stale_peers;
 
 /// How long a rejection waits for its record to be written. A slow disk must not delay it beyond
 /// [`super::WITNESS_WAIT_US`], after which the stale peer would vote.
-const RECORD_WITHIN: Duration = Duration::from_millis(250);
+const RECORD_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub(super) struct Rejections {
@@ -33,7 +33,7 @@ impl Rejections {
             }
         });
         // After the timeout, the task continues in the background.
-        let _ = tokio::time::timeout(RECORD_WITHIN, recording).await;
+        let _ = tokio::time::timeout(RECORD_TIMEOUT, recording).await;
     }
 }
 

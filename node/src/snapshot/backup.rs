@@ -76,7 +76,7 @@ pub(crate) fn members(configuration: &Configuration) -> Vec<SurveyedMember> {
 }
 
 fn facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
-    let (file, state) = file::read(disk, name, store::Loader::only_checking)?;
+    let (file, state) = file::read(disk, name, store::Loader::for_verification)?;
     let (_, below, configuration, (head, _)) = file::open(disk, name)?;
     Ok(BackupFacts {
         cluster_uuid: hex::encode(configuration.cluster_uuid),
@@ -166,7 +166,7 @@ fn write_state(state: RestoredState, disk: &Arc<dyn Disk>) -> io::Result<u64> {
 fn name_in(data_dir: &Path) -> Result<Option<String>> {
     let names = RealDisk::open_to_read(data_dir)?.list();
     let names = names.with_context(|| format!("cannot list {}", data_dir.display()))?;
-    // Ignore `.part` files, which are left behind by an interrupted copy.
+    // Ignore `.receive_part` files, which are left behind by an interrupted copy.
     Ok(names.into_iter().find(|name| name.starts_with(BACKUP_PREFIX) && !name.ends_with(".part")))
 }
 
@@ -279,7 +279,7 @@ mod tests {
     /// A new node starts with the backup's state, at the same slot, but with the new cluster's
     /// members and without sessions.
     #[test]
-    fn new_node_begins_with_the_backup_and_its_own_members() {
+    fn new_node_starts_from_the_backup_with_its_own_members() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let path = backup(dir.path(), 300);
         let facts = check(&path).expect("a valid backup").facts;

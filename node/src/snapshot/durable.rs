@@ -46,12 +46,12 @@ fn synced(result: io::Result<()>, disk: &dyn Disk, name: &str) -> io::Result<()>
 }
 
 /// Makes the creation, renaming and removal of files durable.
-pub(super) fn sync_names(disk: &dyn Disk) -> io::Result<()> {
+pub(super) fn sync_directory(disk: &dyn Disk) -> io::Result<()> {
     synced(disk.sync_dir(), disk, "")
 }
 
 /// A file that is being written sequentially.
-pub(super) struct Growing {
+pub(super) struct SequentialFile {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) name: String,
     file: Box<dyn DiskFile>,
@@ -61,7 +61,7 @@ pub(super) struct Growing {
     pace: Option<DiskPacing>,
 }
 
-impl Growing {
+impl SequentialFile {
     /// Continues a file that already holds `length` valid bytes.
     pub(super) fn new(
         disk: &Arc<dyn Disk>,
@@ -69,8 +69,8 @@ impl Growing {
         file: Box<dyn DiskFile>,
         length: u64,
         pace: Option<DiskPacing>,
-    ) -> Growing {
-        Growing { disk: Arc::clone(disk), name, file, length, synced: length, pace }
+    ) -> SequentialFile {
+        SequentialFile { disk: Arc::clone(disk), name, file, length, synced: length, pace }
     }
 
     /// Appends bytes in pieces, with an fsync after each piece.
@@ -110,7 +110,7 @@ impl Growing {
     /// Gives the fsynced file its final name. If the directory fsync fails, removes the file.
     pub(super) fn publish(&self, name: &str) -> io::Result<()> {
         self.disk.rename(&self.name, name)?;
-        sync_names(&*self.disk).inspect_err(|_| {
+        sync_directory(&*self.disk).inspect_err(|_| {
             if let Err(error) = self.disk.remove(name) {
                 tracing::warn!(
                     %error,
@@ -138,7 +138,7 @@ impl DiskPacing {
         DiskPacing { piece_bytes: PIECE_BYTES_MIN, elapsed: Instant::elapsed };
     /// Treats every fsync as fast, even on a busy machine.
     #[cfg(test)]
-    pub(super) const OF_FAST_DISK: DiskPacing =
+    pub(super) const FAST_DISK: DiskPacing =
         DiskPacing { elapsed: |_| Duration::from_micros(100), ..DiskPacing::START };
 
     /// Returns how long to pause after a piece that took `took` to write and fsync.
@@ -183,7 +183,7 @@ mod tests {
     /// On a fast disk, the delay must be short. On a slow disk, the snapshot must still finish in
     /// bounded time.
     #[test]
-    fn a_file_is_written_gently_where_there_is_time_for_it() {
+    fn writes_are_paced_only_if_the_disk_is_fast_enough() {
         let (all, paused, longest) = written(0.2, 2.0);
         assert!(all < 2_000.0 && longest < 0.5, "{all}, {longest}");
         assert!(paused > 0.49 * all, "{paused} of {all}");

@@ -19,7 +19,7 @@ use journal::{Disk, DiskFile};
 use paxos::{Configuration, Slot};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::durable::{DiskPacing, Growing, sync_names};
+use super::durable::{DiskPacing, SequentialFile, sync_directory};
 use crate::consensus::RestoredState;
 use crate::disk::identity::ClusterUuid;
 use crate::log::order::Order;
@@ -98,7 +98,7 @@ pub fn set_aside_after(disk: &dyn Disk, slot: Slot) -> io::Result<()> {
             );
         }
     }
-    sync_names(disk)
+    sync_directory(disk)
 }
 
 /// Renames snapshots that belong to other clusters, and returns their original names. A repair
@@ -203,22 +203,22 @@ pub(super) fn verify(
     disk: &dyn Disk,
     name: &str,
 ) -> Result<(FileId, Configuration), SnapshotError> {
-    let (file, state) = read(disk, name, Loader::only_checking)?;
+    let (file, state) = read(disk, name, Loader::for_verification)?;
     check_name(disk, name, file.below)?;
     Ok((file, state.configuration))
 }
 
-/// Checks only the checksums of a file that has already passed [`verify`]. Calls `has_read` with
-/// the size of each frame.
+/// Checks only the checksums of a file that has already passed [`verify`]. Calls `on_read` with the
+/// size of each frame.
 pub fn verify_checksums(
     disk: &dyn Disk,
     name: &str,
-    has_read: &mut dyn FnMut(u64),
+    on_read: &mut dyn FnMut(u64),
 ) -> Result<(), SnapshotError> {
     let (mut frames, below, ..) = open(disk, name)?;
     check_name(disk, name, below)?;
     while let Some(chunk) = frames.next_chunk()? {
-        has_read(chunk.len() as u64);
+        on_read(chunk.len() as u64);
     }
     frames.finish().map(drop)
 }
@@ -240,7 +240,7 @@ pub(super) fn read(
 
 /// Returns the length of an unfinished file's valid prefix. After a power failure, data that was
 /// not fsynced may be missing.
-pub(super) fn good_prefix(disk: &dyn Disk, name: &str) -> io::Result<u64> {
+pub(super) fn valid_prefix_len(disk: &dyn Disk, name: &str) -> io::Result<u64> {
     let mut frames = Frames::open(disk, name)?;
     loop {
         match frames.next() {
@@ -268,7 +268,7 @@ pub(super) fn skipped(disk: &dyn Disk, newest: Slot) -> Vec<Slot> {
 pub(super) fn recycle(disk: &dyn Disk, below: Slot, newest_bytes: u64) -> io::Result<()> {
     disk.rename(&name_of(below), SPARE)?;
     let file = disk.open(SPARE)?;
-    if file.is_read_elsewhere()? {
+    if file.is_locked_by_reader()? {
         return remove_if_there(disk, SPARE);
     }
     if file.len()? > newest_bytes { file.truncate(newest_bytes) } else { Ok(()) }
@@ -388,7 +388,7 @@ fn checksum(number: u64, kind: u8, bytes: &[u8]) -> u32 {
 /// file is removed, because the disk may be full (PITFALLS 11, 59).
 pub(super) struct Writer {
     final_name: String,
-    file: Growing,
+    file: SequentialFile,
     number: u64,
     is_finished: bool,
 }
@@ -424,11 +424,11 @@ impl Writer {
                 spare
             }
         };
-        let file = Growing::new(disk, name, file, 0, pace);
+        let file = SequentialFile::new(disk, name, file, 0, pace);
         let mut writer = Writer { final_name, file, number: 0, is_finished: false };
         // Make the new name durable before overwriting the old content. Otherwise a power failure
         // could leave the new data in a file with the old name.
-        sync_names(&**disk)?;
+        sync_directory(&**disk)?;
         writer.frame(HEAD, &borsh::to_vec(&(VERSION, below, configuration, head))?)?;
         Ok(writer)
     }

@@ -37,7 +37,7 @@ pub(super) struct LaggingPeer {
     needs: Slot,
     lag_bytes_max: u64,
     /// Above this lag, the log is no longer retained for the peer.
-    given_up_bytes: u64,
+    abandon_lag_bytes: u64,
     /// How much each transferred byte of the file raises `lag_bytes_max`. Below 1 if memory is
     /// scarce.
     lag_per_byte: f64,
@@ -67,7 +67,7 @@ impl LaggingPeer {
             have,
             needs: file.below,
             lag_bytes_max: lag_bytes + third.min(STEPS_AHEAD * share.step_bytes()),
-            given_up_bytes: lag_bytes.saturating_add(share.share_bytes()),
+            abandon_lag_bytes: lag_bytes.saturating_add(share.share_bytes()),
             lag_per_byte: (third as f64 / file.bytes.max(1) as f64).min(1.0),
             progress_us: now_us,
             heard_us: now_us,
@@ -120,7 +120,8 @@ impl LaggingPeer {
         if self.is_served && is_queued {
             (self.progress_us, self.heard_us) = (now_us, now_us);
         }
-        let is_served = now_us < self.progress_us + STALLED_US && lag_bytes <= self.given_up_bytes;
+        let is_served =
+            now_us < self.progress_us + STALLED_US && lag_bytes <= self.abandon_lag_bytes;
         let peer = view.node;
         if std::mem::replace(&mut self.is_served, is_served) && !is_served {
             tracing::warn!(%peer, lag_bytes, "the peer is not catching up; no longer retaining the log for it");
@@ -147,7 +148,7 @@ impl LaggingPeer {
 
 impl Snapshots {
     /// Returns the lagging peers for which writers are currently throttled.
-    pub fn slowed_for(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub fn throttled_for(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.lagging.iter().filter_map(|(peer, lagging)| lagging.room_bytes.map(|_| *peer))
     }
 

@@ -30,7 +30,7 @@ use crate::disk::stale_peers;
 use crate::wire::FileId;
 
 /// Interval at which the node checks whether the operator has removed a saved state.
-const LIST_EVERY_US: u64 = 1_000_000;
+const LIST_INTERVAL_US: u64 = 1_000_000;
 
 #[derive(Default)]
 pub(super) struct LastCopy {
@@ -90,7 +90,7 @@ impl LastCopy {
     }
 
     /// Returns the task that resolves the provisional copy, once the status of its voters is known.
-    fn settle_provisional(&self, consensus: &Consensus) -> Option<Action> {
+    fn resolve_provisional(&self, consensus: &Consensus) -> Option<Action> {
         let provisional = self.files.provisional.as_ref()?;
         // The disk of a removed member can never be checked.
         let is_suspect = |peer: &NodeId| {
@@ -118,7 +118,7 @@ impl LastCopy {
         if now.mono_us < self.retry_us {
             return None;
         }
-        if let Some(action) = self.settle_provisional(consensus) {
+        if let Some(action) = self.resolve_provisional(consensus) {
             return Some(action);
         }
         // Hashes from the journal do not count, because they may have been confirmed before the fork.
@@ -127,14 +127,14 @@ impl LastCopy {
             return Some(action);
         }
         let due_us = self.list_us.as_mut().filter(|due_us| now.mono_us >= **due_us)?;
-        *due_us = now.mono_us + LIST_EVERY_US;
+        *due_us = now.mono_us + LIST_INTERVAL_US;
         Some(Action::List)
     }
 
     /// Returns the provisional copy that is needed before a snapshot from `sender` is installed.
     fn provisional(&self, sender: NodeId, consensus: &Consensus) -> Option<Provisional> {
         let (configuration, below) =
-            (consensus.configuration_in_effect(), consensus.first_unpassed());
+            (consensus.configuration_in_effect(), consensus.first_undelivered());
         let voters = self.unreachable.iter().copied().filter(|id| configuration.is_voter(*id));
         let unreachable = BTreeSet::from_iter(voters);
         let is_needed = !unreachable.is_empty()
@@ -180,7 +180,7 @@ impl Snapshots {
         consensus: &mut Consensus,
         connections: &dyn PartSender,
     ) {
-        let below = consensus.first_unpassed();
+        let below = consensus.first_undelivered();
         self.last_copy.blocked.take_if(|(_, blocked_below)| *blocked_below != below);
         for slot in self.last_copy.stale_peers.values_mut().filter(|slot| slot.is_none()) {
             *slot = Some(consensus.replica.last_slot().unwrap_or_default().max(below.previous()));
@@ -190,7 +190,7 @@ impl Snapshots {
         match std::mem::take(&mut self.last_copy.work) {
             Work::Idle => match self.last_copy.upkeep(now, consensus) {
                 Some(action) => self.start_task(action),
-                None => self.pass_on_received(now, consensus, connections),
+                None => self.process_received(now, consensus, connections),
             },
             Work::Copying(target, tail) => match consensus.take_snapshot() {
                 Some(state) => {
@@ -208,11 +208,11 @@ impl Snapshots {
             Action::Save(save) if matches!(save.target, Target::Reported(_)) => Work::Saving,
             _ => Work::Running,
         };
-        self.order(SnapshotTask::LastCopy(Task(action)));
+        self.submit(SnapshotTask::LastCopy(Task(action)));
     }
 
     /// Lets the installation of a received snapshot proceed, or starts saving the state first.
-    fn pass_on_received(
+    fn process_received(
         &mut self,
         now: Now,
         consensus: &mut Consensus,
@@ -223,7 +223,7 @@ impl Snapshots {
             self.last_copy.received = None;
             return;
         }
-        let below = consensus.first_unpassed();
+        let below = consensus.first_undelivered();
         let saved = &self.last_copy.files.saved;
         let target = if saved.contains(&saved_name(below)) {
             // The evidence applies to the state that is already saved. It must not block the next
@@ -245,7 +245,7 @@ impl Snapshots {
         match rule!(LastCopyIsSaved, target) {
             None => {
                 (self.last_copy.received, self.last_copy.blocked) = (None, None);
-                self.order(SnapshotTask::Verify(file));
+                self.submit(SnapshotTask::Verify(file));
             }
             Some(target) if consensus.can_begin_snapshot() => {
                 self.last_copy.provisional_for = Some(file);
@@ -260,7 +260,7 @@ impl Snapshots {
     /// Whether this node has data, and has either rejected a stale peer or applied batches that are
     /// missing from the received snapshot.
     fn has_evidence_of_fork(&self, file: FileId, consensus: &Consensus) -> bool {
-        let has_data = consensus.first_unpassed() > Slot::FIRST
+        let has_data = consensus.first_undelivered() > Slot::FIRST
             || consensus.replica.value_at(Slot::FIRST).is_some();
         // If the header cannot be read, verification of the whole file will reject it.
         let contradicts = || {
@@ -302,7 +302,7 @@ impl Snapshots {
         match (work, blocker) {
             (_, None) => {}
             (Work::Saving, Some(blocker)) => {
-                self.block_install(now, blocker, consensus.first_unpassed(), connections);
+                self.block_install(now, blocker, consensus.first_undelivered(), connections);
             }
             (_, Some(_)) => self.last_copy.retry_us = now.mono_us + RETRY_US,
         }
@@ -314,7 +314,7 @@ impl Snapshots {
                  stale disk. The file may hold acknowledged writes that the cluster does not have; \
                  run `paxosctl status` for next steps"
             );
-            self.last_copy.list_us.get_or_insert(now.mono_us + LIST_EVERY_US);
+            self.last_copy.list_us.get_or_insert(now.mono_us + LIST_INTERVAL_US);
         }
         self.last_copy.files = listing;
     }

@@ -46,7 +46,7 @@ struct Machine {
 struct World {
     now_us: u64,
     machines: BTreeMap<NodeId, Machine>,
-    carried: VecDeque<(u64, NodeId, NodeId, Frame)>,
+    in_flight: VecDeque<(u64, NodeId, NodeId, Frame)>,
     busy_until_us: BTreeMap<(NodeId, NodeId), u64>,
     /// Whether the link to node B is down.
     cut: bool,
@@ -73,7 +73,7 @@ impl World {
         World {
             now_us: SECOND,
             machines: [A, B, C].map(|id| (id, machine(id))).into(),
-            carried: VecDeque::new(),
+            in_flight: VecDeque::new(),
             busy_until_us: BTreeMap::new(),
             cut: true,
             rate: 200_000,
@@ -120,23 +120,23 @@ impl World {
         if to == B && matches!(frame, Frame::Paxos(Message::Heartbeat(_))) {
             arrival_us += self.heartbeat_delay_us;
         }
-        let place = self.carried.partition_point(|(at_us, ..)| *at_us <= arrival_us);
-        self.carried.insert(place, (arrival_us, from, to, frame));
+        let place = self.in_flight.partition_point(|(at_us, ..)| *at_us <= arrival_us);
+        self.in_flight.insert(place, (arrival_us, from, to, frame));
     }
 
     /// Runs one iteration of node `id`. Its journal records become durable immediately.
-    fn turn(&mut self, id: NodeId) {
+    fn run_iteration(&mut self, id: NodeId) {
         let now = self.now();
         let Machine { engine, snapshots, outbox, journal_bytes, .. } = self.at(id);
         let mut effects = Effects::default();
-        engine.turn(now, &mut effects);
+        engine.run_iteration(now, &mut effects);
         if let Some(append) = Append::of(&mut effects, &PeerDisks::default()) {
             *journal_bytes += append.len_bytes();
             engine.synced(now, effects.position);
-            engine.turn(now, &mut effects);
+            engine.run_iteration(now, &mut effects);
         }
         for peer in effects.snapshot_for.drain(..) {
-            snapshots.wanted(now, peer, &engine.replica, outbox);
+            snapshots.offer_to(now, peer, &engine.replica, outbox);
         }
         let parts = outbox.0.take();
         for Envelope { to, message, .. } in effects.sends {
@@ -149,15 +149,15 @@ impl World {
 
     fn step(&mut self) {
         self.now_us += TICK_US;
-        while self.carried.front().is_some_and(|(at_us, ..)| *at_us <= self.now_us) {
-            let (_, from, to, frame) = self.carried.pop_front().unwrap();
+        while self.in_flight.front().is_some_and(|(at_us, ..)| *at_us <= self.now_us) {
+            let (_, from, to, frame) = self.in_flight.pop_front().unwrap();
             let now = self.now();
             let Machine { engine, snapshots, outbox, .. } = self.at(to);
             match frame {
                 Frame::Paxos(message) => engine.received(now, Envelope { from, to, message }),
                 Frame::Part(part) => snapshots.received(now, from, part, &engine.replica, outbox),
             }
-            self.turn(to);
+            self.run_iteration(to);
         }
         let now = self.now();
         for id in [A, B, C] {
@@ -171,7 +171,7 @@ impl World {
             let Machine { engine, snapshots, outbox, journal_bytes, .. } = machine;
             engine.tick(now);
             snapshots.tick(now, engine, outbox, *journal_bytes);
-            self.turn(id);
+            self.run_iteration(id);
         }
     }
 
@@ -233,7 +233,7 @@ impl World {
 /// PITFALLS 68: after a leader change, a peer keeps fetching the old leader's file. The new leader
 /// has also retained the log, and throttles writers, so one snapshot must be enough.
 #[test]
-fn one_snapshot_is_enough_though_the_leader_changes_on_its_way() {
+fn one_snapshot_is_enough_despite_a_leader_change_during_the_transfer() {
     let mut world = World::new();
     world.begin_transfer();
     world.pass(3);
@@ -253,6 +253,6 @@ fn writers_are_throttled_although_heartbeats_to_the_peer_are_late() {
     (world.rate, world.heartbeat_delay_us) = (20_000, SECOND);
     world.begin_transfer();
     world.until(40, "throttled writers", |world| {
-        world.machines[&A].snapshots.slowed_for().any(|peer| peer == B)
+        world.machines[&A].snapshots.throttled_for().any(|peer| peer == B)
     });
 }

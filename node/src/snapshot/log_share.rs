@@ -10,8 +10,9 @@
 //! A lagging peer may impose a tighter limit than memory does (`lagging.rs`). The lower limit
 //! applies.
 
-/// Writers are throttled once less than 1 / `PLENTY` of the log's memory limit is left for them.
-const PLENTY: u64 = 8;
+/// Writers are throttled once less than 1 / `THROTTLE_DIVISOR` of the log's memory limit is left
+/// for them.
+const THROTTLE_DIVISOR: u64 = 8;
 /// Throttled writers may always add [`LogShare::step_bytes`] in this time, so that clients can
 /// still delete data when the disk is full and no snapshot can be written.
 const FLOOR_US: u64 = 256_000_000;
@@ -98,7 +99,8 @@ impl LogShare {
             }
             None => self.bytes_max,
         };
-        let room = Some(most.saturating_sub(bytes)).filter(|room| *room <= self.bytes_max / PLENTY);
+        let room = Some(most.saturating_sub(bytes))
+            .filter(|room| *room <= self.bytes_max / THROTTLE_DIVISOR);
         let left = room.into_iter().chain(peers_room).min()?;
         let floor = self.step_bytes.saturating_mul(passed_us).div_ceil(FLOOR_US);
         Some((left.max(floor), (left / 4).clamp(4 << 10, 1 << 20) as usize))
@@ -112,7 +114,7 @@ mod tests {
 
     use super::*;
     use crate::consensus::Effects;
-    use crate::snapshot::tests::{NOW, Nowhere, learn, new_node_of, snapshots_found};
+    use crate::snapshot::tests::{NOW, NullSender, learn, new_node_of, snapshots_found};
 
     const MAX: u64 = 64 << 20;
     const TICK_US: u64 = 5_000;
@@ -166,12 +168,12 @@ mod tests {
         let chosen = Message::Chosen { first: Slot(3), values: vec![Value::Noop] };
         let mut engine = new_node_of(NodeId(2));
         let (snapshots, _tasks) = snapshots_found(&FaultyDisk::new(1), Vec::new(), 1);
-        let mut snapshots = snapshots.within(1 << 20);
+        let mut snapshots = snapshots.with_log_bytes_max(1 << 20);
         let mut taken_after = |slots, value_bytes| {
-            engine.turn(NOW, &mut Effects::default());
+            engine.run_iteration(NOW, &mut Effects::default());
             learn(&mut engine, slots, value_bytes);
-            snapshots.tick(NOW, &mut engine, &Nowhere, 10);
-            [&accept, &chosen].map(|message| snapshots.takes_in(message, &engine))
+            snapshots.tick(NOW, &mut engine, &NullSender, 10);
+            [&accept, &chosen].map(|message| snapshots.admits(message, &engine))
         };
         assert_eq!(taken_after(1..3, 10), [true, true]);
         assert_eq!(taken_after(4..12, 256 << 10), [false, true]);
@@ -185,18 +187,18 @@ mod tests {
         let ballot = Ballot { configuration: 0, round: 1, node: NodeId(1) };
         let mut engine = new_node_of(NodeId(2));
         let (snapshots, _tasks) = snapshots_found(&FaultyDisk::new(1), Vec::new(), 1 << 30);
-        let mut snapshots = snapshots.within(1 << 20);
+        let mut snapshots = snapshots.with_log_bytes_max(1 << 20);
         for slot in (100..150).map(Slot) {
             let value = Value::Batch { id: Default::default(), payload: vec![0; 100_000].into() };
             let message = Message::Accept { ballot, slot, value, chosen_below: slot };
-            if snapshots.takes_in(&message, &engine) {
+            if snapshots.admits(&message, &engine) {
                 engine.received(NOW, paxos::Envelope { from: NodeId(1), to: NodeId(2), message });
             }
-            snapshots.tick(NOW, &mut engine, &Nowhere, 0);
+            snapshots.tick(NOW, &mut engine, &NullSender, 0);
         }
         assert!(engine.replica.log_memory_bytes() < 2 << 20 && engine.waits_for_memory);
         let missing = Message::Chosen { first: Slot(1), values: vec![Value::Noop] };
-        assert!(snapshots.takes_in(&missing, &engine));
+        assert!(snapshots.admits(&missing, &engine));
     }
 
     /// A follower is writing a snapshot, and its copy of the store retains all the data that
@@ -208,14 +210,14 @@ mod tests {
         let accept = Message::Accept { ballot, slot, value: Value::Noop, chosen_below: Slot(3) };
         let mut engine = new_node_of(NodeId(2));
         let (snapshots, _tasks) = snapshots_found(&FaultyDisk::new(1), Vec::new(), 1);
-        let mut snapshots = snapshots.within(1 << 20);
+        let mut snapshots = snapshots.with_log_bytes_max(1 << 20);
         let mut learn = |engine: &mut crate::engine::Engine, slot, argv: &[&str]| {
             let values = vec![crate::engine::tests::write(slot, argv)];
             let message = Message::Chosen { first: Slot(slot), values };
             engine.received(NOW, paxos::Envelope { from: NodeId(1), to: NodeId(2), message });
-            engine.turn(NOW, &mut Effects::default());
+            engine.run_iteration(NOW, &mut Effects::default());
             snapshots.tick_with_data(NOW, engine, 10);
-            (engine.waits_for_memory, snapshots.takes_in(&accept, engine))
+            (engine.waits_for_memory, snapshots.admits(&accept, engine))
         };
         assert_eq!(learn(&mut engine, 1, &["SETRANGE", "k", "4000000", "x"]), (false, true));
         assert_eq!(learn(&mut engine, 2, &["FLUSHALL"]), (true, true));

@@ -10,14 +10,14 @@ use journal::Disk;
 use paxos::{Configuration, Slot};
 use rules::rule;
 
-use super::durable::{Growing, sync_names};
+use super::durable::{SequentialFile, sync_directory};
 use super::file::{self, INCOMING, UNFINISHED, name_of};
 use crate::log::order::Order;
 use crate::wire::FileId;
 
 pub(super) struct PartialFile {
     pub(super) file: FileId,
-    here: Growing,
+    here: SequentialFile,
 }
 
 impl PartialFile {
@@ -33,9 +33,9 @@ impl PartialFile {
             Err(error) if error.kind() == ErrorKind::NotFound => disk.create(&name)?,
             opened => opened?,
         };
-        sync_names(&**disk)?;
-        let have = file::good_prefix(&**disk, &name)?.min(file.bytes);
-        Ok(PartialFile { file, here: Growing::new(disk, name, handle, have, None) })
+        sync_directory(&**disk)?;
+        let have = file::valid_prefix_len(&**disk, &name)?.min(file.bytes);
+        Ok(PartialFile { file, here: SequentialFile::new(disk, name, handle, have, None) })
     }
 
     /// Appends a part if it starts exactly where the received data ends, and ignores it otherwise.
@@ -59,7 +59,7 @@ impl PartialFile {
         let disk = &*self.here.disk;
         let bad = match file::verify(disk, &self.here.name) {
             Err(error) => error.to_string(),
-            Ok((found, _)) if rule!(OfferedSumIsVerified, found != self.file) => {
+            Ok((found, _)) if rule!(OfferedChecksumIsVerified, found != self.file) => {
                 "the content differs from the file that the sender offered".to_owned()
             }
             Ok((_, configuration)) => {

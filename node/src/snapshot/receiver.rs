@@ -27,7 +27,7 @@ const TIMEOUT_US_MAX: u64 = 4_000_000;
 /// the sender does. This is long enough for two connection attempts over a slow link.
 const OTHER_FILE_US: u64 = 4_000_000;
 /// After a failed transfer, the sender's offers are ignored for this long.
-const PAUSE_US: u64 = 5_000_000;
+const BACKOFF_US: u64 = 5_000_000;
 
 pub(super) struct Incoming {
     file: FileId,
@@ -49,7 +49,7 @@ enum Stage {
     /// The snapshot thread is checking how much of the file is left from an earlier transfer.
     Opening,
     /// Waiting for the next part, which was first and last requested at these times.
-    Asked { first_us: u64, last_us: u64 },
+    Requested { first_us: u64, last_us: u64 },
     /// The snapshot thread is writing a part.
     Writing,
     /// The whole file has arrived. The node saves its state if necessary, then verifies and loads
@@ -66,10 +66,10 @@ impl Incoming {
     /// Handles an offer of the current file. If a part is overdue, asks this peer for it.
     fn on_same_offer(&mut self, now_us: u64, from: NodeId, connections: &dyn PartSender) {
         self.other_since_us = None;
-        if let Stage::Asked { first_us, last_us } = self.stage
+        if let Stage::Requested { first_us, last_us } = self.stage
             && now_us >= last_us + self.timeout_us
         {
-            self.stage = Stage::Asked { first_us, last_us: now_us };
+            self.stage = Stage::Requested { first_us, last_us: now_us };
             (self.from, self.part_bytes) = (from, PART_BYTES_MIN);
             self.timeout_us = (2 * self.timeout_us).min(TIMEOUT_US_MAX);
             self.fetch(from, self.part_bytes, connections);
@@ -77,8 +77,8 @@ impl Incoming {
     }
 
     /// Handles an offer of a different file. Returns true if this node should switch to it.
-    fn gives_way(&mut self, now_us: u64) -> bool {
-        matches!(self.stage, Stage::Asked { .. })
+    fn should_switch(&mut self, now_us: u64) -> bool {
+        matches!(self.stage, Stage::Requested { .. })
             && now_us >= *self.other_since_us.get_or_insert(now_us) + OTHER_FILE_US
     }
 }
@@ -89,9 +89,9 @@ impl Snapshots {
     }
 
     /// Returns true if the snapshot thread is likely to have work for an incoming file soon.
-    pub(super) fn receives(&self, now: Now) -> bool {
+    pub(super) fn is_receiving(&self, now: Now) -> bool {
         self.incoming.as_ref().is_some_and(|incoming| match incoming.stage {
-            Stage::Asked { first_us, .. } => now.mono_us < first_us + TIMEOUT_US_MIN,
+            Stage::Requested { first_us, .. } => now.mono_us < first_us + TIMEOUT_US_MIN,
             _ => true,
         })
     }
@@ -120,7 +120,7 @@ impl Snapshots {
         let is_needed = replica.first_unchosen() < first_kept.min(file.below);
         if !is_needed
             || self.paused_until_us.get(&from).is_some_and(|until_us| now_us < *until_us)
-            || self.incoming.as_mut().is_some_and(|incoming| !incoming.gives_way(now_us))
+            || self.incoming.as_mut().is_some_and(|incoming| !incoming.should_switch(now_us))
         {
             return;
         }
@@ -135,12 +135,12 @@ impl Snapshots {
             started_us: now_us,
             reported_us: 0,
         });
-        self.order(SnapshotTask::Receive { file, offset: 0, bytes: Bytes::new() });
+        self.submit(SnapshotTask::Receive { file, offset: 0, bytes: Bytes::new() });
     }
 
     pub(super) fn on_part(&mut self, now: Now, file: FileId, offset: u64, bytes: Bytes) {
         let Some(incoming) = self.incoming_of(file) else { return };
-        let Stage::Asked { first_us, .. } = incoming.stage else { return };
+        let Stage::Requested { first_us, .. } = incoming.stage else { return };
         if offset != incoming.have {
             return;
         }
@@ -153,7 +153,7 @@ impl Snapshots {
         incoming.part_bytes = part_bytes.clamp(PART_BYTES_MIN, PART_BYTES_MAX);
         incoming.timeout_us = (4 * took_us).clamp(TIMEOUT_US_MIN, TIMEOUT_US_MAX);
         (incoming.stage, incoming.other_since_us) = (Stage::Writing, None);
-        self.order(SnapshotTask::Receive { file, offset, bytes });
+        self.submit(SnapshotTask::Receive { file, offset, bytes });
     }
 
     /// Aborts the transfer if its sender no longer has the file. The partial file stays on disk.
@@ -179,7 +179,7 @@ impl Snapshots {
             }
             Stage::Writing => {}
             // This report belongs to an earlier transfer of the same file.
-            Stage::Asked { .. } | Stage::Loading => return,
+            Stage::Requested { .. } | Stage::Loading => return,
         }
         incoming.have = have;
         if have == file.bytes {
@@ -187,7 +187,7 @@ impl Snapshots {
             let from = incoming.from;
             return self.last_copy.on_received(file, from);
         }
-        incoming.stage = Stage::Asked { first_us: now.mono_us, last_us: now.mono_us };
+        incoming.stage = Stage::Requested { first_us: now.mono_us, last_us: now.mono_us };
         incoming.fetch(incoming.from, incoming.part_bytes, connections);
     }
 
@@ -201,7 +201,7 @@ impl Snapshots {
         let Some(incoming) = &mut self.incoming else { return };
         if incoming.file.below <= replica.first_unchosen() {
             let below = incoming.file.below;
-            self.order(SnapshotTask::Forget { below });
+            self.submit(SnapshotTask::Forget { below });
             self.incoming = None;
         } else if now.mono_us >= incoming.reported_us + REPORT_US {
             incoming.reported_us = now.mono_us;
@@ -231,7 +231,7 @@ impl Snapshots {
         connections: &dyn PartSender,
     ) {
         let Some(from) = self.end_incoming(now, file, false) else { return };
-        self.paused_until_us.insert(from, now.mono_us + PAUSE_US);
+        self.paused_until_us.insert(from, now.mono_us + BACKOFF_US);
         if bad {
             connections.send(from, TransferMessage::Unusable(file));
         }

@@ -23,7 +23,7 @@ pub(super) struct Schedule {
     /// Journal growth since the last snapshot started.
     pub(super) grown_bytes: u64,
     /// Free disk space is checked again when `grown_bytes` reaches this value.
-    next_look_bytes: u64,
+    next_check_bytes: u64,
     /// If set, the next snapshot starts at this time even if the journal has not grown enough. Used
     /// after a failure, and when a peer or an administrator needs a snapshot.
     pub(super) retry_us: Option<u64>,
@@ -51,17 +51,17 @@ impl Schedule {
     /// Returns true if a longer journal would use space that snapshots need. The current journal is
     /// freed only by the second snapshot from now, and a node keeps up to three snapshot files.
     fn is_space_short(&mut self, sizes: Sizes, disk: &dyn Disk) -> bool {
-        if self.grown_bytes < self.next_look_bytes {
+        if self.grown_bytes < self.next_check_bytes {
             return false;
         }
-        self.next_look_bytes = self.grown_bytes + self.every_bytes / 4;
+        self.next_check_bytes = self.grown_bytes + self.every_bytes / 4;
         let files_bytes = (3 * sizes.data).saturating_sub(sizes.all_files).max(sizes.data);
         disk.free_bytes().unwrap_or(0) < files_bytes + 4 * self.every_bytes
     }
 
     pub(super) fn snapshot_begins(&mut self, full_again_us: u64) {
         self.grown_bytes = 0;
-        self.next_look_bytes = 0;
+        self.next_check_bytes = 0;
         self.retry_us = None;
         self.full_again_us = full_again_us;
     }

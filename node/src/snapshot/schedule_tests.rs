@@ -7,7 +7,7 @@ use paxos::{NodeId, Now, Slot};
 
 use super::schedule::{Schedule, Sizes};
 use super::tests::{
-    NOW, Nowhere, installed, learn, names, new_node, snapshots, snapshots_found, tasks,
+    NOW, NullSender, installed, learn, names, new_node, snapshots, snapshots_found, tasks,
     write_snapshot, written,
 };
 use super::{Done, FileId, Files, SnapshotTask, Snapshots, load_newest};
@@ -28,7 +28,7 @@ fn corrupt_files_found_at_startup_are_removed_after_the_next_snapshot() {
 
     let mut engine = new_node();
     learn(&mut engine, 1..60, 10);
-    engine.turn(NOW, &mut Effects::default());
+    engine.run_iteration(NOW, &mut Effects::default());
     let mut files = Files::new(Arc::new(disk.clone()));
     let done = written(&mut files, tasks(Slot(40), 1_000));
     worker.results.send(done).expect("the event loop is running");
@@ -55,12 +55,12 @@ fn failed_snapshot_frees_the_space_of_the_oldest_file() {
 
 /// PITFALLS 59: while the disk is full, the node must not reserve disk space for the next snapshot.
 #[test]
-fn a_full_disk_keeps_no_space_for_the_next_snapshot() {
+fn full_disk_keeps_no_spare_file() {
     let disk = FaultyDisk::new(1);
     let (mut snapshots, tasks) = snapshots(&disk, 1 << 30);
     let mut engine = new_node();
     learn(&mut engine, 1..60, 10);
-    engine.turn(NOW, &mut Effects::default());
+    engine.run_iteration(NOW, &mut Effects::default());
     let mut files = Files::new(Arc::new(disk.clone()));
     let mut tick = |below: Option<u64>, is_full| {
         for task in below.map_or(Vec::new(), |below| self::tasks(Slot(below), 1_000)) {
@@ -86,12 +86,12 @@ fn node_writes_no_snapshot_while_it_receives_one() {
     let (mut snapshots, tasks) = snapshots(&disk, 1);
     let mut engine = new_node();
     learn(&mut engine, 1..60, 10);
-    engine.turn(NOW, &mut Effects::default());
+    engine.run_iteration(NOW, &mut Effects::default());
     let offered = FileId { below: Slot(100), bytes: 8 << 20, sum: 1 };
     let offer = super::TransferMessage::Offer { file: offered, first_kept: Slot(90) };
-    snapshots.received(NOW, NodeId(1), offer, &engine.replica, &Nowhere);
+    snapshots.received(NOW, NodeId(1), offer, &engine.replica, &NullSender);
     tasks.results.send(Done::Received { file: offered, have: 0 }).expect("send");
-    let mut orders_after = |us| {
+    let mut tasks_after = |us| {
         let now = Now { mono_us: NOW.mono_us + us, ..NOW };
         snapshots.tick_with_data(now, &mut engine, 100);
         tasks
@@ -100,9 +100,9 @@ fn node_writes_no_snapshot_while_it_receives_one() {
             .map(|task| matches!(task, SnapshotTask::Write(_)))
             .collect::<Vec<_>>()
     };
-    assert_eq!(orders_after(0), [false], "only the task for the offer");
-    assert_eq!(orders_after(900_000), [false; 0]);
-    assert_eq!(orders_after(1_100_000), [true], "no further part arrived");
+    assert_eq!(tasks_after(0), [false], "only the task for the offer");
+    assert_eq!(tasks_after(900_000), [false; 0]);
+    assert_eq!(tasks_after(1_100_000), [true], "no further part arrived");
 }
 
 /// A peer's snapshot is installed while the node is writing its own. The old store is dropped, and
@@ -111,19 +111,19 @@ fn node_writes_no_snapshot_while_it_receives_one() {
 #[test]
 fn node_writes_snapshots_after_an_install_interrupted_one() {
     let mut engine = new_node();
-    let learn_in_a_turn = |engine: &mut Engine, slots, value_bytes| {
+    let learn_and_iterate = |engine: &mut Engine, slots, value_bytes| {
         learn(engine, slots, value_bytes);
-        engine.turn(NOW, &mut Effects::default());
+        engine.run_iteration(NOW, &mut Effects::default());
     };
-    learn_in_a_turn(&mut engine, 1..9, 1 << 20);
+    learn_and_iterate(&mut engine, 1..9, 1 << 20);
     let (mut snapshots, tasks) = snapshots(&FaultyDisk::new(1), 1);
     snapshots.tick_with_data(NOW, &mut engine, 10);
     for (done, journal_bytes) in installed(100).into_iter().zip([20, 30]) {
         tasks.results.send(done).expect("send");
         snapshots.tick_with_data(NOW, &mut engine, journal_bytes);
-        engine.turn(NOW, &mut Effects::default());
+        engine.run_iteration(NOW, &mut Effects::default());
     }
-    learn_in_a_turn(&mut engine, 100..109, 100);
+    learn_and_iterate(&mut engine, 100..109, 100);
     while tasks.received.try_recv().is_ok() {}
     snapshots.tick_with_data(NOW, &mut engine, 1_000_000);
     let begins =
@@ -137,10 +137,10 @@ fn node_writes_snapshots_after_an_install_interrupted_one() {
 /// While the node is writing its own snapshot, one arrives from a peer that covers no new slots.
 /// The node must still finish its own.
 #[test]
-fn useless_install_does_not_drop_the_own_snapshot() {
+fn useless_install_does_not_cancel_the_local_snapshot() {
     let mut engine = new_node();
     learn(&mut engine, 1..4, 10);
-    engine.turn(NOW, &mut Effects::default());
+    engine.run_iteration(NOW, &mut Effects::default());
     let (mut snapshots, tasks) = snapshots(&FaultyDisk::new(1), 1);
     let mut taken: Vec<SnapshotTask> = Vec::new();
     let mut tick = |engine: &mut Engine| {
@@ -162,9 +162,9 @@ fn journal_bytes_before_a_restart_count_for_the_next_snapshot() {
     for (found_bytes, begins) in [(0, false), (900, true)] {
         let mut engine = new_node();
         learn(&mut engine, 1..3, 10);
-        engine.turn(NOW, &mut Effects::default());
+        engine.run_iteration(NOW, &mut Effects::default());
         let (snapshots, tasks) = snapshots(&FaultyDisk::new(1), 1_000);
-        let mut snapshots = snapshots.behind(found_bytes);
+        let mut snapshots = snapshots.with_uncovered_bytes(found_bytes);
         snapshots.tick_with_data(NOW, &mut engine, 100);
         assert_eq!(tasks.received.try_recv().is_ok(), begins, "{found_bytes}");
     }
@@ -176,9 +176,9 @@ fn journal_bytes_before_a_restart_count_for_the_next_snapshot() {
 #[test]
 fn a_full_disk_makes_a_snapshot_due() {
     let mut engine = new_node();
-    let learn_in_a_turn = |engine: &mut Engine, slots| {
+    let learn_and_iterate = |engine: &mut Engine, slots| {
         learn(engine, slots, 600_000);
-        engine.turn(NOW, &mut Effects::default());
+        engine.run_iteration(NOW, &mut Effects::default());
     };
     let (mut snapshots, tasks) = snapshots(&FaultyDisk::new(1), 1 << 30);
     let begins_at = |engine: &mut Engine, snapshots: &mut Snapshots, after_us| {
@@ -194,17 +194,17 @@ fn a_full_disk_makes_a_snapshot_due() {
             _ => None,
         })
     };
-    learn_in_a_turn(&mut engine, 1..3);
+    learn_and_iterate(&mut engine, 1..3);
     assert_eq!(begins_at(&mut engine, &mut snapshots, 0), None);
     engine.set_can_accept(true, true);
     assert_eq!(begins_at(&mut engine, &mut snapshots, 0), Some(Slot(3)));
-    learn_in_a_turn(&mut engine, 3..5);
+    learn_and_iterate(&mut engine, 3..5);
     assert_eq!(begins_at(&mut engine, &mut snapshots, 1_000_000), None, "not again so soon");
     assert_eq!(begins_at(&mut engine, &mut snapshots, 6_000_000), Some(Slot(5)));
     assert_eq!(begins_at(&mut engine, &mut snapshots, 7_000_000), None);
     assert_eq!(engine.replica.first_kept(), Slot(3));
     engine.set_can_accept(true, false);
-    learn_in_a_turn(&mut engine, 5..7);
+    learn_and_iterate(&mut engine, 5..7);
     assert_eq!(begins_at(&mut engine, &mut snapshots, 20_000_000), None);
 }
 

@@ -15,7 +15,7 @@ use crate::wire::{FileId, TransferMessage};
 impl Snapshots {
     /// Offers a snapshot to `peer`, which needs trimmed log entries. The replica repeats this
     /// request until the peer has caught up.
-    pub fn wanted(
+    pub fn offer_to(
         &mut self,
         now: Now,
         peer: NodeId,
@@ -64,7 +64,7 @@ impl Snapshots {
             Check::Running(_) => {}
             Check::Missing => {
                 kept.check = Check::Running(peer);
-                self.order(SnapshotTask::Check { below });
+                self.submit(SnapshotTask::Check { below });
             }
         }
     }
@@ -115,7 +115,7 @@ impl Snapshots {
                     self.metrics.observe_snapshot(SnapshotKind::Send, took, true);
                 }
             }
-            Err(error) => self.is_bad(now, file.below, &error.to_string()),
+            Err(error) => self.mark_unreadable(now, file.below, &error.to_string()),
         }
     }
 
@@ -138,7 +138,7 @@ impl Snapshots {
 
     /// Stops offering an unreadable snapshot file, and starts a new snapshot immediately. The
     /// corrupt file stays on disk until the new snapshot is complete.
-    pub(super) fn is_bad(&mut self, now: Now, below: Slot, error: &str) {
+    pub(super) fn mark_unreadable(&mut self, now: Now, below: Slot, error: &str) {
         if self.kept.remove(&below).is_some() {
             tracing::error!(
                 error,

@@ -73,11 +73,11 @@ struct World {
     /// Capacity of each link between two nodes, in bytes per second in each direction.
     rate: u64,
     /// Parts in flight, ordered by arrival time: time, sender, receiver, content.
-    carried: VecDeque<(u64, NodeId, NodeId, TransferMessage)>,
+    in_flight: VecDeque<(u64, NodeId, NodeId, TransferMessage)>,
     busy_until_us: BTreeMap<(NodeId, NodeId), u64>,
     cut: bool,
     /// A node that is partitioned from the others.
-    away: Option<NodeId>,
+    partitioned: Option<NodeId>,
     /// The node whose snapshot parts are corrupted in transit, by flipping one bit of each. `None`
     /// for no corruption.
     corrupt_sender: Option<NodeId>,
@@ -96,10 +96,10 @@ impl World {
             now_us: SECOND,
             machines,
             rate,
-            carried: VecDeque::new(),
+            in_flight: VecDeque::new(),
             busy_until_us: BTreeMap::new(),
             cut: false,
-            away: None,
+            partitioned: None,
             corrupt_sender: None,
             sent_bytes: 0,
         }
@@ -125,16 +125,18 @@ impl World {
         let message = Message::Learned { first_unchosen: first_missing };
         machine.engine.received(now, Envelope { from: to, to: from, message });
         if first_missing < Slot(50) {
-            machine.snapshots.wanted(now, to, &machine.engine.replica, &machine.outbox);
+            machine.snapshots.offer_to(now, to, &machine.engine.replica, &machine.outbox);
         }
     }
 
     fn step(&mut self) {
         self.now_us += TICK_US;
         let now = self.now();
-        while self.carried.front().is_some_and(|(arrival_us, ..)| *arrival_us <= now.mono_us) {
-            let (_, from, to, part) = self.carried.pop_front().unwrap();
-            if !self.cut && self.away.is_none_or(|away| ![from, to].contains(&away)) {
+        while self.in_flight.front().is_some_and(|(arrival_us, ..)| *arrival_us <= now.mono_us) {
+            let (_, from, to, part) = self.in_flight.pop_front().unwrap();
+            if !self.cut
+                && self.partitioned.is_none_or(|partitioned| ![from, to].contains(&partitioned))
+            {
                 let Machine { engine, snapshots, outbox, .. } = self.at(to);
                 snapshots.received(now, from, part, &engine.replica, outbox);
             }
@@ -148,7 +150,7 @@ impl World {
             }
             let Machine { engine, snapshots, outbox, journal_bytes, .. } = machine;
             snapshots.tick(now, engine, outbox, *journal_bytes);
-            engine.turn(now, &mut Effects::default());
+            engine.run_iteration(now, &mut Effects::default());
         }
         for from in [A, B, C] {
             let sent = self.at(from).outbox.0.take();
@@ -160,10 +162,10 @@ impl World {
                 let begins_us = (*busy_until_us).max(now.mono_us);
                 *busy_until_us = begins_us + len_bytes * SECOND / rate;
                 let part = if self.corrupt_sender == Some(from) { corrupted(part) } else { part };
-                self.carried.push_back((*busy_until_us, from, to, part));
+                self.in_flight.push_back((*busy_until_us, from, to, part));
             }
         }
-        self.carried.make_contiguous().sort_by_key(|(arrival_us, ..)| *arrival_us);
+        self.in_flight.make_contiguous().sort_by_key(|(arrival_us, ..)| *arrival_us);
     }
 
     /// Lets node `from` send a snapshot to B until `holds` is true, and returns how many seconds it
@@ -180,7 +182,7 @@ impl World {
 
     fn cut(&mut self, seconds: u64) {
         self.cut = true;
-        self.carried.clear();
+        self.in_flight.clear();
         self.busy_until_us.clear();
         let end_us = self.now_us + seconds * SECOND;
         while self.now_us < end_us {
@@ -263,7 +265,7 @@ fn late_offer_is_ignored_if_the_log_suffices() {
 /// The sender restarts in the middle of a transfer. It then knows nothing about the transfer, and
 /// also has a newer snapshot.
 #[test]
-fn a_stream_goes_on_after_a_restart_of_the_sender() {
+fn transfer_resumes_after_a_sender_restart() {
     let mut world = World::new(100_000, 4_000_000);
     world.until(60, A, |world| arrived(world) > 2_000_000);
     world.cut(3);
@@ -277,7 +279,7 @@ fn a_stream_goes_on_after_a_restart_of_the_sender() {
 /// A snapshot transfer resumes after lost connections and after a receiver restart. Only parts that
 /// were in flight are resent.
 #[test]
-fn a_stream_goes_on_where_it_was() {
+fn transfer_resumes_where_it_stopped() {
     let mut world = World::new(100_000, 4_000_000);
     world.until(60, A, |world| arrived(world) > 1_000_000);
     world.cut(4);
@@ -303,7 +305,7 @@ fn transfer_switches_to_a_peer_with_the_same_file() {
     disk.create(name).expect("create").write_at(0, &copy).expect("write");
     world.machines.insert(C, Machine::new(C, &disk));
     world.until(60, A, |world| arrived(world) > 2_000_000);
-    world.away = Some(A);
+    world.partitioned = Some(A);
     world.until(60, C, |world| world.below(B) == 50);
     assert!(world.sent_bytes < 4_400_000, "{} bytes were sent", world.sent_bytes);
 }
@@ -319,12 +321,12 @@ fn partial_file_is_kept_when_another_peer_reconnects_first() {
     world.machines.insert(C, Machine::new(C, &disk));
     world.until(60, A, |world| arrived(world) > 2_000_000);
     world.cut(6);
-    world.away = Some(A);
+    world.partitioned = Some(A);
     for _ in 0..3 * SECOND / TICK_US {
         world.want(C, B);
         world.step();
     }
-    world.away = None;
+    world.partitioned = None;
     assert!(arrived(&world) > 2_000_000, "{} bytes are left", arrived(&world));
     world.until(60, A, |world| world.below(B) == 50);
     assert!(world.sent_bytes < 4_500_000, "{} bytes were sent", world.sent_bytes);
@@ -333,13 +335,13 @@ fn partial_file_is_kept_when_another_peer_reconnects_first() {
 /// The sender of a partial snapshot file never comes back. After a few seconds, the receiver must
 /// accept the snapshot file of another peer.
 #[test]
-fn partial_file_is_replaced_if_its_sender_stays_away() {
+fn partial_file_is_replaced_if_its_sender_stays_down() {
     let mut world = World::new(100_000, 4_000_000);
     let disk = FaultyDisk::new(4);
     write_snapshot(&disk, 60, 1_000_000);
     world.machines.insert(C, Machine::new(C, &disk));
     world.until(60, A, |world| arrived(world) > 2_000_000);
-    world.away = Some(A);
+    world.partitioned = Some(A);
     let seconds = world.until(60, C, |world| world.below(B) == 60);
     assert!(seconds < 25, "took {seconds} s, but sending the file takes only 15 s");
 }
@@ -373,14 +375,14 @@ fn with_corrupt_snapshot(below: u64) -> (World, FaultyDisk) {
     world.machines.insert(A, Machine::new(A, &disk));
     let machine = world.at(A);
     learn(&mut machine.engine, 60..below, 10);
-    machine.engine.turn(Now { mono_us: SECOND, wall_ms: 1 }, &mut Effects::default());
+    machine.engine.run_iteration(Now { mono_us: SECOND, wall_ms: 1 }, &mut Effects::default());
     (world, disk)
 }
 
 /// The newest snapshot file was corrupted after it was written. The node must send the second
 /// newest file, and no part of the corrupt one.
 #[test]
-fn a_rotten_file_is_not_sent() {
+fn corrupt_file_is_not_sent() {
     let (mut world, disk) = with_corrupt_snapshot(70);
     world.until(60, A, |world| world.below(B) == 50);
     assert!(world.sent_bytes < 1_200_000, "{} bytes were sent", world.sent_bytes);
@@ -458,7 +460,7 @@ fn checked_file_is_offered_although_a_newer_one_is_complete() {
     let Machine { disk, tasks, engine, snapshots, outbox, .. } = world.at(A);
     write_snapshot(disk, 60, 100_000);
     learn(engine, 50..60, 10);
-    engine.turn(now, &mut Effects::default());
+    engine.run_iteration(now, &mut Effects::default());
     let written = Done::Written { below: Slot(60), bytes: 100_000, started_us: 0 };
     tasks.results.send(written).expect("the event loop is running");
     snapshots.tick(now, engine, outbox, 0);

@@ -46,7 +46,7 @@ pub(super) fn names(disk: &dyn Disk) -> Vec<String> {
 /// PITFALLS 11, 59: a failed snapshot must leave no file behind, because that file would keep a
 /// full disk full.
 #[test]
-fn a_snapshot_that_finds_no_room_leaves_nothing() {
+fn snapshot_that_runs_out_of_space_leaves_no_file() {
     let disk = FaultyDisk::new(1);
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     disk.set_capacity(Some(2 << 20));
@@ -79,7 +79,7 @@ fn a_snapshot_that_finds_no_room_leaves_nothing() {
 /// file. The node must accept the older file, because there may be no node that can send the rest
 /// of the newer one.
 #[test]
-fn an_older_snapshot_of_another_peer_takes_the_place_of_half_a_newer_one() {
+fn older_snapshot_from_another_peer_replaces_a_partial_newer_one() {
     let source = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(source.clone()));
     assert!(matches!(written(&mut files, tasks(Slot(50), 300_000)), Done::Written { .. }));
@@ -111,7 +111,7 @@ fn an_older_snapshot_of_another_peer_takes_the_place_of_half_a_newer_one() {
 /// PITFALLS 6, 7: a node trims its log once a snapshot file has its final name, so a file must not
 /// get that name until it has been read back and verified.
 #[test]
-fn a_snapshot_that_does_not_read_back_gets_no_name() {
+fn snapshot_that_fails_verification_is_not_published() {
     let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(1));
     let mut files = Files::new(Arc::clone(&disk));
     // The state hash includes the store version, so this file reads back as a different state.
@@ -155,8 +155,8 @@ fn later_tasks_run_while_a_snapshot_is_written() {
 impl Snapshots {
     /// Runs a tick, and lets the data side respond immediately.
     pub(super) fn tick_with_data(&mut self, now: Now, engine: &mut Engine, journal_bytes: u64) {
-        self.tick(now, engine, &Nowhere, journal_bytes);
-        engine.turn_data(now, &mut Default::default());
+        self.tick(now, engine, &NullSender, journal_bytes);
+        engine.run_data_iteration(now, &mut Default::default());
         self.follow_data_thread(now, engine);
     }
 }
@@ -178,7 +178,7 @@ pub(super) fn write_snapshot(disk: &FaultyDisk, below: u64, value_bytes: usize) 
 /// An old snapshot file is kept as a spare file. The next snapshot must be able to reuse its disk
 /// space, even if the disk has no other free space.
 #[test]
-fn the_next_snapshot_goes_into_the_space_of_an_old_one() {
+fn next_snapshot_reuses_the_space_of_an_old_one() {
     let disk = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(disk.clone()));
     let name = |below| super::file::name_of(Slot(below));
@@ -270,7 +270,7 @@ fn snapshot_with_the_name_of_another_is_not_loaded() {
 fn a_large_snapshot_is_synced_piece_by_piece() {
     let disk = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(disk.clone()));
-    files.pace = Some(DiskPacing::OF_FAST_DISK);
+    files.pace = Some(DiskPacing::FAST_DISK);
     assert!(matches!(written(&mut files, tasks(Slot(10), 4 << 20)), Done::Written { .. }));
     let syncs = disk.counts().data_syncs;
     assert!(syncs >= 16, "only {syncs} syncs");
@@ -357,9 +357,9 @@ pub(super) fn learn(engine: &mut Engine, slots: std::ops::Range<u64>, value_byte
 }
 
 /// A `PartSender` that drops every message.
-pub(super) struct Nowhere;
+pub(super) struct NullSender;
 
-impl PartSender for Nowhere {
+impl PartSender for NullSender {
     fn send(&self, _to: NodeId, _message: TransferMessage) {}
 
     fn queued_bytes(&self, _to: NodeId) -> usize {
@@ -386,9 +386,9 @@ fn write(appender: &mut Appender) -> Result<(), journal::Error> {
 }
 
 /// Runs one iteration of the node and passes its records to the appender.
-fn turn(engine: &mut Engine, appender: &mut Appender) {
+fn run_iteration(engine: &mut Engine, appender: &mut Appender) {
     let mut effects = Effects::default();
-    engine.turn(NOW, &mut effects);
+    engine.run_iteration(NOW, &mut effects);
     appender.take(
         Append::of(&mut effects, &PeerDisks::default()).expect("the iteration produced records"),
     );
@@ -411,7 +411,7 @@ fn trim_is_recorded_before_journal_entries_are_deleted() {
         let mut engine = new_node();
         for slot in 1..=20 {
             learn(&mut engine, slot..slot + 1, 4 << 10);
-            turn(&mut engine, &mut appender);
+            run_iteration(&mut engine, &mut appender);
             write(&mut appender).expect("the disk is healthy");
         }
         let (mut snapshots, tasks) = snapshots(&FaultyDisk::new(2), 1 << 30);
@@ -420,9 +420,9 @@ fn trim_is_recorded_before_journal_entries_are_deleted() {
         }
 
         disk.stop_after(changes);
-        snapshots.tick(NOW, &mut engine, &Nowhere, 0);
+        snapshots.tick(NOW, &mut engine, &NullSender, 0);
         let mut result = write(&mut appender);
-        turn(&mut engine, &mut appender);
+        run_iteration(&mut engine, &mut appender);
         if result.is_ok() {
             result = write(&mut appender);
         }
@@ -461,20 +461,20 @@ fn trim_is_recorded_before_journal_entries_are_deleted() {
 /// A peer's snapshot is installed in the same iteration in which the replica learns slots that the
 /// snapshot covers. Afterwards, the store and the replica must be at the same slot (PITFALLS 69).
 #[test]
-fn an_install_meets_chosen_slots_that_are_not_applied_yet() {
+fn install_with_unapplied_chosen_slots_keeps_store_and_replica_in_step() {
     for below in 1..=6 {
         let mut engine = new_node();
         let values = (1..=4).map(|slot| log_entry(slot, &["INCR", "n"])).collect();
         let message = Message::Chosen { first: Slot::FIRST, values };
         engine.received(NOW, Envelope { from: NodeId(1), to: NodeId(2), message });
-        if engine.give_up_store(NOW, Slot(below), &configuration()) {
+        if engine.discard_store(NOW, Slot(below), &configuration()) {
             engine.install(
                 NOW,
                 RestoredState { below: Slot(below), ..RestoredState::nothing(configuration()) },
             );
         }
         let mut effects = Effects::default();
-        engine.turn(NOW, &mut effects);
+        engine.run_iteration(NOW, &mut effects);
         let first_unapplied = Slot(below.max(5));
         assert_eq!(engine.first_unapplied(), first_unapplied, "a snapshot below {below}");
         assert_eq!(engine.replica.first_unchosen(), first_unapplied);

@@ -96,7 +96,7 @@ impl WorkerQueues {
     /// Starts the snapshot thread. It notifies `wake` after every result.
     pub fn start_thread(self, disk: Arc<dyn Disk>, wake: Arc<Notify>) -> io::Result<()> {
         let mut files = Files { pace: Some(DiskPacing::START), ..Files::new(disk) };
-        threads::start_behind("snapshot", move || {
+        threads::start_low_priority("snapshot", move || {
             let mut report = |done| {
                 let _ = self.results.send(done);
                 wake.notify_one();
@@ -146,7 +146,7 @@ impl Files {
         load.map_or(done, |task| self.work(task)).into_iter().for_each(report);
         // If this thread loaded the store, only this thread can return the store's freed memory to
         // the kernel.
-        memory::take_back_freed();
+        memory::reclaim_freed();
     }
 
     /// Writes a snapshot file. Calls `continues` after each snapshot chunk. If that returns false,
@@ -198,7 +198,7 @@ impl Files {
             }
             SnapshotTask::Recycle { below, newest_bytes } => {
                 let recycled = file::recycle(&*self.disk, below, newest_bytes);
-                tidied("reuse the space of an old snapshot", recycled)
+                cleanup_result("reuse the space of an old snapshot", recycled)
             }
             SnapshotTask::Remove { below } => self.remove(below),
             SnapshotTask::Receive { file, offset, bytes } => {
@@ -235,7 +235,10 @@ impl Files {
 
     fn remove(&self, below: Option<Slot>) -> Option<Done> {
         let removed = below.map_or(Ok(()), |below| self.disk.remove(&name_of(below)));
-        tidied("remove a snapshot", removed.and(file::remove_if_there(&*self.disk, file::SPARE)))
+        cleanup_result(
+            "remove a snapshot",
+            removed.and(file::remove_if_there(&*self.disk, file::SPARE)),
+        )
     }
 
     /// Deletes the partially received file. After a write error, its data may look intact when read
@@ -243,7 +246,7 @@ impl Files {
     fn receive_failed(&mut self, file: FileId, error: &io::Error) -> Done {
         self.incoming = None;
         self.forget(None);
-        told(error, |error| Done::ReceiveFailed { file, error, bad: false })
+        failure_result(error, |error| Done::ReceiveFailed { file, error, bad: false })
     }
 
     /// Appends a part to the incoming file. Ignores the part if `offset` is not the current end of
@@ -260,24 +263,27 @@ impl Files {
         if self.incoming.is_none() {
             self.forget(None);
         }
-        told(&error, |error| Done::WriteFailed { below, error })
+        failure_result(&error, |error| Done::WriteFailed { below, error })
     }
 
     fn forget(&self, below: Option<Slot>) -> Option<Done> {
-        tidied("remove a partially received snapshot", partial_file::forget(&*self.disk, below))
+        cleanup_result(
+            "remove a partially received snapshot",
+            partial_file::forget(&*self.disk, below),
+        )
     }
 }
 
 /// Handles the result of removing or renaming an old file. The node continues after an error,
 /// unless it was a failed fsync.
-fn tidied(doing: &str, result: io::Result<()>) -> Option<Done> {
+fn cleanup_result(doing: &str, result: io::Result<()>) -> Option<Done> {
     let error = result.err()?;
     tracing::warn!(%error, "cannot {doing}");
     is_failed_sync(&error).then(|| Done::SyncFailed { error: error.to_string() })
 }
 
 /// Returns the result of a failed task. After a failed fsync, the result tells the node to stop.
-fn told(error: &io::Error, failed: impl FnOnce(String) -> Done) -> Done {
+fn failure_result(error: &io::Error, failed: impl FnOnce(String) -> Done) -> Done {
     let text = error.to_string();
     if is_failed_sync(error) { Done::SyncFailed { error: text } } else { failed(text) }
 }

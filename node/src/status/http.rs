@@ -26,7 +26,7 @@ use monitoring::timeline::History;
 use tokio::net::TcpListener;
 
 use self::latest_status::LatestStatus;
-use crate::os::sockets::{self, Places};
+use crate::os::sockets::{self, ConnectionPermits};
 use store::commands::split_address;
 
 /// A client must send its request headers within this time after connecting.
@@ -96,27 +96,30 @@ struct Endpoints {
 }
 
 async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Endpoints>) {
-    tokio::spawn(follow_members(Arc::clone(&pages)));
-    tokio::spawn(Arc::clone(&pages).remember_last_hour());
-    let (mut readers, mut unauthenticated) = (Places::default(), Places::default());
+    tokio::spawn(resolve_members_periodically(Arc::clone(&pages)));
+    tokio::spawn(Arc::clone(&pages).record_history());
+    let (mut readers, mut unauthenticated) =
+        (ConnectionPermits::default(), ConnectionPermits::default());
     loop {
         let failure = "cannot accept HTTP connections";
         let (mut stream, from) = sockets::accept(|| listener.accept(), failure).await;
-        if sockets::is_bloated(&stream) {
+        if sockets::exceeds_memory_limit(&stream) {
             continue;
         }
-        let place = match pages.allows(from.ip()) {
-            true => readers.take(sender(from.ip()), CONNECTIONS_MAX),
-            false => unauthenticated.take(from.ip(), UNAUTHENTICATED_MAX),
+        let permit = match pages.allows(from.ip()) {
+            true => readers.acquire(sender(from.ip()), CONNECTIONS_MAX),
+            false => unauthenticated.acquire(from.ip(), UNAUTHENTICATED_MAX),
         };
         sockets::limit_unauthenticated(&stream);
         let pages = Arc::clone(&pages);
-        tokio::spawn(place.keep(async move {
+        tokio::spawn(permit.run(async move {
             let respond = |request| pages.respond(from.ip(), request);
             // An error here affects only this connection, so ignore it.
-            if server::serve(&mut stream, header_timeout, &pages::PROTECTION, respond).await.is_ok()
+            if server::serve(&mut stream, header_timeout, &pages::SECURITY_HEADERS, respond)
+                .await
+                .is_ok()
             {
-                sockets::say_goodbye(&stream, SEND_WITHIN, HEADER_BYTES_MAX).await;
+                sockets::close_gracefully(&stream, SEND_WITHIN, HEADER_BYTES_MAX).await;
             }
         }));
     }
@@ -274,14 +277,14 @@ const ENDPOINT_LIST: &str = "/         cluster status page\n\
                      /readyz   200 while this node serves clients\n";
 
 /// Resolves the addresses of new members within a second, and refreshes all of them every minute.
-async fn follow_members(pages: Arc<Endpoints>) {
+async fn resolve_members_periodically(pages: Arc<Endpoints>) {
     let mut known = BTreeSet::new();
     let mut looked_up = Instant::now();
     loop {
         if let Ok(status) = pages.latest_status.newest() {
             let hosts = member_hosts(&status.configuration.members);
             if hosts != known || looked_up.elapsed() > Duration::from_secs(60) {
-                let members = look_up(&hosts).await;
+                let members = resolve(&hosts).await;
                 *pages.members.write().expect("lock is not poisoned") = members;
                 known = hosts;
                 looked_up = Instant::now();
@@ -299,7 +302,7 @@ fn member_hosts(members: &[Member]) -> BTreeSet<String> {
 
 /// Resolves `hosts` to IP addresses, skipping any lookup that fails or times out after five
 /// seconds.
-async fn look_up(hosts: &BTreeSet<String>) -> BTreeSet<IpAddr> {
+async fn resolve(hosts: &BTreeSet<String>) -> BTreeSet<IpAddr> {
     let mut addresses = BTreeSet::new();
     for name in hosts {
         let found = tokio::net::lookup_host((name.as_str(), 0));
@@ -339,13 +342,13 @@ mod tests {
     }
 
     #[test]
-    fn account_with_many_loopback_addresses_displaces_no_load_balancer() {
-        let mut readers = Places::default();
-        let mut take = |from: [u8; 4]| readers.take(sender(from.into()), CONNECTIONS_MAX);
+    fn local_user_with_many_loopback_addresses_cannot_evict_load_balancer() {
+        let mut readers = ConnectionPermits::default();
+        let mut take = |from: [u8; 4]| readers.acquire(sender(from.into()), CONNECTIONS_MAX);
         let checks = [take([203, 0, 113, 7]), take([203, 0, 113, 7])];
         let _idle = Vec::from_iter((0..200).map(|net| take([127, 1, net, 1])));
         for check in checks {
-            assert!(block_on(check.keep(tokio::task::yield_now())).is_some());
+            assert!(block_on(check.run(tokio::task::yield_now())).is_some());
         }
     }
 
@@ -355,7 +358,7 @@ mod tests {
     }
 
     /// Sends a request and returns the response's status code and body.
-    fn ask(pages: &Arc<Endpoints>, from: &str, method: &str, path: &str) -> (u16, String) {
+    fn fetch(pages: &Arc<Endpoints>, from: &str, method: &str, path: &str) -> (u16, String) {
         let respond = block_on(pages.respond(from.parse().unwrap(), request(method, path, &[])));
         (respond.status, respond.body)
     }
@@ -382,23 +385,23 @@ mod tests {
             ("/status", 403),
             ("/cluster", 403),
         ] {
-            assert_eq!(ask(&pages, OUTSIDER, "GET", path).0, code, "{path}");
-            assert_eq!(ask(&pages, "127.0.0.1", "GET", path).0, 200, "{path}");
-            assert_eq!(ask(&pages, "::1", "GET", path).0, 200, "{path}");
-            assert_eq!(ask(&pages, "203.0.113.77", "GET", path).0, 200, "{path}");
-            assert_eq!(ask(&pages, "::ffff:203.0.113.77", "GET", path).0, 200, "{path}");
+            assert_eq!(fetch(&pages, OUTSIDER, "GET", path).0, code, "{path}");
+            assert_eq!(fetch(&pages, "127.0.0.1", "GET", path).0, 200, "{path}");
+            assert_eq!(fetch(&pages, "::1", "GET", path).0, 200, "{path}");
+            assert_eq!(fetch(&pages, "203.0.113.77", "GET", path).0, 200, "{path}");
+            assert_eq!(fetch(&pages, "::ffff:203.0.113.77", "GET", path).0, 200, "{path}");
         }
-        let (_, text) = ask(&pages, OUTSIDER, "GET", "/metrics");
+        let (_, text) = fetch(&pages, OUTSIDER, "GET", "/metrics");
         assert!(text.contains(&format!("scrape_from = [\"{OUTSIDER}\"]")), "{text}");
 
         pages.scrape_from.set(&[OUTSIDER.to_owned()]).unwrap();
         for (from, code) in [(OUTSIDER, 200), ("203.0.113.77", 403), (OWN_ADDRESS, 200)] {
-            assert_eq!(ask(&pages, from, "GET", "/metrics").0, code, "{from} after a reload");
+            assert_eq!(fetch(&pages, from, "GET", "/metrics").0, code, "{from} after a reload");
         }
     }
 
     #[test]
-    fn browsers_that_ask_together_share_one_reading_of_the_nodes() {
+    fn concurrent_requests_share_one_scrape_of_the_nodes() {
         let pages = pages(&[]);
         // The kernel accepts connections to this peer, but the peer never responds.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -429,12 +432,12 @@ mod tests {
     #[test]
     fn data_endpoints_reject_unknown_host_names() {
         let pages = pages(&[]);
-        let ask_as = |hosts: &[&str], path: &str| {
+        let fetch_with_hosts = |hosts: &[&str], path: &str| {
             let request = request("GET", path, hosts);
             let respond = block_on(pages.respond("127.0.0.1".parse().unwrap(), request));
             (respond.status, respond.body)
         };
-        assert_eq!(ask_as(&["n1.example:7381"], "/metrics").0, 200, "during loading");
+        assert_eq!(fetch_with_hosts(&["n1.example:7381"], "/metrics").0, 200, "during loading");
         let member = Member {
             id: 2,
             name: "n2".into(),
@@ -457,25 +460,25 @@ mod tests {
                 "db2.example:7381",
                 "n2:7381",
             ] {
-                assert_eq!(ask_as(&[host], path).0, 200, "{host}");
+                assert_eq!(fetch_with_hosts(&[host], path).0, 200, "{host}");
             }
             let same_site = &["n2:7381", "n2:7381"];
-            assert_eq!(ask_as(same_site, path).0, 200);
+            assert_eq!(fetch_with_hosts(same_site, path).0, 200);
             for (hosts, named) in [
                 (&["evil.example:7381"][..], "`evil.example:7381`"),
                 (&["localhost.evil.example"], "`localhost.evil.example`"),
                 (&["127.0.0.1:7381", "evil.example"], "`evil.example`"),
                 (&["127.0.0.1:7381", "null"], "`null`"),
             ] {
-                let (code, text) = ask_as(hosts, path);
+                let (code, text) = fetch_with_hosts(hosts, path);
                 assert!(code == 403 && text.contains(named), "{hosts:?}: {code} {text}");
             }
         }
-        assert_eq!(ask_as(&["balancer.example"], "/healthz").0, 200);
+        assert_eq!(fetch_with_hosts(&["balancer.example"], "/healthz").0, 200);
     }
 
     #[test]
-    fn hosts_of_members_in_every_notation() {
+    fn member_hosts_are_parsed_from_every_address_notation() {
         let member = Member {
             id: 1,
             name: "n1".into(),
@@ -489,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn members_read_from_the_addresses_of_the_published_configuration() {
+    fn member_addresses_in_published_configuration_are_allowed() {
         let pages = pages(&[]);
         let member = Member {
             id: 2,
@@ -503,9 +506,9 @@ mod tests {
         let configuration =
             Configuration { number: 1, members: vec![member], ..Configuration::default() };
         pages.latest_status.store(NodeStatus { configuration, ..ready() });
-        assert_eq!(ask(&pages, OUTSIDER, "GET", "/metrics").0, 403);
-        *pages.members.write().unwrap() = block_on(look_up(&hosts));
-        assert_eq!(ask(&pages, OUTSIDER, "GET", "/metrics").0, 200);
+        assert_eq!(fetch(&pages, OUTSIDER, "GET", "/metrics").0, 403);
+        *pages.members.write().unwrap() = block_on(resolve(&hosts));
+        assert_eq!(fetch(&pages, OUTSIDER, "GET", "/metrics").0, 200);
     }
 
     /// PITFALLS 86: loss of quorum is not a reason to restart a healthy process.
@@ -514,8 +517,8 @@ mod tests {
         let pages = pages(&[]);
         let cannot_serve = Some("this node reaches no leader".to_owned());
         pages.latest_status.store(NodeStatus { cannot_serve, ..ready() });
-        assert_eq!(ask(&pages, OUTSIDER, "GET", "/healthz"), (200, "ok\n".into()));
-        let (code, text) = ask(&pages, OUTSIDER, "GET", "/readyz");
+        assert_eq!(fetch(&pages, OUTSIDER, "GET", "/healthz"), (200, "ok\n".into()));
+        let (code, text) = fetch(&pages, OUTSIDER, "GET", "/readyz");
         assert_eq!(code, 503);
         assert_eq!(text, "not ready: this node reaches no leader\n");
     }
@@ -523,7 +526,7 @@ mod tests {
     /// PITFALLS 87: the event loop has stopped, but the process is still running. `/healthz` must
     /// report this.
     #[tokio::test(start_paused = true)]
-    async fn a_core_that_stopped_publishing_is_unhealthy() {
+    async fn event_loop_that_stopped_publishing_is_unhealthy() {
         let pages = pages(&[]);
         pages.latest_status.store(ready());
         tokio::time::advance(Duration::from_millis(2_001)).await;
@@ -554,11 +557,11 @@ mod tests {
         pages.latest_status.store(ready());
         for method in ["POST", "PUT", "DELETE", "PATCH", "OPTIONS"] {
             for path in ["/metrics", "/status", "/healthz", "/readyz", "/"] {
-                assert_eq!(ask(&pages, "::1", method, path).0, 405, "{method} {path}");
+                assert_eq!(fetch(&pages, "::1", method, path).0, 405, "{method} {path}");
             }
         }
-        assert_eq!(ask(&pages, "::1", "HEAD", "/status").0, 200);
-        let (code, text) = ask(&pages, OUTSIDER, "GET", "/admin");
+        assert_eq!(fetch(&pages, "::1", "HEAD", "/status").0, 200);
+        let (code, text) = fetch(&pages, OUTSIDER, "GET", "/admin");
         assert!(code == 404 && text.contains("/readyz"), "{code} {text}");
     }
 }

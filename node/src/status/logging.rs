@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn hanging_disk_delays_only_the_end_of_the_process() {
+    fn hung_disk_delays_only_process_exit() {
         let disk = Disk::default();
         let (mut queue, guard) = start_queue(disk.clone());
         let hanging = disk.0.lock().unwrap();

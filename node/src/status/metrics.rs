@@ -245,7 +245,7 @@ mod tests {
     /// PITFALLS 51: a series must exist before its first event. Per-peer series are added by the
     /// event loop.
     #[test]
-    fn every_metric_of_the_table_is_there_from_the_start() {
+    fn every_defined_metric_exists_from_startup() {
         let metrics = Metrics::new("1.2.3", "abc");
         let page = metrics.page(None);
         for metric in table::TABLE.iter().filter(|metric| !metric.labels.contains(&"peer")) {
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_land_where_their_enum_says() {
+    fn enum_variants_map_to_their_label_values() {
         let metrics = Metrics::new("v", "s");
         for (op, code) in
             [(Op::Read, Code::Moved), (Op::Invalid, Code::Unknown), (Op::Write, Code::WrongType)]
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn gauges_are_those_of_the_status() {
+    fn gauges_match_the_status() {
         let metrics = Metrics::new("v", "s");
         let status = NodeStatus {
             id: 1,

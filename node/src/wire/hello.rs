@@ -27,7 +27,7 @@ config::words!(Lane { Control = "control", Bulk = "bulk" });
 /// The last moment at which the cluster had an active leader, as far as the sender knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
-pub struct Led {
+pub struct LeaderActivity {
     /// The log time (see `log/time.rs`) when the cluster last had an active leader.
     pub log_ms: u64,
     /// Microseconds from the last activity of a leader until this message was sent.
@@ -62,7 +62,7 @@ pub struct Hello {
     /// The newest store version that the sender supports.
     pub store_version_newest: Option<u32>,
     /// The latest log time known to the sender. A newly started node sets its log clock from it.
-    pub led: Option<Led>,
+    pub leader_activity: Option<LeaderActivity>,
 }
 
 /// A liveness token that identifies one process and is sent with its heartbeats
@@ -91,7 +91,7 @@ pub enum RejectionCode {
     NoCommonVersion,
     SecondProcess,
     /// The rejected node appears to be running on a stale copy of its data directory.
-    OlderCopy,
+    StaleDisk,
     /// An unknown reason, received from a newer release. It is never sent, so add new reasons
     /// before it.
     Other,

@@ -31,7 +31,7 @@ pub struct PeerDisk {
 #[derive(Debug, Default)]
 pub struct PeerDisks {
     /// Reports that are not in the journal yet.
-    pub news: Vec<PeerDisk>,
+    pub changed: Vec<PeerDisk>,
     /// The latest report from each peer. Every new journal segment starts with all of them, because
     /// older segments are eventually deleted.
     pub all: Vec<PeerDisk>,

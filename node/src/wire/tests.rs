@@ -94,7 +94,7 @@ fn heartbeats() -> impl Strategy<Value = Heartbeat> {
             echo_age_us: clock.2,
             promised: clock.3,
             leading: clock.4,
-            happy_with: state.0.map(NodeId),
+            working_leader: state.0.map(NodeId),
             can_accept: state.1,
             quorum_connected: state.2,
             connected: rest.0.into_iter().map(NodeId).collect(),
@@ -102,7 +102,7 @@ fn heartbeats() -> impl Strategy<Value = Heartbeat> {
             chosen_below: rest.2,
             priority: rest.3,
             lease_us: lease.0,
-            asks_grant: lease.1,
+            requests_grant: lease.1,
             is_failover: lease.0 % 2 == 1,
             pace: Pace::RoundTripUs(lease.3),
             full: lease.2,
@@ -203,7 +203,7 @@ fn hello() -> Hello {
         promised: ballot(7),
         last_slot: Slot(12),
         store_version_newest: Some(2),
-        led: Some(Led { log_ms: 77, ago_us: 78 }),
+        leader_activity: Some(LeaderActivity { log_ms: 77, ago_us: 78 }),
     }
 }
 
@@ -252,7 +252,7 @@ proptest! {
     }
 
     #[test]
-    fn records_survive(record in records()) {
+    fn records_round_trip(record in records()) {
         let bytes = encode_records(std::slice::from_ref(&record), &[]);
         prop_assert_eq!(decode_records(&bytes), Ok(vec![JournalRecord::Log(record)]));
     }
@@ -286,7 +286,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_bit_is_noticed(message in messages(), bit in any::<prop::sample::Index>()) {
+    fn flipped_bit_is_detected(message in messages(), bit in any::<prop::sample::Index>()) {
         let mut bytes = encode(&Frame::Paxos(message));
         let bit = bit.index(bytes.len() * 8);
         bytes[bit / 8] ^= 1 << (bit % 8);
@@ -301,7 +301,7 @@ proptest! {
 /// Message kind numbers must not change, because counters and the files in `tests/formats` depend
 /// on them.
 #[test]
-fn kinds_are_numbered_in_the_order_of_message_kinds() {
+fn kind_index_matches_message_kinds() {
     for (index, message) in one_of_each(a_configuration()).iter().enumerate() {
         assert_eq!(kind_index(message), index, "{}", message.kind());
         assert_eq!(Message::KINDS[index], message.kind());
@@ -310,7 +310,7 @@ fn kinds_are_numbered_in_the_order_of_message_kinds() {
 
 /// PITFALLS 3: the decoder must not allocate memory based on a bogus length in a frame header.
 #[test]
-fn a_stated_length_reserves_nothing() {
+fn claimed_length_allocates_no_memory() {
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
     let length = u32::try_from(FRAME_BYTES_MAX - FRAME_HEAD_LEN).expect("fits");
     decoder.spare().put_u32_le(length);
@@ -327,7 +327,7 @@ fn a_stated_length_reserves_nothing() {
 /// If a frame claims that a list has a huge number of elements, the decoder must reject it before
 /// allocating memory for them.
 #[test]
-fn a_stated_count_reserves_nothing() {
+fn claimed_count_allocates_no_memory() {
     let chosen = |count: u32, values: usize| {
         let mut bytes = BytesMut::new();
         put_frame(&mut bytes, WIRE_VERSION, PAXOS, |out| {
@@ -373,7 +373,7 @@ fn values_at_the_limit_round_trip_and_larger_ones_are_rejected() {
 /// PITFALLS 96: for a frame or record written by a newer release, the error states that the version
 /// is too new.
 #[test]
-fn newer_versions_are_named() {
+fn error_reports_unsupported_version() {
     let mut bytes = BytesMut::new();
     put_frame(&mut bytes, WIRE_VERSION + 1, PAXOS, |out| out.put_u8(7));
     let error = decode_in_pieces(&bytes, 99).expect_err("newer");
@@ -395,7 +395,7 @@ fn newer_versions_are_named() {
 
 /// If a later release adds fields to its `Hello`, an older release still reads the fields it knows.
 #[test]
-fn a_longer_hello_is_read() {
+fn hello_with_extra_fields_is_decoded() {
     let mut bytes = BytesMut::new();
     put_frame(&mut bytes, HANDSHAKE_VERSION, 16, |out| {
         out.put_slice(&borsh::to_vec(&hello()).expect("encode"));
@@ -418,7 +418,7 @@ fn unknown_rejection_code_is_decoded() {
 /// Each side supports a range of versions. Both must choose the newest version that is in both
 /// ranges, or report that there is none.
 #[test]
-fn versions_are_agreed_on() {
+fn newest_common_version_is_negotiated() {
     let ours = Versions::only(8);
     let agree = |oldest, newest| ours.agree(Versions { oldest, newest });
     assert_eq!(agree(8, 8), Some(8));

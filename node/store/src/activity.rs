@@ -35,7 +35,7 @@ pub struct Activity {
     unix_ms: u64,
     /// The start of the current `calls_per_second` window (Unix ms), and the call count at that
     /// time.
-    rate_began: (u64, u64),
+    rate_window_start: (u64, u64),
     pub(crate) calls_per_second: u64,
 }
 
@@ -105,7 +105,7 @@ impl Activity {
             has_dropped_lines: false,
             clock_us,
             unix_ms: 0,
-            rate_began: (0, 0),
+            rate_window_start: (0, 0),
             calls_per_second: 0,
         }
     }
@@ -113,19 +113,19 @@ impl Activity {
     /// Call this at least once a second, and before executing requests.
     pub fn set_time(&mut self, unix_ms: u64) {
         self.unix_ms = unix_ms;
-        let (began_ms, calls_before) = self.rate_began;
+        let (began_ms, calls_before) = self.rate_window_start;
         let took_ms = unix_ms.abs_diff(began_ms);
         if took_ms >= 1_000 {
             let calls = self.totals.calls.saturating_sub(calls_before);
             self.calls_per_second = calls * 1_000 / took_ms;
-            self.rate_began = (unix_ms, self.totals.calls);
+            self.rate_window_start = (unix_ms, self.totals.calls);
         }
     }
 
     /// Returns an empty log for the next request.
     pub fn call_log(&self) -> CallLog {
-        let keeps_from_us = if self.is_monitored { 0 } else { self.slow_log.threshold_us() };
-        CallLog::new(self.clock_us, keeps_from_us)
+        let keep_threshold_us = if self.is_monitored { 0 } else { self.slow_log.threshold_us() };
+        CallLog::new(self.clock_us, keep_threshold_us)
     }
 
     /// Whether the combined time of a request's commands reaches the `SLOWLOG` threshold.

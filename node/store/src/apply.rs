@@ -19,17 +19,18 @@ use crate::commands::{self, BlockingCall, ConnectionEffect, Cost, LocalReply, Tr
 use crate::resp::gateway::ChunkId;
 use crate::resp::{Args, Command, Protocol, ReplyWriter};
 use crate::state::{
-    Applying, CHUNK_LIMITS, Joined, Limits, Sender, Settled, Store, TooManySessions, UsersError,
+    Applying, CHUNK_LIMITS, Limits, PartOutcome, Sender, Settled, Store, TooManySessions,
+    UsersError,
 };
 
 /// The store prefetches the keys of this many commands at a time.
-pub const PREFETCHED: usize = 32;
+pub const PREFETCH_BATCH_SIZE: usize = 32;
 /// The length of the longest null reply. Any other reply to a pop is longer.
 pub const NULL_BYTES_MAX: usize = b"*-1\r\n".len();
 
 /// The metadata that the leader writes into a log entry alongside its commands.
 #[derive(Clone, Copy, Debug)]
-pub struct EntryFacts {
+pub struct EntryMetadata {
     pub slot: u64,
     /// The entry's timestamp. It becomes the log time, unless an earlier entry had a later one.
     pub stamp_ms: u64,
@@ -93,7 +94,7 @@ pub enum Applied<'a> {
     /// The leader rejected the command. Tell the client that the disks are full.
     Rejected,
     /// A part of a long write. If the write is now complete, apply it as the next log command.
-    Part(Joined),
+    Part(PartOutcome),
     /// Reply to the operator, and close the connections whose credentials were revoked.
     Users(Result<(), UsersError>),
     /// A subscriber update. It has no effect if its node's lease had expired.
@@ -114,13 +115,13 @@ pub struct Run<'a> {
 
 enum Next<'a> {
     Begin(LogCommand<'a>),
-    Further(RestOfChunk<'a>),
+    Subsequent(RestOfChunk<'a>),
     Ended,
 }
 
 /// The remainder of a chunk whose first command has been executed.
 struct RestOfChunk<'a> {
-    further: Args<'a>,
+    subsequent: Args<'a>,
     /// The number of subsequent commands executed so far.
     executed_count: usize,
     /// Running totals, checked against [`CHUNK_LIMITS`].
@@ -130,8 +131,8 @@ struct RestOfChunk<'a> {
 }
 
 impl<'a> RestOfChunk<'a> {
-    fn new(further: Args<'a>) -> RestOfChunk<'a> {
-        RestOfChunk { further, executed_count: 0, reply_bytes: 0, write_steps: 0, read_steps: 0 }
+    fn new(subsequent: Args<'a>) -> RestOfChunk<'a> {
+        RestOfChunk { subsequent, executed_count: 0, reply_bytes: 0, write_steps: 0, read_steps: 0 }
     }
 }
 
@@ -142,8 +143,8 @@ pub fn queueing_replies(queued_count: usize) -> impl Iterator<Item = &'static st
 
 impl Store {
     /// Sets the time and the limits for an entry's commands, and removes some expired keys.
-    pub fn begin_entry(&mut self, entry: EntryFacts) -> Applying {
-        let EntryFacts { slot, stamp_ms, behind_ms, seed, limits } = entry;
+    pub fn begin_entry(&mut self, entry: EntryMetadata) -> Applying {
+        let EntryMetadata { slot, stamp_ms, behind_ms, seed, limits } = entry;
         let applying = Applying { slot, time_ms: stamp_ms.max(self.time_ms()), seed };
         self.set_behind_ms(behind_ms);
         self.set_limits(limits);
@@ -194,7 +195,7 @@ impl<'a> Run<'a> {
             ) => command.name(),
             Next::Begin(LogCommand::Rejected) => b"",
             Next::Begin(_) => log_command::SESSION,
-            Next::Further(rest) => match rest.further.clone().next() {
+            Next::Subsequent(rest) => match rest.subsequent.clone().next() {
                 Some(encoded) => Command::decode(encoded).name(),
                 None => log_command::SESSION,
             },
@@ -207,9 +208,9 @@ impl<'a> Run<'a> {
     pub fn step(&mut self, store: &mut Store, output: Output<'_>) -> Applied<'a> {
         match std::mem::replace(&mut self.next, Next::Ended) {
             Next::Begin(command) => self.begin(store, command, output),
-            Next::Further(mut rest) => match self.continue_chunk(store, &mut rest, output) {
+            Next::Subsequent(mut rest) => match self.continue_chunk(store, &mut rest, output) {
                 Some(applied) => {
-                    self.next = Next::Further(rest);
+                    self.next = Next::Subsequent(rest);
                     applied
                 }
                 None => Applied::ChunkEnded,
@@ -248,7 +249,7 @@ impl<'a> Run<'a> {
                 Applied::SessionOpened(store.open_session(session, sender.user_id))
             }
             LogCommand::Chunk(chunk) => self.begin_chunk(store, chunk, output),
-            LogCommand::BrokenChunk => Applied::VoidChunk(Command::default()),
+            LogCommand::MalformedChunk => Applied::VoidChunk(Command::default()),
             LogCommand::Settle(chunk) => Applied::Settled(chunk, store.settle_chunk(chunk)),
             LogCommand::ClearSessions => {
                 store.clear_sessions();
@@ -280,7 +281,7 @@ impl<'a> Run<'a> {
         dry_run: Option<DryRun>,
         output: &mut Output<'_>,
     ) -> Option<Cost> {
-        if !rule!(UntriedWriteIsPostponed, true) {
+        if !rule!(WriteWithoutDryRunIsPostponed, true) {
             return Some(self.write(store, command, output));
         }
         let Origin { applying, sender, protocol, .. } = self.origin;
@@ -288,13 +289,13 @@ impl<'a> Run<'a> {
         reply.restart(protocol, *reply_bytes_max);
         let earned = |dry_run: DryRun| {
             rule!(
-                TriedWriteHasLimit,
+                WriteAfterDryRunHasLimit,
                 (dry_run.steps as usize).saturating_mul(2),
                 instead_of = usize::MAX
             )
         };
         let steps = store
-            .steps_for_untried_write(command.encoded().len())
+            .steps_before_postponing(command.encoded().len())
             .saturating_add(dry_run.map_or(0, earned));
         let drawn = store.begin_command(applying);
         let seed = dry_run.map_or(drawn, |dry_run| dry_run.seed);
@@ -312,7 +313,7 @@ impl<'a> Run<'a> {
     fn begin_chunk(
         &mut self,
         store: &mut Store,
-        LoggedChunk { head, first, local_replies, further }: LoggedChunk<'a>,
+        LoggedChunk { head, first, local_replies, subsequent }: LoggedChunk<'a>,
         output: Output<'_>,
     ) -> Applied<'a> {
         if !store.accepts_chunk(head.id) {
@@ -321,21 +322,21 @@ impl<'a> Run<'a> {
         // Every node must be able to recognize a null reply, however little memory it has.
         let reply_bytes_max = output.reply_bytes_max.max(NULL_BYTES_MAX);
         let mut output = Output { reply_bytes_max, local_replies: &local_replies, ..output };
-        let mut rest = RestOfChunk::new(further);
+        let mut rest = RestOfChunk::new(subsequent);
         let cost = match head.kind {
             ChunkKind::Blocks => {
                 let Some(applied) = self.execute_block(store, first, &mut rest, output) else {
                     return Applied::DeclinedChunk;
                 };
                 store.note_executed_chunk(head.id, self.origin.sender.user_id);
-                self.next = Next::Further(rest);
+                self.next = Next::Subsequent(rest);
                 return applied;
             }
-            ChunkKind::Untried => self.write_or_postpone(store, first, None, &mut output),
-            ChunkKind::Tried(dry_run) => {
+            ChunkKind::NoDryRun => self.write_or_postpone(store, first, None, &mut output),
+            ChunkKind::DryRun(dry_run) => {
                 self.write_or_postpone(store, first, Some(dry_run), &mut output)
             }
-            ChunkKind::MaySleep => Some(self.write(store, first, &mut output)),
+            ChunkKind::MayBlock => Some(self.write(store, first, &mut output)),
         };
         let mut use_number = || store.note_executed_chunk(head.id, self.origin.sender.user_id);
         let Some(cost) = cost else {
@@ -343,7 +344,7 @@ impl<'a> Run<'a> {
             return self.postponed(first);
         };
         let reply_bytes = output.reply.len_bytes();
-        if head.kind == ChunkKind::MaySleep
+        if head.kind == ChunkKind::MayBlock
             && reply_bytes <= NULL_BYTES_MAX
             && output.reply.is_null()
         {
@@ -351,7 +352,7 @@ impl<'a> Run<'a> {
             return Applied::EmptyAttempt(first);
         }
         use_number();
-        self.next = Next::Further(RestOfChunk { reply_bytes, write_steps: cost.steps, ..rest });
+        self.next = Next::Subsequent(RestOfChunk { reply_bytes, write_steps: cost.steps, ..rest });
         Applied::Write(first, cost)
     }
 
@@ -367,11 +368,12 @@ impl<'a> Run<'a> {
         {
             return None;
         }
-        if rest.executed_count.is_multiple_of(PREFETCHED) && store.gains_from_prefetch() {
-            let ahead = rest.further.clone().take(PREFETCHED);
+        if rest.executed_count.is_multiple_of(PREFETCH_BATCH_SIZE) && store.benefits_from_prefetch()
+        {
+            let ahead = rest.subsequent.clone().take(PREFETCH_BATCH_SIZE);
             store.prefetch(ahead.map(|it| (self.origin.sender.db, Command::decode(it))));
         }
-        let command = Command::decode(rest.further.next()?);
+        let command = Command::decode(rest.subsequent.next()?);
         rest.executed_count += 1;
         self.execute_block(store, command, rest, output)
     }

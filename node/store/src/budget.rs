@@ -203,12 +203,12 @@ impl Budget {
     /// an estimate of the bytes that it allocates.
     pub(crate) fn change(&self, bytes: usize) -> Result<(), Limit> {
         self.spend(TREE_STEPS + bytes / WRITTEN_BYTES_PER_STEP)?;
-        self.settle(self.changed_bytes.get().saturating_add(bytes))
+        self.reconcile(self.changed_bytes.get().saturating_add(bytes))
     }
 
     /// Replaces the estimates from [`Budget::change`] with the memory that the keyspace has
     /// accounted for.
-    pub(crate) fn settle(&self, changed_bytes: usize) -> Result<(), Limit> {
+    pub(crate) fn reconcile(&self, changed_bytes: usize) -> Result<(), Limit> {
         self.changed_bytes.set(changed_bytes);
         self.check_memory()
     }

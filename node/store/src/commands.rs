@@ -60,12 +60,12 @@ pub use blocks::{Block, BlockReader};
 pub use cluster::{moved, split_address};
 pub use entry_points::Cost;
 pub use pubsub::SubscriberUpdate;
-pub use scripting::forget_compiled_scripts;
-pub use sentinel::switch_master_texts;
+pub use scripting::clear_compiled_scripts;
+pub use sentinel::switch_master_messages;
 pub use transaction::{LocalReply, Transaction, Watch};
 
 use crate::resp::{Command, Reply, ReplyWriter};
-use crate::spec::{Access, shown, wrong_number_of_arguments};
+use crate::spec::{Access, for_display, wrong_number_of_arguments};
 pub use crate::spec::{
     AuthenticatedUser, ClusterView, CommandContext, ConnectionEffect, ConnectionState, Handler,
     MemberView, ServerStats, ServerView, Spec, SubscriptionChange, Tracking, TrackingMode,
@@ -119,20 +119,20 @@ const LOCAL_ARGUMENTS_MAX: usize = 1_024;
 /// Maximum number of pattern-matching comparisons for a local command: about one millisecond of
 /// work.
 const PATTERN_STEPS: usize = 1 << 19;
-const LOOKUP_PLACES: usize = 2_048;
+const LOOKUP_BUCKETS: usize = 2_048;
 
 pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
     /// An open-addressing hash table. Most buckets are empty, so probe sequences are short.
     static TABLE: LazyLock<Vec<Option<&Spec>>> = LazyLock::new(|| {
-        let mut table = vec![None; LOOKUP_PLACES + COMMANDS.len()];
+        let mut table = vec![None; LOOKUP_BUCKETS + COMMANDS.len()];
         for spec in &*COMMANDS {
             let free =
-                table[first_place(spec.name.as_bytes())..].iter_mut().find(|it| it.is_none());
+                table[first_bucket(spec.name.as_bytes())..].iter_mut().find(|it| it.is_none());
             *free.expect("the table has a spare bucket at the end for every command") = Some(spec);
         }
         table
     });
-    let mut candidates = TABLE[first_place(name)..].iter().map_while(|spec| *spec);
+    let mut candidates = TABLE[first_bucket(name)..].iter().map_while(|spec| *spec);
     candidates.find(|spec| name.eq_ignore_ascii_case(spec.name.as_bytes()))
 }
 
@@ -153,9 +153,9 @@ pub fn pop_names() -> Vec<String> {
 }
 
 /// Returns the bucket where [`lookup`] starts probing. The hash is case-insensitive.
-fn first_place(name: &[u8]) -> usize {
+fn first_bucket(name: &[u8]) -> usize {
     let add = |hash: usize, byte: &u8| {
-        (31 * hash + usize::from(byte.to_ascii_lowercase())) % LOOKUP_PLACES
+        (31 * hash + usize::from(byte.to_ascii_lowercase())) % LOOKUP_BUCKETS
     };
     name.iter().take(16).fold(0, add)
 }
@@ -239,14 +239,14 @@ pub fn find(command: Command<'_>) -> Result<&'static Spec, Reply> {
     let is_called = |spec: &&Spec| subcommand.eq_ignore_ascii_case(&spec.name.as_bytes()[prefix..]);
     let found = container.subcommands.iter().find(is_called);
     found.map(|spec| spec.variant_for(command)).ok_or_else(|| {
-        let called = shown(command.name()).to_ascii_uppercase();
-        let subcommand = cut(subcommand, 128);
+        let called = for_display(command.name()).to_ascii_uppercase();
+        let subcommand = truncated(subcommand, 128);
         Reply::error(format!("ERR unknown subcommand '{subcommand}'. Try {called} HELP."))
     })
 }
 
 fn unknown_command(command: Command<'_>) -> Reply {
-    let name = cut(command.name(), 128);
+    let name = truncated(command.name(), 128);
     if let Some(feature) = unsupported::missing_feature(&name) {
         return Reply::error(format!(
             "ERR unknown command '{name}': this store does not have {feature}. Keep such data in Redis"
@@ -257,13 +257,13 @@ fn unknown_command(command: Command<'_>) -> Reply {
         if arguments.len() >= 128 {
             break;
         }
-        arguments.push_str(&format!("'{}' ", cut(argument, 128 - arguments.len())));
+        arguments.push_str(&format!("'{}' ", truncated(argument, 128 - arguments.len())));
     }
     Reply::error(format!("ERR unknown command '{name}', with args beginning with: {arguments}"))
 }
 
-fn cut(text: &[u8], length_max: usize) -> String {
-    shown(&text[..text.len().min(length_max)])
+fn truncated(text: &[u8], length_max: usize) -> String {
+    for_display(&text[..text.len().min(length_max)])
 }
 
 /// Executes the `HELP` subcommand of a container command such as `CLIENT`, which lists its

@@ -36,7 +36,7 @@ pub(crate) use self::kind::{Element, Field, Kind, score};
 pub(crate) use self::loader::IncompleteRecord;
 use self::record::SHORT_BYTES_MAX;
 pub(crate) use self::record::{Form, Parts, Record, Value, WrongType, natural};
-pub(crate) use self::table::{ENTRY_BYTES, Place, Secret};
+pub(crate) use self::table::{ENTRY_BYTES, Position, Secret};
 pub(crate) use self::undo::{CHANGE_BYTES, Compaction};
 use self::undo::{Change, KeyName, Undo};
 pub(crate) use self::unexpired::Unexpired;
@@ -69,7 +69,7 @@ pub(crate) struct Keyspace {
     /// The number of changes to records and elements since this store was created or loaded.
     pub(crate) change_count: u64,
     /// The memory of the old values from those changes that a copy of the store may still retain.
-    pub(crate) left_to_copies_bytes: u64,
+    pub(crate) retained_by_copies_bytes: u64,
 }
 
 impl Keyspace {
@@ -113,7 +113,7 @@ impl Keyspace {
 
     /// Looks up a record, even if it has expired.
     pub(crate) fn find(&self, db: u8, key: &[u8]) -> Option<&Record> {
-        self.database(db).table.get(self.secret.place_of_key(key), key)
+        self.database(db).table.get(self.secret.position_of_key(key), key)
     }
 
     /// See [`crate::Store::prefetch`].
@@ -122,49 +122,49 @@ impl Keyspace {
         /// prefetch saves.
         const KEY_BYTES_MAX: usize = 128;
         let keys = keys.filter(|key| key.len() <= KEY_BYTES_MAX);
-        self.database(db).table.tree().prefetch(keys.map(|key| self.secret.place_of_key(key)));
+        self.database(db).table.tree().prefetch(keys.map(|key| self.secret.position_of_key(key)));
     }
 
     pub(crate) fn key_id(&self, db: u8, key: &[u8]) -> KeyId {
-        KeyId { db, place: self.secret.place_of_key(key) }
+        KeyId { db, position: self.secret.position_of_key(key) }
     }
 
     /// Returns the last log slot that modified this key, or another key in the same bucket.
     pub(crate) fn last_change(&self, key: KeyId) -> u64 {
-        self.key_versions.last(key.db, key.place)
+        self.key_versions.last(key.db, key.position)
     }
 
     /// Adds the message to the [`Effects`], unless its command is undone.
     pub(crate) fn publish(&mut self, message: Publication) {
-        self.changed(SUBSCRIBERS, Place(0), Change::Published(Box::new(message)));
+        self.changed(SUBSCRIBERS, Position(0), Change::Published(Box::new(message)));
     }
 
     /// Like [`Keyspace::publish`], but the message does not count toward the undo log's memory.
     pub(crate) fn publish_event(&mut self, message: Publication) {
-        self.changed(SUBSCRIBERS, Place(0), Change::Event(Box::new(message)));
+        self.changed(SUBSCRIBERS, Position(0), Change::Event(Box::new(message)));
     }
 
     /// Records that a keyspace event was dropped although it may have had subscribers.
     pub(crate) fn lose_event(&mut self) {
-        self.changed(SUBSCRIBERS, Place(0), Change::LostEvent);
+        self.changed(SUBSCRIBERS, Position(0), Change::LostEvent);
     }
 
     /// Inserts or replaces a record. `key` must be the record's key.
     pub(crate) fn put(&mut self, db: u8, key: &[u8], record: Record) {
-        let place = self.secret.place_of_key(key);
-        self.key_versions.prefetch(db, place);
-        let change = match self.database_mut(db).put(place, record) {
+        let position = self.secret.position_of_key(key);
+        self.key_versions.prefetch(db, position);
+        let change = match self.database_mut(db).put(position, record) {
             Some(old) => Change::Replaced(old),
             None => Change::Inserted(key.into()),
         };
-        self.changed(db, place, change);
+        self.changed(db, position, change);
     }
 
     /// Returns false if the key was not in memory.
     pub(crate) fn remove(&mut self, db: u8, key: &[u8]) -> bool {
-        let place = self.secret.place_of_key(key);
-        let Some(old) = self.database_mut(db).remove(place, key) else { return false };
-        self.changed(db, place, Change::Replaced(old));
+        let position = self.secret.position_of_key(key);
+        let Some(old) = self.database_mut(db).remove(position, key) else { return false };
+        self.changed(db, position, Change::Replaced(old));
         true
     }
 
@@ -173,45 +173,56 @@ impl Keyspace {
         self.remove(db, key);
         self.move_record(from, (db, key));
         let from = Box::new(KeyName { db: from.0, key: from.1.into() });
-        self.changed(db, self.secret.place_of_key(key), Change::Renamed { key: key.into(), from });
+        self.changed(
+            db,
+            self.secret.position_of_key(key),
+            Change::Renamed { key: key.into(), from },
+        );
     }
 
     fn move_record(&mut self, (from_db, from): (u8, &[u8]), (to_db, to): (u8, &[u8])) {
-        let [from_place, to_place] = [from, to].map(|key| self.secret.place_of_key(key));
-        let old = self.database_mut(from_db).remove(from_place, from).expect("the key exists");
-        self.database_mut(to_db).put(to_place, old.with(to, old.expires()));
+        let [from_position, to_position] = [from, to].map(|key| self.secret.position_of_key(key));
+        let old = self.database_mut(from_db).remove(from_position, from).expect("the key exists");
+        self.database_mut(to_db).put(to_position, old.with(to, old.expires()));
         if old.may_be_shared() {
-            self.left_to_copies_bytes +=
+            self.retained_by_copies_bytes +=
                 old.memory_bytes().min(from.len() + SHORT_BYTES_MAX) as u64;
         }
     }
 
     /// Sets the deadline of an existing key. Returns the old deadline.
     pub(crate) fn set_expires(&mut self, db: u8, key: &[u8], expires: ExpiresAt) -> ExpiresAt {
-        let place = self.secret.place_of_key(key);
-        let old = self.set_expires_at(db, place, key, expires);
-        self.changed(db, place, Change::Expires { key: key.into(), old });
+        let position = self.secret.position_of_key(key);
+        let old = self.set_expires_at(db, position, key, expires);
+        self.changed(db, position, Change::Expires { key: key.into(), old });
         old
     }
 
     /// Returns the old deadline.
-    fn set_expires_at(&mut self, db: u8, place: Place, key: &[u8], new: ExpiresAt) -> ExpiresAt {
+    fn set_expires_at(
+        &mut self,
+        db: u8,
+        position: Position,
+        key: &[u8],
+        new: ExpiresAt,
+    ) -> ExpiresAt {
         let Database { table, deadlines, .. } = self.database_mut(db);
-        let old = table.edit(place, key, |old| std::mem::replace(old, old.with(key, new)));
-        deadlines.replace(place, Some(old.expires()), Some(new));
+        let old = table.edit(position, key, |old| std::mem::replace(old, old.with(key, new)));
+        deadlines.replace(position, Some(old.expires()), Some(new));
         if old.may_be_shared() {
             // The new record shares a long value with the old one.
-            self.left_to_copies_bytes += old.memory_bytes().min(key.len() + SHORT_BYTES_MAX) as u64;
+            self.retained_by_copies_bytes +=
+                old.memory_bytes().min(key.len() + SHORT_BYTES_MAX) as u64;
         }
         old.expires()
     }
 
     /// Overwrites part of an existing key's string value, starting at `offset`.
     pub(crate) fn write_at(&mut self, db: u8, key: &[u8], offset: usize, value: &[u8]) {
-        let place = self.secret.place_of_key(key);
-        let change = self.databases[usize::from(db)].table.edit(place, key, |record| {
+        let position = self.secret.position_of_key(key);
+        let change = self.databases[usize::from(db)].table.edit(position, key, |record| {
             if record.may_be_shared() {
-                self.left_to_copies_bytes += record.memory_bytes() as u64;
+                self.retained_by_copies_bytes += record.memory_bytes() as u64;
             }
             let old = record.string().expect("the caller has checked the type");
             let (length, end, form) = (old.value.len(), offset + value.len(), old.form);
@@ -219,7 +230,7 @@ impl Keyspace {
             record.write_at(length.max(end), offset, value, Form::Raw);
             Change::Written { key: key.into(), length, offset: offset.min(length), bytes, form }
         });
-        self.changed(db, place, change);
+        self.changed(db, position, change);
     }
 
     /// Modifies the elements of a collection. Creates the key when the first element is added, and
@@ -231,8 +242,8 @@ impl Keyspace {
         budget: &Budget,
         change: impl FnOnce(&mut Editor<'_>) -> T,
     ) -> Result<T, WrongType> {
-        let place = self.secret.place_of_key(key);
-        let (collection, expires) = match self.database(db).table.get(place, key) {
+        let position = self.secret.position_of_key(key);
+        let (collection, expires) = match self.database(db).table.get(position, key) {
             Some(record) => (record.collection(kind)?, record.expires()),
             None => (Collection::empty(kind), ExpiresAt::NEVER),
         };
@@ -245,7 +256,7 @@ impl Keyspace {
                 }
                 (result, is_empty)
             }
-            Collection::Trees(_) => self.edit_trees((db, key), place, budget, change),
+            Collection::Trees(_) => self.edit_trees((db, key), position, budget, change),
         };
         if is_empty {
             self.remove(db, key);
@@ -257,25 +268,30 @@ impl Keyspace {
     fn edit_trees<T>(
         &mut self,
         (db, key): (u8, &[u8]),
-        place: Place,
+        position: Position,
         budget: &Budget,
         change: impl FnOnce(&mut Editor<'_>) -> T,
     ) -> (T, bool) {
         let mut old_elements = Vec::new();
-        let outcome = self.database_mut(db).edit_trees(place, key, |trees| {
+        let outcome = self.database_mut(db).edit_trees(position, key, |trees| {
             let mut editor = Editor::in_place(trees, &mut old_elements, budget);
             (change(&mut editor), editor.view().is_empty())
         });
         if !old_elements.is_empty() {
             self.change_count += old_elements.len() as u64;
-            self.changed(db, place, Change::Elements { key: key.into(), old_elements });
+            self.changed(db, position, Change::Elements { key: key.into(), old_elements });
         }
         outcome
     }
 
     /// Removes one expired record, and returns its key. The order is the same on every node.
-    pub(crate) fn remove_due(&mut self, db: u8, time_ms: u64, behind_ms: i64) -> Option<Vec<u8>> {
-        let due = self.database(db).first_due(time_ms, behind_ms)?.to_vec();
+    pub(crate) fn remove_first_expired(
+        &mut self,
+        db: u8,
+        time_ms: u64,
+        behind_ms: i64,
+    ) -> Option<Vec<u8>> {
+        let due = self.database(db).first_expired_key(time_ms, behind_ms)?.to_vec();
         // Removing an expired key must abort transactions that watch it. When a test breaks this
         // rule, the log slot is 0, so the removal does not count as a change.
         let slot = self.key_versions.slot;
@@ -288,12 +304,12 @@ impl Keyspace {
     /// Removes all records of a database.
     pub(crate) fn clear(&mut self, db: u8) {
         let old = std::mem::take(self.database_mut(db));
-        self.changed(db, Place(0), Change::Cleared(Box::new(old)));
+        self.changed(db, Position(0), Change::Cleared(Box::new(old)));
     }
 
     pub(crate) fn swap(&mut self, db: u8, other: u8) {
         self.used |= 1 << db | 1 << other;
         self.databases.swap(db.into(), other.into());
-        self.changed(db, Place(0), Change::Swapped { other });
+        self.changed(db, Position(0), Change::Swapped { other });
     }
 }

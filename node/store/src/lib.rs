@@ -42,8 +42,8 @@ pub use resp;
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::subscribers::match_channel;
 pub use state::{
-    Applying, CHUNK_LIMITS, ChunkLimits, DatabaseStats, Digest, EventFlags, Joined, Limits,
-    LoadError, Loader, Part, PastDeadline, Reading, STORE_VERSION_NEWEST, STORE_VERSION_OLDEST,
+    Applying, CHUNK_LIMITS, ChunkLimits, DatabaseStats, Digest, EventFlags, Limits, LoadError,
+    Loader, Part, PartOutcome, PastDeadline, Reading, STORE_VERSION_NEWEST, STORE_VERSION_OLDEST,
     ScriptCounts, Sender, Settled, SnapshotHead, Store, StoreStats, TooManySessions, Unfinished,
     User, UserChange, UserId, Users, UsersError, UsersRequest,
 };

@@ -17,7 +17,7 @@ const COMPARISONS_PER_STEP: usize = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Permissions {
     /// Whether a command is allowed if no rule in `commands` matches it.
-    has_other_commands: bool,
+    allows_other_commands: bool,
     /// The last matching rule wins.
     commands: Vec<CommandRule>,
     has_all_keys: bool,
@@ -48,7 +48,7 @@ pub(crate) static NO_PERMISSIONS: Permissions = Permissions::all_or_none(false);
 impl Permissions {
     const fn all_or_none(has_all: bool) -> Permissions {
         Permissions {
-            has_other_commands: has_all,
+            allows_other_commands: has_all,
             commands: Vec::new(),
             has_all_keys: has_all,
             keys: Vec::new(),
@@ -87,7 +87,7 @@ impl Permissions {
             b"allcommands" => return self.add("+@all"),
             b"nocommands" => return self.add("-@all"),
             b"+@all" | b"-@all" => {
-                self.has_other_commands = rule.starts_with('+');
+                self.allows_other_commands = rule.starts_with('+');
                 self.commands.clear();
             }
             word @ (b"~*" | b"allkeys" | b"resetkeys") => {
@@ -148,8 +148,8 @@ impl Permissions {
         Ok(())
     }
 
-    pub(crate) fn are_all(&self) -> bool {
-        self.has_other_commands
+    pub(crate) fn is_unrestricted(&self) -> bool {
+        self.allows_other_commands
             && self.commands.is_empty()
             && self.has_all_keys
             && self.has_all_channels
@@ -183,7 +183,11 @@ impl Permissions {
                 .strip_prefix(&rule.name)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('|')),
         };
-        Ok(self.commands.iter().rfind(matches).map_or(self.has_other_commands, |rule| rule.allows))
+        Ok(self
+            .commands
+            .iter()
+            .rfind(matches)
+            .map_or(self.allows_other_commands, |rule| rule.allows))
     }
 
     /// As in Redis, a single pattern must grant all the access that the command requires.
@@ -224,7 +228,7 @@ impl Permissions {
 
     pub(crate) fn command_rules(&self) -> String {
         let sign = |allows| if allows { '+' } else { '-' };
-        let mut rules = vec![format!("{}@all", sign(self.has_other_commands))];
+        let mut rules = vec![format!("{}@all", sign(self.allows_other_commands))];
         rules.extend(self.commands.iter().map(|it| format!("{}{}", sign(it.allows), it.name)));
         rules.join(" ")
     }

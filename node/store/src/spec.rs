@@ -9,7 +9,9 @@ mod keys;
 
 pub(crate) use access::Access;
 pub use arguments::database;
-pub(crate) use arguments::{has_option, keyword, shown, syntax_error, wrong_number_of_arguments};
+pub(crate) use arguments::{
+    for_display, has_option, keyword, syntax_error, wrong_number_of_arguments,
+};
 pub use context::{
     AuthenticatedUser, ClusterView, CommandContext, ConnectionState, MemberView, ServerStats,
     ServerView, Tracking, TrackingMode, TrackingStats,
@@ -362,7 +364,7 @@ impl Spec {
         Spec { variant: Some(Variant { spec, argument }), ..self }
     }
 
-    pub(crate) const fn logging_in(self, credentials: Credentials) -> Spec {
+    pub(crate) const fn authenticating(self, credentials: Credentials) -> Spec {
         Spec { credentials: Some(credentials), ..self }
     }
 

@@ -7,7 +7,7 @@
 //! **Copies.** Cloning the store is cheap, because the clone shares all records with the original
 //! (`keyspace/tree.rs`). Snapshots and long reads run on such a copy, on a background thread. While
 //! the copy exists, it retains the old values of modified keys in memory
-//! ([`StoreStats::kept_by_copy_bytes`]).
+//! ([`StoreStats::retained_by_copy_bytes`]).
 //!
 //! **Time.** *Log time* is the highest timestamp in the log so far. A key expires when log time
 //! reaches its deadline, although its memory may be freed later (`state/expired.rs`). Hash fields
@@ -37,7 +37,7 @@ pub use events::EventFlags;
 pub(crate) use execution::{Consumption, Execution, Outcome, Request, Stop, error};
 pub use limits::Limits;
 pub(crate) use limits::{BRIEF_STEPS, ORDINARY_STEPS};
-pub use long_writes::{Joined, Part};
+pub use long_writes::{Part, PartOutcome};
 pub(crate) use read::View;
 pub use sessions::{CHUNK_LIMITS, ChunkLimits, Settled, TooManySessions};
 pub use snapshot::{LoadError, Loader, SnapshotHead};
@@ -122,7 +122,7 @@ pub struct StoreStats {
     /// The part of `memory_bytes` that is used by tree nodes.
     tree_bytes: u64,
     change_count: u64,
-    left_to_copies_bytes: u64,
+    retained_by_copies_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -147,12 +147,12 @@ pub struct ScriptCounts {
 impl StoreStats {
     /// Returns an upper estimate of the memory that is retained only by a copy of the store. `self`
     /// holds the store's current statistics, and `copy` holds those of the copy.
-    pub fn kept_by_copy_bytes(&self, copy: &StoreStats) -> u64 {
+    pub fn retained_by_copy_bytes(&self, copy: &StoreStats) -> u64 {
         /// A change copies one leaf of records, and possibly one leaf of deadlines. Branch nodes
         /// are too few to matter.
         const LEAF_BYTES: u64 = 8 << 10;
         let leaves = self.change_count.saturating_sub(copy.change_count) * LEAF_BYTES;
-        let values = self.left_to_copies_bytes.saturating_sub(copy.left_to_copies_bytes);
+        let values = self.retained_by_copies_bytes.saturating_sub(copy.retained_by_copies_bytes);
         (leaves.min(copy.tree_bytes) + values).min(copy.memory_bytes as u64)
     }
 }
@@ -193,7 +193,7 @@ impl Store {
     }
 
     pub fn stats(&self) -> StoreStats {
-        let Keyspace { change_count, left_to_copies_bytes, .. } = self.keyspace;
+        let Keyspace { change_count, retained_by_copies_bytes, .. } = self.keyspace;
         let (mut keys, mut expiring, mut entry_count) = (0, 0, 0);
         let mut expiring_fields = 0;
         for db in self.keyspace.used_below(DATABASES) {
@@ -213,7 +213,7 @@ impl Store {
             memory_bytes,
             tree_bytes,
             change_count,
-            left_to_copies_bytes,
+            retained_by_copies_bytes,
         }
     }
 
@@ -222,7 +222,7 @@ impl Store {
             keys: database.table.len(),
             expiring: database.deadlines.len(),
             expiring_hashes: database.expiring_hashes,
-            mean_ttl_ms: database.deadlines.mean_left_ms(self.time_ms, self.behind_ms),
+            mean_ttl_ms: database.deadlines.mean_ttl_ms(self.time_ms, self.behind_ms),
         };
         self.keyspace.visible().iter().map(stats).collect()
     }
@@ -256,8 +256,8 @@ impl Store {
     }
 
     /// Like [`Store::take_has_lost_events`], for messages without subscribers.
-    pub fn take_has_lost_unheard(&mut self) -> bool {
-        std::mem::take(&mut self.keyspace.effects.has_lost_unheard)
+    pub fn take_has_lost_unmatched(&mut self) -> bool {
+        std::mem::take(&mut self.keyspace.effects.has_lost_unmatched)
     }
 
     /// Returns how many expired keys were removed since the last call.
@@ -314,7 +314,7 @@ impl Store {
 
     /// Whether there are too many keys to fit in the CPU cache, so that [`Store::prefetch`] saves
     /// time.
-    pub fn gains_from_prefetch(&self) -> bool {
+    pub fn benefits_from_prefetch(&self) -> bool {
         self.len() > 50_000
     }
 
@@ -397,8 +397,8 @@ impl Store {
             self.events.entry_steps = 0;
         }
         self.events.command_bytes = 0;
-        self.events.unheard_bytes = 0;
-        self.pass_time(applying.time_ms);
+        self.events.unmatched_bytes = 0;
+        self.advance_time(applying.time_ms);
     }
 }
 

@@ -2,13 +2,13 @@
 
 use store::resp::gateway::{Frame, Request, UpstreamKind};
 
-use super::chunks::linked;
 use super::chunks::upstream::{SESSION, chunk, settle};
+use super::chunks::with_upstream;
 use super::cluster::{Cluster, as_text};
-use super::reroutes::rig::{Rig, Way};
+use super::reroutes::rig::{Direction, Rig};
 use super::upstreams::{Upstream, parse};
 use super::users::{ALL, with_user};
-use super::waiting::{blocked, tell};
+use super::waiting::{blocked, run_commands};
 
 #[track_caller]
 fn assert_declined(cluster: &mut Cluster, upstream: Upstream, number: u64, lines: &str) {
@@ -17,7 +17,7 @@ fn assert_declined(cluster: &mut Cluster, upstream: Upstream, number: u64, lines
 }
 
 #[test]
-fn pipeline_of_50_transactions_takes_one_trip_and_one_entry() {
+fn pipeline_of_50_transactions_takes_one_round_trip_and_one_entry() {
     let mut rig = Rig::new();
     let slot = rig.cluster.nodes[rig.leader].first_unapplied();
     rig.send(&["MULTI; INCR n; EXEC"; 50].join("; "));
@@ -29,7 +29,7 @@ fn pipeline_of_50_transactions_takes_one_trip_and_one_entry() {
 
 #[test]
 #[ignore = "slow"]
-fn pipeline_of_200_blocks_takes_few_entries_and_gets_the_replies_of_a_direct_client() {
+fn pipeline_of_200_blocks_takes_few_entries_and_gets_the_same_replies_as_a_direct_client() {
     for block in [
         "MULTI; INCR n; EXEC",
         "SELECT 1; INCR n; SELECT 2; INCRBY n 2",
@@ -38,8 +38,8 @@ fn pipeline_of_200_blocks_takes_few_entries_and_gets_the_replies_of_a_direct_cli
         "INCR n; MULTI; LPOP n; INCRBY n x; BLPOP q 0; EXEC; MULTI; EXEC",
     ] {
         let mut rig = Rig::new();
-        let expected = Vec::from_iter((0..200).map(|_| rig.tell(block))).join(" ");
-        rig.tell("FLUSHALL");
+        let expected = Vec::from_iter((0..200).map(|_| rig.ask_directly(block))).join(" ");
+        rig.ask_directly("FLUSHALL");
         let next_slot = |rig: &Rig| rig.cluster.nodes[rig.leader].first_unapplied().0;
         let first_slot = next_slot(&rig);
         assert_eq!(rig.ask(&[block; 200].join("; ")), expected, "{block}");
@@ -59,13 +59,13 @@ fn blocks_are_executed_once_whenever_the_leader_is_lost() {
     for after_bytes in [0, 24, 47, 57, 71] {
         for step_count in 0..8 {
             let mut rig = Rig::new();
-            rig.break_after(Way::FromNode, after_bytes);
+            rig.break_after(Direction::FromNode, after_bytes);
             rig.send(lines);
             for _ in 0..step_count {
                 rig.step();
             }
             rig.stalled = Some(rig.leader);
-            rig.cluster.cut_off(rig.leader);
+            rig.cluster.partition(rig.leader);
             rig.leader = rig.cluster.leader();
             rig.await_bytes(expected.replace(' ', "\r\n").len());
             let replies = as_text(std::mem::take(&mut rig.received));
@@ -77,14 +77,14 @@ fn blocks_are_executed_once_whenever_the_leader_is_lost() {
 
 #[test]
 pub(crate) fn select_applies_to_the_rest_of_its_chunk_and_to_its_upstream() {
-    let (mut cluster, leader, upstream) = linked();
+    let (mut cluster, leader, upstream) = with_upstream();
     let waiter = blocked(&mut cluster, leader, "BLPOP q 0");
     upstream.ask_plain(&mut cluster, "SELECT 1");
     let lines = "SET k 1; SELECT 0; GET k; MULTI; SET k 0; RPUSH q job; EXEC";
     let frames = upstream.ask_chunk(&mut cluster, 1, lines);
     assert_eq!(frames, "[+OK] [+OK] [$-1] [+OK] [+QUEUED] [+QUEUED] [*2 +OK :1] end");
-    for place in 0..3 {
-        assert_eq!(settle(&mut cluster, place, 1), frames);
+    for index in 0..3 {
+        assert_eq!(settle(&mut cluster, index, 1), frames);
     }
     assert_eq!(upstream.ask_plain(&mut cluster, "GET k"), "0");
     assert_eq!(cluster.replies(leader, waiter), "*2 $q $job");
@@ -99,7 +99,7 @@ pub(crate) fn select_applies_to_the_rest_of_its_chunk_and_to_its_upstream() {
 #[test]
 #[ignore = "slow"]
 fn chunk_ends_before_the_multi_of_an_unusual_transaction() {
-    let (mut cluster, leader, upstream) = linked();
+    let (mut cluster, leader, upstream) = with_upstream();
     let endings = [
         "GET n",
         "DISCARD",
@@ -130,7 +130,7 @@ pub(crate) fn watch_aborts_only_the_next_transaction_of_a_pipeline() {
     let replies = rig.ask("WATCH n; INCR n; MULTI; INCR n; EXEC; MULTI; INCR n; EXEC");
     assert_eq!(replies, "+OK :1 +OK +QUEUED *-1 +OK +QUEUED *1 :2");
 
-    let (mut cluster, _, upstream) = linked();
+    let (mut cluster, _, upstream) = with_upstream();
     upstream.request(&mut cluster, &Request::BreakWatch);
     assert_eq!(upstream.ask_chunk(&mut cluster, 1, "INCR n; MULTI; INCR n; EXEC"), "[:1] end");
     assert_declined(&mut cluster, upstream, 2, "MULTI; INCR n; EXEC");
@@ -157,7 +157,7 @@ fn chunk_ends_before_a_forbidden_block() {
 
 #[test]
 fn store_version_2_ends_a_chunk_before_multi_and_select() {
-    let (mut cluster, _, upstream) = linked();
+    let (mut cluster, _, upstream) = with_upstream();
     cluster.wait(500);
     for node in &mut cluster.nodes {
         node.data.store.set_version(2);
@@ -169,7 +169,7 @@ fn store_version_2_ends_a_chunk_before_multi_and_select() {
 
 #[test]
 fn read_in_a_block_is_tracked_in_the_selected_database() {
-    let (mut cluster, _, upstream) = linked();
+    let (mut cluster, _, upstream) = with_upstream();
     upstream.ask_plain(&mut cluster, "HELLO 3; CLIENT TRACKING ON");
     let lines = "DEL k; SELECT 1; MULTI; GET k; EXEC; MULTI; INCR k; EXEC";
     assert_eq!(
@@ -179,14 +179,14 @@ fn read_in_a_block_is_tracked_in_the_selected_database() {
 }
 
 #[test]
-pub(crate) fn full_leader_executes_a_deleting_transaction_with_a_producer_behind_it() {
-    let (mut cluster, _, upstream) = linked();
+pub(crate) fn leader_with_full_disk_executes_a_deleting_transaction_followed_by_a_set() {
+    let (mut cluster, _, upstream) = with_upstream();
     upstream.ask_plain(&mut cluster, "MULTI; DEL a");
     cluster.lose_forwards();
     upstream.send_chunk(&mut cluster, 1, "EXEC; DEL b; SET k v");
     cluster.step();
-    for place in 0..3 {
-        cluster.set_full(place, true);
+    for index in 0..3 {
+        cluster.set_full(index, true);
     }
     cluster.wait(100);
     cluster.lose(|_| false);
@@ -194,12 +194,12 @@ pub(crate) fn full_leader_executes_a_deleting_transaction_with_a_producer_behind
 }
 
 #[test]
-fn shared_pop_is_declined_with_too_many_keys_or_behind_an_older_waiter() {
-    let (mut cluster, leader, upstream) = linked();
-    let table = &mut cluster.nodes[upstream.place].data.clients.table;
+fn shared_pop_is_declined_if_it_has_too_many_keys_or_an_older_waiter_exists() {
+    let (mut cluster, leader, upstream) = with_upstream();
+    let table = &mut cluster.nodes[upstream.index].data.clients.table;
     table.update(upstream.id, |client| client.connection.become_upstream(UpstreamKind::Shared));
-    tell(&mut cluster, leader, "RPUSH q a");
-    blocked(&mut cluster, upstream.place, "BLPOP awaited 0");
+    run_commands(&mut cluster, leader, "RPUSH q a");
+    blocked(&mut cluster, upstream.index, "BLPOP awaited 0");
     cluster.wait(200);
     let pop = |empty_count| format!("BLPOP {}q 0", "empty ".repeat(empty_count));
     assert_declined(&mut cluster, upstream, 1, &pop(1_000));

@@ -8,13 +8,13 @@ use config::Behaviour;
 use node::consensus::{Effects, RestoredState};
 use node::data::clients::ClientId;
 use node::disk::log_writer::DiskFullPolicy;
-use node::disk::log_writer::{Settled, SyncState};
+use node::disk::log_writer::{SyncOutcome, SyncState};
 use node::engine::Engine;
 use node::log::order::ProcessId;
 use store::commands::ConnectionState;
 use store::resp::CommandBuf;
 
-use journal::Leeway;
+use journal::Headroom;
 use node::settings;
 use paxos::{
     Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output, Record, Replica,
@@ -43,9 +43,9 @@ pub(crate) struct Cluster {
     written_bytes: Vec<u64>,
     /// The value of `written_bytes` when the node's disk became full.
     full_at_bytes: Vec<u64>,
-    cut_off: BTreeSet<usize>,
+    partition: BTreeSet<usize>,
     /// The nodes whose data side is stalled.
-    pub(crate) held: BTreeSet<usize>,
+    pub(crate) stalled_data: BTreeSet<usize>,
     /// If set, long reads and dry runs are not run automatically, so the test controls when they
     /// run.
     pub(crate) holds_tasks: bool,
@@ -58,19 +58,19 @@ pub(crate) struct Cluster {
     is_busy: bool,
     behaviours: Vec<Behaviour>,
     /// Each node's wall clock skew, in milliseconds.
-    wall_off_ms: Vec<i64>,
+    wall_skew_ms: Vec<i64>,
     mono_us: u64,
     starts: u64,
 }
 
-pub(crate) fn id_of(place: usize) -> NodeId {
-    NodeId(place as u32 + 1)
+pub(crate) fn id_of(index: usize) -> NodeId {
+    NodeId(index as u32 + 1)
 }
 
 pub(crate) fn configuration(count: usize) -> Configuration {
-    let members = (0..count).map(|place| {
-        let client_address = format!("host{}:7379", place + 1);
-        (id_of(place), Member { client_address, ..Member::default() })
+    let members = (0..count).map(|index| {
+        let client_address = format!("host{}:7379", index + 1);
+        (id_of(index), Member { client_address, ..Member::default() })
     });
     Configuration {
         members: members.collect(),
@@ -122,46 +122,46 @@ impl Cluster {
         (cluster, leader)
     }
 
-    /// Creates a cluster. `wall_off_ms` holds each node's wall clock skew, in milliseconds.
-    pub(crate) fn with_clocks(wall_off_ms: &[i64]) -> Cluster {
-        Cluster::start(wall_off_ms, vec![Behaviour::default(); wall_off_ms.len()])
+    /// Creates a cluster. `wall_skew_ms` holds each node's wall clock skew, in milliseconds.
+    pub(crate) fn with_clocks(wall_skew_ms: &[i64]) -> Cluster {
+        Cluster::start(wall_skew_ms, vec![Behaviour::default(); wall_skew_ms.len()])
     }
 
     /// Creates a cluster from each node's wall clock skew (in milliseconds) and settings.
-    pub(crate) fn start(wall_off_ms: &[i64], behaviours: Vec<Behaviour>) -> Cluster {
+    pub(crate) fn start(wall_skew_ms: &[i64], behaviours: Vec<Behaviour>) -> Cluster {
         let mut cluster = Cluster {
             nodes: Vec::new(),
-            records: vec![Vec::new(); wall_off_ms.len()],
-            disks: wall_off_ms.iter().map(|_| Default::default()).collect(),
-            written_bytes: vec![0; wall_off_ms.len()],
-            full_at_bytes: vec![0; wall_off_ms.len()],
-            cut_off: BTreeSet::new(),
-            held: BTreeSet::new(),
+            records: vec![Vec::new(); wall_skew_ms.len()],
+            disks: wall_skew_ms.iter().map(|_| Default::default()).collect(),
+            written_bytes: vec![0; wall_skew_ms.len()],
+            full_at_bytes: vec![0; wall_skew_ms.len()],
+            partition: BTreeSet::new(),
+            stalled_data: BTreeSet::new(),
             holds_tasks: false,
             is_lost: Box::new(|_| false),
             lost: Vec::new(),
             is_busy: false,
             behaviours,
-            wall_off_ms: wall_off_ms.to_vec(),
+            wall_skew_ms: wall_skew_ms.to_vec(),
             mono_us: 1_000_000,
             starts: 0,
         };
-        for place in 0..wall_off_ms.len() {
-            let node =
-                cluster.make(place, RestoredState::nothing(configuration(wall_off_ms.len())));
+        for index in 0..wall_skew_ms.len() {
+            let node = cluster
+                .build_node(index, RestoredState::nothing(configuration(wall_skew_ms.len())));
             cluster.nodes.push(node);
         }
         cluster.connect_all();
         cluster
     }
 
-    fn make(&mut self, place: usize, loaded: RestoredState) -> Engine {
+    fn build_node(&mut self, index: usize, loaded: RestoredState) -> Engine {
         self.starts += 1;
-        let behaviour = self.behaviours[place].clone();
-        let settings = settings::settings(&behaviour, id_of(place), self.starts);
-        let records = self.records[place].clone();
+        let behaviour = self.behaviours[index].clone();
+        let settings = settings::settings(&behaviour, id_of(index), self.starts);
+        let records = self.records[index].clone();
         let on_disk = OnDisk { snapshot_below: loaded.below, records, ..OnDisk::default() };
-        let (now, mut output) = (self.now(place), Output::default());
+        let (now, mut output) = (self.now(index), Output::default());
         let configuration = loaded.configuration.clone();
         let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
         let process = ProcessId { start: self.starts, nonce: self.starts };
@@ -173,8 +173,8 @@ impl Cluster {
             for other in (0..self.nodes.len()).filter(|other| *other != one) {
                 let now = self.now(one);
                 if self.are_connected(one, other) {
-                    let told = self.nodes[other].measured_time();
-                    self.nodes[one].told_time(told);
+                    let peer_time = self.nodes[other].measured_time();
+                    self.nodes[one].adopt_peer_time(peer_time);
                     self.nodes[one].connected(now, id_of(other));
                 } else {
                     self.nodes[one].disconnected(now, id_of(other));
@@ -184,31 +184,31 @@ impl Cluster {
     }
 
     fn are_connected(&self, one: usize, other: usize) -> bool {
-        !self.cut_off.contains(&one) && !self.cut_off.contains(&other)
+        !self.partition.contains(&one) && !self.partition.contains(&other)
     }
 
-    pub(crate) fn now(&self, place: usize) -> Now {
+    pub(crate) fn now(&self, index: usize) -> Now {
         let wall_ms = WALL_MS + self.mono_us / 1_000;
         Now {
             mono_us: self.mono_us,
-            wall_ms: wall_ms.saturating_add_signed(self.wall_off_ms[place]),
+            wall_ms: wall_ms.saturating_add_signed(self.wall_skew_ms[index]),
         }
     }
 
     /// Sets a node's wall clock skew, in milliseconds.
-    pub(crate) fn set_wall_clock(&mut self, place: usize, off_ms: i64) {
-        self.wall_off_ms[place] = off_ms;
+    pub(crate) fn set_wall_clock(&mut self, index: usize, skew_ms: i64) {
+        self.wall_skew_ms[index] = skew_ms;
     }
 
-    pub(crate) fn cut_off(&mut self, place: usize) {
-        self.cut_off.insert(place);
+    pub(crate) fn partition(&mut self, index: usize) {
+        self.partition.insert(index);
         self.connect_all();
     }
 
     /// Isolates a node as if it had lost power. No sockets are closed, so it takes the other nodes
     /// a while to notice that it has gone silent.
-    pub(crate) fn lose_power(&mut self, place: usize) {
-        self.cut_off.insert(place);
+    pub(crate) fn lose_power(&mut self, index: usize) {
+        self.partition.insert(index);
     }
 
     /// From now on, drops the messages for which `is_lost` returns true.
@@ -228,50 +228,50 @@ impl Cluster {
     }
 
     /// Marks a node's disk as full, or as having free space again.
-    pub(crate) fn set_full(&mut self, place: usize, full: bool) {
-        self.full_at_bytes[place] = self.written_bytes[place];
-        self.tell_leeway(place);
-        self.disks[place].0.set_full(full);
+    pub(crate) fn set_full(&mut self, index: usize, full: bool) {
+        self.full_at_bytes[index] = self.written_bytes[index];
+        self.update_headroom(index);
+        self.disks[index].0.set_full(full);
     }
 
-    fn tell_leeway(&self, place: usize) {
-        let urgent_bytes = (ROOM_BYTES / 2).saturating_sub(self.taken_bytes(place));
+    fn update_headroom(&self, index: usize) {
+        let urgent_bytes = (ROOM_BYTES / 2).saturating_sub(self.bytes_since_full(index));
         let deferrable_bytes = urgent_bytes.saturating_sub(ROOM_BYTES / 4);
-        self.disks[place].0.set_leeway(Leeway { urgent_bytes, deferrable_bytes });
+        self.disks[index].0.set_headroom(Headroom { urgent_bytes, deferrable_bytes });
     }
 
     /// Returns the number of bytes that this node has written since its disk became full.
-    fn taken_bytes(&self, place: usize) -> u64 {
-        self.written_bytes[place] - self.full_at_bytes[place]
+    fn bytes_since_full(&self, index: usize) -> u64 {
+        self.written_bytes[index] - self.full_at_bytes[index]
     }
 
     #[track_caller]
-    pub(crate) fn assert_has_room(&self, place: usize) {
-        let taken_bytes = self.taken_bytes(place);
+    pub(crate) fn assert_has_room(&self, index: usize) {
+        let bytes_since_full = self.bytes_since_full(index);
         assert!(
-            taken_bytes <= ROOM_BYTES,
-            "{taken_bytes} bytes written, but only {ROOM_BYTES} fit on the full disk"
+            bytes_since_full <= ROOM_BYTES,
+            "{bytes_since_full} bytes written, but only {ROOM_BYTES} fit on the full disk"
         );
     }
 
     /// Advances the clock without running any node.
-    pub(crate) fn stand_still(&mut self, ms: u64) {
+    pub(crate) fn pause_all(&mut self, ms: u64) {
         self.mono_us += ms * 1_000;
     }
 
     pub(crate) fn heal(&mut self) {
-        self.cut_off.clear();
+        self.partition.clear();
         self.connect_all();
     }
 
     /// Restarts a node's process on the same disk. Its client connections are closed.
-    pub(crate) fn restart(&mut self, place: usize) {
-        self.restart_from(place, RestoredState::nothing(configuration(self.nodes.len())));
+    pub(crate) fn restart(&mut self, index: usize) {
+        self.restart_from(index, RestoredState::nothing(configuration(self.nodes.len())));
     }
 
     /// Like `restart`, for a node with a snapshot on its disk.
-    pub(crate) fn restart_from(&mut self, place: usize, loaded: RestoredState) {
-        self.nodes[place] = self.make(place, loaded);
+    pub(crate) fn restart_from(&mut self, index: usize, loaded: RestoredState) {
+        self.nodes[index] = self.build_node(index, loaded);
         self.connect_all();
     }
 
@@ -279,16 +279,16 @@ impl Cluster {
     /// peers have trimmed the log entries that it is missing.
     pub(crate) fn transfer_snapshot(&mut self, from: usize, to: usize) {
         let loaded = self.snapshot(from);
-        self.make_room(to, &loaded);
+        self.drop_store(to, &loaded);
         let now = self.now(to);
         self.nodes[to].install(now, loaded);
-        self.nodes[to].turn_data(now, &mut Default::default());
+        self.nodes[to].run_data_iteration(now, &mut Default::default());
     }
 
     /// Drops a node's store from memory to make room for the store in a snapshot.
-    pub(crate) fn make_room(&mut self, place: usize, loaded: &RestoredState) {
-        let now = self.now(place);
-        let is_behind = self.nodes[place].give_up_store(now, loaded.below, &loaded.configuration);
+    pub(crate) fn drop_store(&mut self, index: usize, loaded: &RestoredState) {
+        let now = self.now(index);
+        let is_behind = self.nodes[index].discard_store(now, loaded.below, &loaded.configuration);
         assert!(is_behind, "the node is not behind the snapshot");
     }
 
@@ -305,9 +305,9 @@ impl Cluster {
     /// Runs the cluster for 5 ms.
     pub(crate) fn step(&mut self) {
         self.mono_us += STEP_US;
-        for place in 0..self.nodes.len() {
-            let now = self.now(place);
-            let (node, (disk, room)) = (&mut self.nodes[place], &mut self.disks[place]);
+        for index in 0..self.nodes.len() {
+            let now = self.now(index);
+            let (node, (disk, room)) = (&mut self.nodes[index], &mut self.disks[index]);
             let can_accept = room.can_accept(disk, &node.replica, now);
             node.set_can_accept(can_accept, disk.is_full());
             node.tick(now);
@@ -316,7 +316,7 @@ impl Cluster {
         // messages, so one round is not enough.
         for _ in 0..20 {
             let sent: Vec<Envelope> =
-                (0..self.nodes.len()).flat_map(|place| self.turn(place)).collect();
+                (0..self.nodes.len()).flat_map(|index| self.run_iteration(index)).collect();
             if !std::mem::take(&mut self.is_busy) && sent.is_empty() {
                 return;
             }
@@ -327,8 +327,8 @@ impl Cluster {
                     continue;
                 }
                 let (disk, replica) = (&self.disks[to].0, &self.nodes[to].replica);
-                let is_taken_in = disk.takes_in(&envelope.message, replica);
-                if self.are_connected(from, to) && is_taken_in {
+                let is_admitted = disk.admits(&envelope.message, replica);
+                if self.are_connected(from, to) && is_admitted {
                     self.deliver(envelope);
                 }
             }
@@ -338,9 +338,9 @@ impl Cluster {
     /// Delivers messages one at a time until none are left, running one event-loop iteration on the
     /// receiver after each. `Accepted` messages arrive last, because a real sender has to fsync
     /// first. `before` is called before each delivery.
-    pub(crate) fn one_by_one(&mut self, mut before: impl FnMut(&mut Cluster, &Envelope)) {
+    pub(crate) fn deliver_one_by_one(&mut self, mut before: impl FnMut(&mut Cluster, &Envelope)) {
         let mut sent: VecDeque<Envelope> =
-            (0..self.nodes.len()).flat_map(|place| self.turn(place)).collect();
+            (0..self.nodes.len()).flat_map(|index| self.run_iteration(index)).collect();
         let waits_for_disk =
             |envelope: &Envelope| matches!(envelope.message, Message::Accepted { .. });
         while !sent.is_empty() {
@@ -349,50 +349,52 @@ impl Cluster {
             before(self, &envelope);
             let to = envelope.to.0 as usize - 1;
             self.deliver(envelope);
-            sent.extend(self.turn(to));
+            sent.extend(self.run_iteration(to));
         }
     }
 
-    fn turn(&mut self, place: usize) -> Vec<Envelope> {
-        let (now, mut effects) = (self.now(place), Effects::default());
-        let is_held = self.held.contains(&place);
+    fn run_iteration(&mut self, index: usize) -> Vec<Envelope> {
+        let (now, mut effects) = (self.now(index), Effects::default());
+        let is_stalled = self.stalled_data.contains(&index);
         let holds_tasks = self.holds_tasks;
-        let turn = |node: &mut Engine, effects: &mut Effects| match is_held {
-            true => node.consensus.turn(now, effects),
+        let run_iteration = |node: &mut Engine, effects: &mut Effects| match is_stalled {
+            true => node.consensus.run_iteration(now, effects),
             false if holds_tasks => node.run_iteration_without_tasks(now, effects),
-            false => node.turn(now, effects),
+            false => node.run_iteration(now, effects),
         };
-        turn(&mut self.nodes[place], &mut effects);
-        if self.write(place, &effects.records) {
-            self.nodes[place].synced(now, effects.position);
+        run_iteration(&mut self.nodes[index], &mut effects);
+        if self.write(index, &effects.records) {
+            self.nodes[index].synced(now, effects.position);
         }
         let written = effects.records.len();
-        turn(&mut self.nodes[place], &mut effects);
-        self.write(place, &effects.records[written..]);
-        dispatch::resume_deferred(&mut self.nodes[place].data, now);
-        self.nodes[place].check_invariants();
+        run_iteration(&mut self.nodes[index], &mut effects);
+        self.write(index, &effects.records[written..]);
+        dispatch::resume_deferred(&mut self.nodes[index].data, now);
+        self.nodes[index].check_invariants();
         self.is_busy |= effects.more || !effects.records.is_empty();
-        self.records[place].extend(effects.records);
+        self.records[index].extend(effects.records);
         effects.sends
     }
 
     /// Writes records to a node's disk. Returns false if there is no space, in which case the
     /// records must wait. Promises are always written, because space is reserved for them.
-    fn write(&mut self, place: usize, records: &[Record]) -> bool {
+    fn write(&mut self, index: usize, records: &[Record]) -> bool {
         let values = records.iter().filter_map(|record| match record {
             Record::Accepted { value, .. } | Record::Chosen { value, .. } => Some(value),
             _ => None,
         });
-        self.written_bytes[place] += values.map(|value| value.len_bytes() as u64).sum::<u64>();
-        self.tell_leeway(place);
-        let disk = &self.disks[place].0;
+        self.written_bytes[index] += values.map(|value| value.len_bytes() as u64).sum::<u64>();
+        self.update_headroom(index);
+        let disk = &self.disks[index].0;
         let is_promise = |record: &Record| matches!(record, Record::Promised(_));
-        if disk.is_full() && self.taken_bytes(place) > ROOM_BYTES && !records.iter().any(is_promise)
+        if disk.is_full()
+            && self.bytes_since_full(index) > ROOM_BYTES
+            && !records.iter().any(is_promise)
         {
             disk.sync_found_no_space();
             return false;
         }
-        disk.settle(&Settled { full: disk.is_full(), ..Settled::default() }, false, 0);
+        disk.settle(&SyncOutcome { full: disk.is_full(), ..SyncOutcome::default() }, false, 0);
         true
     }
 
@@ -406,7 +408,7 @@ impl Cluster {
     #[track_caller]
     pub(crate) fn leader(&mut self) -> usize {
         for _ in 0..STEPS_MAX {
-            if let Some(leader) = self.who_leads() {
+            if let Some(leader) = self.current_leader() {
                 return leader;
             }
             self.step();
@@ -414,35 +416,35 @@ impl Cluster {
         panic!("no leader");
     }
 
-    pub(crate) fn who_leads(&self) -> Option<usize> {
-        let mut places = (0..self.nodes.len()).filter(|place| !self.cut_off.contains(place));
-        places.find(|place| self.nodes[*place].log_time_ms(self.now(*place)).is_some())
+    pub(crate) fn current_leader(&self) -> Option<usize> {
+        let mut indexes = (0..self.nodes.len()).filter(|index| !self.partition.contains(index));
+        indexes.find(|index| self.nodes[*index].log_time_ms(self.now(*index)).is_some())
     }
 
     /// Returns the peers that, in this node's view, can currently accept new entries.
-    pub(crate) fn able_peers(&self, place: usize) -> impl Iterator<Item = usize> {
-        let views = self.nodes[place].replica.peer_views(self.now(place)).into_iter();
+    pub(crate) fn accepting_peers(&self, index: usize) -> impl Iterator<Item = usize> {
+        let views = self.nodes[index].replica.peer_views(self.now(index)).into_iter();
         views.filter(|peer| peer.connected && peer.can_accept).map(|peer| peer.node.0 as usize - 1)
     }
 
     /// Transfers leadership to this node.
     #[track_caller]
-    pub(crate) fn make_lead(&mut self, place: usize) {
+    pub(crate) fn make_leader(&mut self, index: usize) {
         for _ in 0..20 {
             let leader = self.leader();
-            if leader == place {
+            if leader == index {
                 return;
             }
             let now = self.now(leader);
-            let _ = self.nodes[leader].transfer_leadership(now, Some(id_of(place)));
+            let _ = self.nodes[leader].transfer_leadership(now, Some(id_of(index)));
             self.wait(300);
         }
-        panic!("node {} did not become leader", place + 1);
+        panic!("node {} did not become leader", index + 1);
     }
 
-    pub(crate) fn client(&mut self, place: usize) -> ClientId {
+    pub(crate) fn client(&mut self, index: usize) -> ClientId {
         let state = |id| ConnectionState::new(id, String::new(), String::new(), true, 0);
-        self.nodes[place].data.clients.table.open(state)
+        self.nodes[index].data.clients.table.open(state)
     }
 
     pub(crate) fn client_of_leader(&mut self) -> (usize, ClientId) {
@@ -450,8 +452,8 @@ impl Cluster {
         (leader, self.client(leader))
     }
 
-    pub(crate) fn is_closing(&self, place: usize, client: ClientId) -> bool {
-        self.nodes[place]
+    pub(crate) fn is_closing(&self, index: usize, client: ClientId) -> bool {
+        self.nodes[index]
             .data
             .clients
             .table
@@ -461,32 +463,32 @@ impl Cluster {
     }
 
     /// Sends commands, separated by "; ", as one pipeline.
-    pub(crate) fn send(&mut self, place: usize, client: ClientId, lines: &str) {
-        let now = self.now(place);
+    pub(crate) fn send(&mut self, index: usize, client: ClientId, lines: &str) {
+        let now = self.now(index);
         let mut lines = lines.split("; ").peekable();
         while let Some(line) = lines.next() {
-            self.nodes[place].data.has_more_input = lines.peek().is_some();
+            self.nodes[index].data.has_more_input = lines.peek().is_some();
             let command = CommandBuf::of(line.split(' '));
-            dispatch::send(&mut self.nodes[place].data, now, client, command.as_command());
+            dispatch::send(&mut self.nodes[index].data, now, client, command.as_command());
         }
     }
 
     /// Returns all replies received so far, formatted by [`as_text`].
-    pub(crate) fn replies(&mut self, place: usize, client: ClientId) -> String {
+    pub(crate) fn replies(&mut self, index: usize, client: ClientId) -> String {
         let session =
-            self.nodes[place].data.clients.table.get_mut(client).expect("the client is connected");
+            self.nodes[index].data.clients.table.get_mut(client).expect("the client is connected");
         as_text(session.take_replies())
     }
 
     /// Sends commands as one pipeline, and returns the replies when all have arrived.
     #[track_caller]
-    pub(crate) fn ask(&mut self, place: usize, client: ClientId, lines: &str) -> String {
-        self.send(place, client, lines);
+    pub(crate) fn ask(&mut self, index: usize, client: ClientId, lines: &str) -> String {
+        self.send(index, client, lines);
         for _ in 0..STEPS_MAX {
             let session =
-                self.nodes[place].data.clients.table.get(client).expect("the client is connected");
+                self.nodes[index].data.clients.table.get(client).expect("the client is connected");
             if !session.has_pending() {
-                return self.replies(place, client);
+                return self.replies(index, client);
             }
             self.step();
         }
@@ -513,12 +515,12 @@ impl Cluster {
     pub(crate) fn assert_equal(&mut self) {
         self.wait(2_000);
         let first = (self.nodes[0].first_unapplied(), self.nodes[0].data.store.state_hash());
-        for place in 0..self.nodes.len() {
-            let node = &self.nodes[place];
+        for index in 0..self.nodes.len() {
+            let node = &self.nodes[index];
             assert_eq!((node.first_unapplied(), node.data.store.state_hash()), first);
             // This call creates and loads a snapshot. Loading fails if the records do not match the
             // state hash.
-            assert_eq!(self.snapshot(place).order, self.snapshot(0).order);
+            assert_eq!(self.snapshot(index).order, self.snapshot(0).order);
         }
     }
 }

@@ -24,11 +24,11 @@ fn with_keys() -> Cluster {
 
 /// Stops all nodes for `down_ms`, then restarts them with the given wall clock skews.
 fn cold_start(cluster: &mut Cluster, down_ms: i64, clocks: [i64; 3]) {
-    (0..3).for_each(|place| cluster.cut_off(place));
-    cluster.stand_still(down_ms as u64);
-    for (place, off_ms) in clocks.into_iter().enumerate() {
-        cluster.set_wall_clock(place, off_ms);
-        cluster.restart(place);
+    (0..3).for_each(|index| cluster.partition(index));
+    cluster.pause_all(down_ms as u64);
+    for (index, skew_ms) in clocks.into_iter().enumerate() {
+        cluster.set_wall_clock(index, skew_ms);
+        cluster.restart(index);
     }
     cluster.heal();
 }
@@ -83,11 +83,11 @@ fn keys_survive_cold_starts_ten_years_behind_and_then_with_correct_clocks() {
 /// NTP steps the clocks after boot. The wrong clocks must have no lasting effect.
 #[test]
 fn real_outage_counts_again_after_wrong_clocks_were_stepped() {
-    for off_ms in [YEAR_MS, -10 * YEAR_MS] {
+    for skew_ms in [YEAR_MS, -10 * YEAR_MS] {
         let mut cluster = with_keys();
-        cold_start(&mut cluster, 0, [off_ms; 3]);
+        cold_start(&mut cluster, 0, [skew_ms; 3]);
         assert_ttls_are_kept(&mut cluster);
-        (0..3).for_each(|place| cluster.set_wall_clock(place, 0));
+        (0..3).for_each(|index| cluster.set_wall_clock(index, 0));
         cluster.wait(1_200);
         assert_pxat_is_exact(&mut cluster);
         assert_ttls_are_kept(&mut cluster);
@@ -101,14 +101,14 @@ fn real_outage_counts_again_after_wrong_clocks_were_stepped() {
 /// The wall time in the log is a year ahead. The next leader must correct it before its first
 /// command, even if its process was just paused, as happens on a busy host after boot.
 #[test]
-fn pxat_is_exact_at_once_after_a_restart_with_corrected_clocks() {
+fn pxat_is_exact_immediately_after_a_restart_with_corrected_clocks() {
     let mut cluster = with_keys();
     cold_start(&mut cluster, 0, [YEAR_MS; 3]);
     uncounted(&mut cluster);
     cold_start(&mut cluster, 0, [0; 3]);
     for _ in 0..100 {
-        if cluster.who_leads().is_none() {
-            cluster.stand_still(100);
+        if cluster.current_leader().is_none() {
+            cluster.pause_all(100);
             cluster.wait(200);
         }
     }
@@ -136,7 +136,7 @@ fn keys_survive_any_wrong_clocks_at_a_cold_start_and_later_elections() {
             assert_ttls_are_kept(&mut cluster);
             for _ in 0..3 {
                 let next = (cluster.leader() + 1) % 3;
-                cluster.make_lead(next);
+                cluster.make_leader(next);
                 assert_ttls_are_kept(&mut cluster);
             }
         }
@@ -167,14 +167,14 @@ fn outage_of_a_month_postpones_ttls_but_not_absolute_deadlines() {
 fn time_sample_of_a_running_peer_does_not_make_a_long_outage_count() {
     let mut cluster = with_keys();
     let witness = (cluster.leader() + 1) % 3;
-    (0..3).for_each(|place| cluster.cut_off(place));
-    cluster.stand_still(8 * DAY_MS as u64);
+    (0..3).for_each(|index| cluster.partition(index));
+    cluster.pause_all(8 * DAY_MS as u64);
     cluster.restart((witness + 1) % 3);
     cluster.restart((witness + 2) % 3);
     cluster.heal();
     assert_ttls_are_kept(&mut cluster);
     let next = (cluster.leader() + 1) % 3;
-    cluster.make_lead(next);
+    cluster.make_leader(next);
     assert_ttls_are_kept(&mut cluster);
 }
 
@@ -183,11 +183,11 @@ fn time_sample_of_a_running_peer_does_not_make_a_long_outage_count() {
 fn keys_survive_a_suspend_that_seems_to_last_a_year() {
     let mut cluster = with_keys();
     let leader = cluster.leader();
-    cluster.stand_still(YEAR_MS as u64);
+    cluster.pause_all(YEAR_MS as u64);
     cluster.step();
     assert!(matches!(uncounted(&mut cluster), Some(UncountedOutage::TooLong { .. })));
     assert_ttls_are_kept(&mut cluster);
     cluster.wait(1_200);
-    cluster.make_lead((leader + 1) % 3);
+    cluster.make_leader((leader + 1) % 3);
     assert_ttls_are_kept(&mut cluster);
 }

@@ -4,7 +4,7 @@
 use config::Behaviour;
 
 use super::cluster::Cluster;
-use super::waiting::{blocked, subscribed, tell};
+use super::waiting::{blocked, run_commands, subscribed};
 
 /// Longer than the lease on a node's subscriber counts.
 const LONG_PAUSE_MS: u64 = 31_000;
@@ -22,26 +22,26 @@ pub(crate) fn pop_in_a_batch_gets_its_element_after_its_timeout() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let worker = blocked(&mut cluster, follower, "BLPOP jobs 0.3");
     cluster.lose_forwards();
-    tell(&mut cluster, leader, "RPUSH jobs a");
+    run_commands(&mut cluster, leader, "RPUSH jobs a");
     cluster.wait(400);
     cluster.lose(|_| false);
     cluster.wait(3_000);
-    assert_eq!(tell(&mut cluster, leader, "LLEN jobs"), ":0");
+    assert_eq!(run_commands(&mut cluster, leader, "LLEN jobs"), ":0");
     assert_eq!(cluster.replies(follower, worker), "*2 $jobs $a", "the element was lost");
 }
 
 #[test]
-pub(crate) fn pop_that_finds_nothing_in_the_log_sleeps_again() {
+pub(crate) fn pop_that_finds_nothing_in_the_log_blocks_again() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let worker = blocked(&mut cluster, follower, "BLPOP jobs 0");
     cluster.lose_forwards();
-    tell(&mut cluster, leader, "RPUSH jobs a");
+    run_commands(&mut cluster, leader, "RPUSH jobs a");
     cluster.wait(100);
-    assert_eq!(tell(&mut cluster, leader, "LPOP jobs"), "$a");
+    assert_eq!(run_commands(&mut cluster, leader, "LPOP jobs"), "$a");
     cluster.lose(|_| false);
     cluster.wait(3_000);
     assert_eq!(cluster.replies(follower, worker), "", "the pop has no timeout");
-    tell(&mut cluster, leader, "RPUSH jobs b");
+    run_commands(&mut cluster, leader, "RPUSH jobs b");
     cluster.wait(100);
     assert_eq!(cluster.replies(follower, worker), "*2 $jobs $b");
 }
@@ -52,7 +52,7 @@ pub(crate) fn woken_reader_keeps_waiting_while_the_leader_is_not_responding() {
     let (mut cluster, leader, follower) = with_follower(behaviour);
     let reader = blocked(&mut cluster, follower, "XREAD BLOCK 0 STREAMS s $");
     cluster.lose(|envelope| matches!(envelope.message, paxos::Message::ReadFrom { .. }));
-    tell(&mut cluster, leader, "XADD s 1 f v");
+    run_commands(&mut cluster, leader, "XADD s 1 f v");
     cluster.wait(2_500);
     cluster.lose(|_| false);
     cluster.wait(1_500);
@@ -60,9 +60,9 @@ pub(crate) fn woken_reader_keeps_waiting_while_the_leader_is_not_responding() {
 }
 
 #[test]
-fn waiter_stays_at_a_node_that_has_just_begun_to_serve() {
+fn waiter_stays_blocked_on_a_node_that_just_started_serving() {
     let mut cluster = Cluster::new(1);
-    cluster.stand_still(60_000);
+    cluster.pause_all(60_000);
     let worker = cluster.client(0);
     cluster.send(0, worker, "BLPOP jobs 0");
     cluster.leader();
@@ -78,7 +78,7 @@ pub(crate) fn subscription_is_confirmed_when_publish_counts_it() {
     cluster.lose_forwards();
     cluster.send(follower, subscriber, "SUBSCRIBE news");
     cluster.wait(100);
-    assert_eq!(tell(&mut cluster, leader, "PUBLISH news missed"), ":0");
+    assert_eq!(run_commands(&mut cluster, leader, "PUBLISH news missed"), ":0");
     assert_eq!(
         cluster.replies(follower, subscriber),
         "",
@@ -86,7 +86,7 @@ pub(crate) fn subscription_is_confirmed_when_publish_counts_it() {
     );
     cluster.lose(|_| false);
     cluster.wait(3_000);
-    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1"), ":1");
+    assert_eq!(run_commands(&mut cluster, leader, "PUBLISH news 1"), ":1");
     assert_eq!(
         cluster.replies(follower, subscriber),
         "*3 $subscribe $news :1 *3 $message $news $1"
@@ -103,28 +103,28 @@ pub(crate) fn subscriber_counts_are_correct_after_a_lost_update() {
     cluster.wait(10);
     // The follower abandons its batch. Its data side is stalled because it would disconnect the
     // subscribers if it noticed the outage.
-    cluster.held.insert(follower);
+    cluster.stalled_data.insert(follower);
     cluster.wait(11_000);
     cluster.heal();
     cluster.wait(1_000);
-    cluster.held.clear();
+    cluster.stalled_data.clear();
     cluster.wait(500);
     assert_eq!(
-        tell(&mut cluster, leader, "PUBLISH news 1"),
+        run_commands(&mut cluster, leader, "PUBLISH news 1"),
         ":0",
         "a disconnected subscriber was counted"
     );
 }
 
 #[test]
-pub(crate) fn subscriber_of_a_paused_node_is_closed_when_its_lease_has_ended() {
+pub(crate) fn subscriber_of_a_paused_node_is_closed_when_its_lease_expires() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let subscriber = subscribed(&mut cluster, follower, "SUBSCRIBE news");
-    cluster.held.insert(follower);
+    cluster.stalled_data.insert(follower);
     cluster.wait(LONG_PAUSE_MS);
-    cluster.held.clear();
+    cluster.stalled_data.clear();
     cluster.wait(1_000);
-    assert_eq!(tell(&mut cluster, leader, "PUBSUB NUMSUB news"), "*2 $news :0");
+    assert_eq!(run_commands(&mut cluster, leader, "PUBSUB NUMSUB news"), "*2 $news :0");
     assert!(cluster.is_closing(follower, subscriber), "the subscriber will miss the next message");
 }
 
@@ -132,13 +132,13 @@ pub(crate) fn subscriber_of_a_paused_node_is_closed_when_its_lease_has_ended() {
 pub(crate) fn subscriber_of_a_paused_node_gets_no_message_after_a_gap() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let subscriber = subscribed(&mut cluster, follower, "SUBSCRIBE news");
-    cluster.held.insert(follower);
-    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1"), ":1");
+    cluster.stalled_data.insert(follower);
+    assert_eq!(run_commands(&mut cluster, leader, "PUBLISH news 1"), ":1");
     cluster.wait(LONG_PAUSE_MS);
-    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 2"), ":0");
+    assert_eq!(run_commands(&mut cluster, leader, "PUBLISH news 2"), ":0");
     subscribed(&mut cluster, leader, "SUBSCRIBE news");
-    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 3"), ":1");
-    cluster.held.clear();
+    assert_eq!(run_commands(&mut cluster, leader, "PUBLISH news 3"), ":1");
+    cluster.stalled_data.clear();
     cluster.wait(1_000);
     assert_eq!(cluster.replies(follower, subscriber), "*3 $message $news $1");
     assert!(cluster.is_closing(follower, subscriber));

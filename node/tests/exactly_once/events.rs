@@ -3,36 +3,36 @@
 use node::data::clients::ClientId;
 
 use super::cluster::Cluster;
-use super::waiting::{blocked, subscribed, tell};
+use super::waiting::{blocked, run_commands, subscribed};
 
 /// Returns the events that a subscriber of `__keyspace@0__:*` has received, such as `k:set k:del`.
-fn events(cluster: &mut Cluster, place: usize, subscriber: ClientId) -> String {
+fn events(cluster: &mut Cluster, index: usize, subscriber: ClientId) -> String {
     cluster.wait(200);
-    let messages = cluster.replies(place, subscriber);
+    let messages = cluster.replies(index, subscriber);
     messages.replace("*4 $pmessage $__keyspace@0__:* $__keyspace@0__:", "").replace(" $", ":")
 }
 
 #[test]
-fn subscribers_of_all_nodes_get_each_event_once_through_a_change_of_leader() {
+fn subscribers_on_all_nodes_get_each_event_once_across_a_leader_change() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let subscribers =
-        [0, 1, 2].map(|place| subscribed(&mut cluster, place, "PSUBSCRIBE __keyspace@0__:*"));
-    tell(&mut cluster, leader, "SET before 1; CONFIG SET notify-keyspace-events KA");
+        [0, 1, 2].map(|index| subscribed(&mut cluster, index, "PSUBSCRIBE __keyspace@0__:*"));
+    run_commands(&mut cluster, leader, "SET before 1; CONFIG SET notify-keyspace-events KA");
     blocked(&mut cluster, follower, "BLMOVE jobs taken LEFT RIGHT 0");
-    tell(&mut cluster, leader, "MULTI; RPUSH jobs a; SET lock me PX 3000; EXEC");
+    run_commands(&mut cluster, leader, "MULTI; RPUSH jobs a; SET lock me PX 3000; EXEC");
 
     // This write is in flight when the leader disappears.
     let writer = cluster.client(follower);
     cluster.send(follower, writer, "RENAME taken done");
-    cluster.cut_off(leader);
+    cluster.partition(leader);
     assert_ne!(cluster.leader(), leader);
     cluster.heal();
     // No client is sending anything, so the leader must expire the lock on its own.
     cluster.wait(3_100);
     assert_eq!(cluster.replies(follower, writer), "+OK");
-    for (place, subscriber) in subscribers.into_iter().enumerate() {
+    for (index, subscriber) in subscribers.into_iter().enumerate() {
         assert_eq!(
-            events(&mut cluster, place, subscriber),
+            events(&mut cluster, index, subscriber),
             "jobs:rpush lock:set lock:expire taken:rpush jobs:lpop jobs:del taken:rename_from \
              done:rename_to lock:expired"
         );
@@ -44,18 +44,18 @@ fn subscribers_of_all_nodes_get_each_event_once_through_a_change_of_leader() {
 fn flags_survive_a_restart_and_a_snapshot() {
     let (mut cluster, leader, restarted) = Cluster::with_follower();
     let behind = (restarted + 1) % 3;
-    cluster.cut_off(behind);
-    tell(&mut cluster, leader, "CONFIG SET notify-keyspace-events K$");
+    cluster.partition(behind);
+    run_commands(&mut cluster, leader, "CONFIG SET notify-keyspace-events K$");
     cluster.transfer_snapshot(leader, behind);
     cluster.heal();
     cluster.restart(restarted);
     cluster.wait(1_000);
-    for place in [restarted, behind] {
-        let flags = tell(&mut cluster, place, "CONFIG GET notify-keyspace-events");
+    for index in [restarted, behind] {
+        let flags = run_commands(&mut cluster, index, "CONFIG GET notify-keyspace-events");
         assert_eq!(flags, "*2 $notify-keyspace-events $$K");
-        let subscriber = subscribed(&mut cluster, place, "PSUBSCRIBE __keyspace@0__:*");
-        tell(&mut cluster, leader, "SET k v; DEL k");
-        assert_eq!(events(&mut cluster, place, subscriber), "k:set");
+        let subscriber = subscribed(&mut cluster, index, "PSUBSCRIBE __keyspace@0__:*");
+        run_commands(&mut cluster, leader, "SET k v; DEL k");
+        assert_eq!(events(&mut cluster, index, subscriber), "k:set");
     }
     cluster.assert_equal();
 }
@@ -76,10 +76,10 @@ fn write_with_too_many_events_succeeds_and_subscribers_are_closed() {
 }
 
 pub(super) fn write_with_too_many_events(cluster: &mut Cluster, leader: usize) {
-    tell(cluster, leader, "CONFIG SET notify-keyspace-events KEA");
+    run_commands(cluster, leader, "CONFIG SET notify-keyspace-events KEA");
     let script = "for\ti=1,1000\tdo\tredis.call('ltrim',KEYS[1],0,-1)end";
     let script = format!("redis.call('rpush',KEYS[1],1){script}\treturn(1)");
     let key = "k".repeat(60_000);
-    assert_eq!(tell(cluster, leader, &format!("EVAL {script} 1 {key}")), ":1");
+    assert_eq!(run_commands(cluster, leader, &format!("EVAL {script} 1 {key}")), ":1");
     cluster.wait(200);
 }

@@ -12,27 +12,27 @@ use super::cluster::{Cluster, id_of};
 pub(crate) fn writes_stay_in_order_if_only_the_second_batch_is_chosen() {
     for (distance, has_written) in [(0, true), (1, true), (2, true), (1, false)] {
         let (mut cluster, old, _) = Cluster::with_follower();
-        let place = (old + distance) % 3;
-        let client = cluster.client(place);
+        let index = (old + distance) % 3;
+        let client = cluster.client(index);
         if has_written {
-            assert_eq!(cluster.ask(place, client, "SET other v"), "+OK");
+            assert_eq!(cluster.ask(index, client, "SET other v"), "+OK");
         }
         let lost = cluster.nodes[old].first_unapplied();
         cluster
             .lose(move |sent| matches!(sent.message, Message::Accept { slot, .. } if slot == lost));
         // A batch is sent once it has as many requests as the batches ahead of it.
         for lines in ["APPEND k a", "GET k; APPEND k b", "GET k; GET k; GET k"] {
-            cluster.send(place, client, lines);
+            cluster.send(index, client, lines);
             cluster.step();
         }
-        cluster.cut_off(old);
+        cluster.partition(old);
         cluster.lose(|_| false);
         let new = cluster.leader();
-        cluster.send(place, client, "APPEND k c; GET k");
+        cluster.send(index, client, "APPEND k c; GET k");
         cluster.wait(100);
         cluster.heal();
         cluster.wait(500);
-        assert_eq!(cluster.replies(place, client), ":1 $a :2 $ab $ab $ab :3 $abc", "node {place}");
+        assert_eq!(cluster.replies(index, client), ":1 $a :2 $ab $ab $ab :3 $abc", "node {index}");
         assert_eq!(cluster.nodes[new].counts.batches_void, 2, "the first copies are in the log");
         cluster.assert_equal();
     }
@@ -50,12 +50,12 @@ fn write_executed_by_the_failed_leader_gets_its_reply() {
     cluster.step();
     assert_eq!(cluster.nodes[old].data.store.peek(b"n"), b"1");
     assert_eq!(cluster.replies(follower, client), "");
-    cluster.cut_off(old);
+    cluster.partition(old);
     assert_eq!(cluster.ask(follower, client, "INCR n"), ":1 :2");
 }
 
 #[test]
-pub(crate) fn repeated_and_reordered_batches_get_into_the_log_once() {
+pub(crate) fn duplicated_and_reordered_batches_enter_the_log_once() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let client = cluster.client(follower);
     cluster.lose_forwards();
@@ -72,7 +72,7 @@ pub(crate) fn repeated_and_reordered_batches_get_into_the_log_once() {
 }
 
 #[test]
-pub(crate) fn lost_batch_is_sent_again_after_a_timeout_or_a_new_connection() {
+pub(crate) fn lost_batch_is_resent_after_a_timeout_or_a_reconnect() {
     for reconnects in [false, true] {
         let (mut cluster, leader, follower) = Cluster::with_follower();
         let client = cluster.client(follower);
@@ -95,7 +95,7 @@ pub(crate) fn lost_batch_is_sent_again_after_a_timeout_or_a_new_connection() {
 /// The leader receives no batch from a follower for ten seconds. The follower closes the waiting
 /// connections, and their writes are never executed. The next write gets a fresh timeout.
 #[test]
-pub(crate) fn end_of_the_waiting_time_closes_clients_and_drops_writes() {
+pub(crate) fn write_timeout_closes_clients_and_drops_their_writes() {
     let (mut cluster, _, follower) = Cluster::with_follower();
     let [waiting, unsent, later] = [(); 3].map(|()| cluster.client(follower));
     cluster.lose(move |sent| sent.from == id_of(follower));
@@ -167,13 +167,13 @@ fn slow_leader_leaves_no_client_in_doubt() {
 
 /// The client timed out long ago, so its write must not overwrite a newer one.
 #[test]
-fn node_does_not_send_a_write_again_after_a_long_pause() {
+fn node_does_not_resend_a_write_after_a_long_pause() {
     let (mut cluster, _, follower) = Cluster::with_follower();
     let [gone, later] = [(); 2].map(|()| cluster.client(follower));
     cluster.lose_forwards();
     cluster.send(follower, gone, "SET k old");
     cluster.step();
-    cluster.stand_still(3_600_000);
+    cluster.pause_all(3_600_000);
     cluster.lose(|_| false);
     cluster.wait(1_000);
     assert!(cluster.is_closing(follower, gone));

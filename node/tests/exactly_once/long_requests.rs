@@ -4,8 +4,8 @@
 use config::Behaviour;
 
 use super::cluster::Cluster;
-use super::reroutes::rig::{Rig, Way};
-use super::waiting::tell;
+use super::reroutes::rig::{Direction, Rig};
+use super::waiting::run_commands;
 
 /// A script that counts its calls and then loops for the number of iterations in its argument.
 const SCRIPT: &str = "EVAL local\tn=redis.call('INCR','n')for\ti=1,ARGV[1]+0\tdo\tend\treturn\tn 0";
@@ -27,14 +27,14 @@ fn rig() -> Rig {
 /// failures that a follower counts.
 fn stop_count(cluster: &mut Cluster, leader: usize) -> u64 {
     cluster.wait(200);
-    let info = tell(cluster, (leader + 1) % 3, "INFO commandstats");
+    let info = run_commands(cluster, (leader + 1) % 3, "INFO commandstats");
     let counts = info.split([' ', ',']).filter_map(|field| field.strip_prefix("failed_calls="));
     counts.map(|count| count.parse::<u64>().unwrap()).sum()
 }
 
 #[test]
 #[ignore = "slow"]
-pub(crate) fn endless_write_behind_a_gateway_never_gets_all_steps_in_the_log() {
+pub(crate) fn endless_write_through_a_gateway_never_gets_the_full_step_budget_in_the_log() {
     let mut rig = rig();
     let members = String::from_iter((0..2_000).map(|number| format!(" m{number}")));
     rig.ask(&format!("SADD s{members}"));
@@ -79,7 +79,7 @@ pub(crate) fn postponed_write_is_executed_once_and_in_order() {
 fn postponed_write_is_executed_once_whenever_its_node_fails() {
     for step_count in 0..6 {
         let mut rig = rig();
-        rig.break_after(Way::FromNode, 0);
+        rig.break_after(Direction::FromNode, 0);
         rig.send(&format!("{SCRIPT} {LONG}; INCR n"));
         for _ in 0..step_count {
             rig.step();
@@ -93,7 +93,7 @@ fn postponed_write_is_executed_once_whenever_its_node_fails() {
 
 #[test]
 #[ignore = "slow"]
-pub(crate) fn write_behind_a_postponed_one_gets_fewer_steps_in_their_entry() {
+pub(crate) fn write_after_a_postponed_write_in_the_same_entry_gets_fewer_steps() {
     let is_postponed = |loops_before: &str, loops: u32| {
         let mut rig = rig();
         rig.ask_both("DEL k; DEL k", "DEL k; DEL k");
@@ -111,7 +111,7 @@ pub(crate) fn write_behind_a_postponed_one_gets_fewer_steps_in_their_entry() {
 
 #[test]
 #[ignore = "slow"]
-pub(crate) fn long_branch_of_a_script_keeps_its_chance() {
+pub(crate) fn long_random_branch_of_a_script_keeps_its_probability() {
     let mut rig = rig();
     let script =
         format!("EVAL if\tmath.random()<.5\tthen\tfor\ti=1,{LONG}\tdo\tend\treturn\t7\tend 0");

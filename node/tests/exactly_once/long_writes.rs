@@ -13,7 +13,7 @@ const BATCH_BYTES: usize = 8 << 10;
 fn cluster() -> Cluster {
     let behaviour = Behaviour { window_bytes: 8 * BATCH_BYTES as u64, ..Behaviour::default() };
     let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
-    cluster.make_lead(0);
+    cluster.make_leader(0);
     cluster.wait(200);
     cluster
 }
@@ -33,16 +33,16 @@ fn choose_only(cluster: &mut Cluster, count: u64) {
 
 /// The consensus thread copies, checks and encrypts whole entries, so entry size bounds its pauses.
 #[test]
-fn long_writes_of_all_nodes_keep_their_order_in_short_entries() {
+fn long_writes_from_all_nodes_stay_in_order_and_use_small_entries() {
     let (mut cluster, value) = (cluster(), value());
-    let clients = [0, 0, 1, 1, 2].map(|place| (place, cluster.client(place)));
-    for (key, (place, client)) in clients.into_iter().enumerate() {
+    let clients = [0, 0, 1, 1, 2].map(|index| (index, cluster.client(index)));
+    for (key, (index, client)) in clients.into_iter().enumerate() {
         let transaction = format!("WATCH w; MULTI; APPEND {key} {value}; APPEND {key} c; EXEC");
-        cluster.send(place, client, &format!("SET {key} a; APPEND {key} {value}; APPEND {key} b"));
-        cluster.send(place, client, &transaction);
+        cluster.send(index, client, &format!("SET {key} a; APPEND {key} {value}; APPEND {key} b"));
+        cluster.send(index, client, &transaction);
     }
-    for (key, (place, client)) in clients.into_iter().enumerate() {
-        let replies = cluster.ask(place, client, &format!("GET {key}"));
+    for (key, (index, client)) in clients.into_iter().enumerate() {
+        let replies = cluster.ask(index, client, &format!("GET {key}"));
         assert!(replies.ends_with(&format!(" $a{value}b{value}c")), "{replies:.200}");
     }
     for record in cluster.records.iter().flatten() {
@@ -54,7 +54,7 @@ fn long_writes_of_all_nodes_keep_their_order_in_short_entries() {
 }
 
 #[test]
-fn short_write_passes_a_long_one_and_sees_nothing_of_it() {
+fn short_write_overtakes_a_long_one_and_sees_none_of_it() {
     let mut cluster = cluster();
     let [long, short] = [(); 2].map(|()| cluster.client(1));
     cluster.send(1, long, &format!("SET k {}", value()));
@@ -67,24 +67,24 @@ fn short_write_passes_a_long_one_and_sees_nothing_of_it() {
 #[test]
 #[ignore = "slow"]
 fn long_write_is_all_or_nothing_after_the_leader_crashes() {
-    for (place, chosen_count, is_complete) in
+    for (index, chosen_count, is_complete) in
         [(0, 1, false), (0, 40, false), (0, 64, true), (1, 1, true), (1, 40, true), (1, 64, true)]
     {
         let mut cluster = cluster();
-        let (writer, reader) = (cluster.client(place), cluster.client(2));
-        cluster.send(place, writer, &format!("APPEND k {}", value()));
+        let (writer, reader) = (cluster.client(index), cluster.client(2));
+        cluster.send(index, writer, &format!("APPEND k {}", value()));
         choose_only(&mut cluster, chosen_count);
-        assert_eq!(cluster.replies(place, writer), "");
-        cluster.cut_off(0);
+        assert_eq!(cluster.replies(index, writer), "");
+        cluster.partition(0);
         cluster.restart(0);
         cluster.wait(1_000);
         let expected = if is_complete { format!("${}", value()) } else { "$-1".to_owned() };
         assert!(
             cluster.ask(2, reader, "GET k") == expected,
-            "on node {place}, after {chosen_count} slots"
+            "on node {index}, after {chosen_count} slots"
         );
-        if place != 0 {
-            assert_eq!(cluster.replies(place, writer), ":524288");
+        if index != 0 {
+            assert_eq!(cluster.replies(index, writer), ":524288");
         }
         cluster.heal();
         cluster.assert_equal();
@@ -95,7 +95,7 @@ fn long_write_is_all_or_nothing_after_the_leader_crashes() {
 fn snapshot_in_the_middle_of_a_long_write_has_its_parts() {
     let mut cluster = cluster();
     let writer = cluster.client(1);
-    cluster.cut_off(2);
+    cluster.partition(2);
     cluster.send(1, writer, &format!("SET k {}", value()));
     choose_only(&mut cluster, 30);
     cluster.transfer_snapshot(0, 2);
@@ -106,7 +106,7 @@ fn snapshot_in_the_middle_of_a_long_write_has_its_parts() {
 }
 
 #[test]
-fn closed_client_leaves_nothing_and_the_next_long_write_begins() {
+fn long_write_of_a_closed_client_is_discarded_and_the_next_one_starts() {
     let mut cluster = cluster();
     let [gone, next] = [(); 2].map(|()| cluster.client(1));
     cluster.send(1, gone, &format!("SET gone {}", value()));
@@ -122,20 +122,20 @@ fn long_write_is_rejected_if_the_disks_fill_up_midway() {
     let writer = cluster.client(1);
     cluster.send(1, writer, &format!("SET k {}", value()));
     choose_only(&mut cluster, 30);
-    (0..3).for_each(|place| cluster.set_full(place, true));
+    (0..3).for_each(|index| cluster.set_full(index, true));
     cluster.wait(3_000);
     let replies = cluster.ask(1, writer, "DEL k");
     assert!(replies.starts_with("-OOM") && replies.ends_with(" :0"), "{replies}");
 }
 
 #[test]
-fn smallest_member_limits_the_writes_of_all_nodes_also_while_it_is_away() {
+fn smallest_member_limits_the_write_size_on_all_nodes_even_while_it_is_down() {
     let behaviours = [64 << 20, 64 << 20, 100_000]
         .map(|command_bytes_max| Behaviour { command_bytes_max, ..Behaviour::default() });
     let mut cluster = Cluster::start(&[0; 3], behaviours.into());
-    cluster.make_lead(0);
+    cluster.make_leader(0);
     cluster.wait(200);
-    cluster.cut_off(2);
+    cluster.partition(2);
     cluster.wait(1_000);
     let client = cluster.client(1);
     for lines in ["SETRANGE k 100000 x".to_owned(), format!("MULTI; SET k {}; EXEC", value())] {

@@ -4,10 +4,10 @@
 use super::reroutes::rig::Rig;
 
 /// Makes the paths to the given nodes lose one heartbeat per second.
-fn lose_heartbeats(rig: &mut Rig, places: &[usize], seconds: usize) {
+fn lose_heartbeats(rig: &mut Rig, indexes: &[usize], seconds: usize) {
     for _ in 0..seconds {
-        for place in places {
-            rig.retransmit_heartbeat(*place);
+        for index in indexes {
+            rig.retransmit_heartbeat(*index);
         }
         assert_eq!(rig.replies(), "");
     }

@@ -11,12 +11,12 @@ use super::cluster::Cluster;
 /// condition, which must not change the value.
 #[test]
 #[ignore = "slow"]
-fn half_accepted_write_is_seen_by_all_later_quorums_or_by_none() {
+fn write_accepted_by_a_minority_is_seen_by_all_later_quorums_or_by_none() {
     for is_seen in [true, false] {
         let (mut cluster, old, client) = Cluster::with_client(3);
         assert_eq!(cluster.ask(old, client, "SET k before"), "+OK");
         cluster.wait(200);
-        cluster.cut_off(old);
+        cluster.partition(old);
         cluster.send(old, client, "SET k after");
         cluster.wait(50);
         // Otherwise the old leader would resend the write to the next leader.
@@ -30,7 +30,7 @@ fn half_accepted_write_is_seen_by_all_later_quorums_or_by_none() {
             // Heal one partition and start the next at the same instant. No messages are sent in
             // between, so the nodes cannot catch up.
             cluster.heal();
-            cluster.cut_off(away);
+            cluster.partition(away);
             cluster.wait(2_000);
             let (leader, client) = cluster.client_of_leader();
             let replies = cluster.ask(leader, client, "GET k; SET k other IFEQ nothing; GET k");
@@ -51,24 +51,24 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
     // The window is smaller than the limit of four in-flight batches per node.
     const WINDOW: u64 = 3;
     const MINUTES: usize = 2;
-    const STEPS_A_SECOND: usize = 200;
+    const STEPS_PER_SECOND: usize = 200;
     let behaviour = Behaviour { window_slots: WINDOW, hold_ms: 1_000, ..Behaviour::default() };
     let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
     let (old, client) = cluster.client_of_leader();
     assert_eq!(cluster.ask(old, client, "SET k before"), "+OK");
     cluster.wait(200);
     let written = cluster.records[old].len();
-    cluster.cut_off(old);
+    cluster.partition(old);
     let ask = "SET k never";
     let mut clients = Vec::new();
-    let (mut rejected, mut given_up, mut longest) = (0, 0, 0);
-    for step in 0..MINUTES * 60 * STEPS_A_SECOND {
+    let (mut rejected, mut timed_out, mut longest) = (0, 0, 0);
+    for step in 0..MINUTES * 60 * STEPS_PER_SECOND {
         if step < 64 {
             clients.push((cluster.client(old), step));
             cluster.send(old, clients[step].0, ask);
         }
         for (client, since) in &mut clients {
-            let is_late = step - *since > 2 * STEPS_A_SECOND;
+            let is_late = step - *since > 2 * STEPS_PER_SECOND;
             if cluster.nodes[old]
                 .data
                 .clients
@@ -82,7 +82,7 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
                 }
                 cluster.nodes[old].data.close(*client);
                 *client = cluster.client(old);
-                given_up += 1;
+                timed_out += 1;
             } else {
                 let reply = cluster.replies(old, *client);
                 assert!(reply.starts_with("-CLUSTERDOWN"), "{reply}");
@@ -98,7 +98,7 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
     }
     let written = cluster.records[old].len() - written;
     println!(
-        "{given_up} timed out, {rejected} rejected, {longest} unchosen slots, {written} records"
+        "{timed_out} timed out, {rejected} rejected, {longest} unchosen slots, {written} records"
     );
     assert_eq!(longest, WINDOW, "the log must fill the window, but not exceed it");
     assert!(

@@ -39,7 +39,7 @@ fn head(round: u64, stamp_ms: u64) -> Head {
 fn with_log(values: Vec<Value>) -> Cluster {
     let mut cluster = Cluster::new(3);
     let end = Slot(values.len() as u64 + 1);
-    cluster.cut_off(0);
+    cluster.partition(0);
     let message = Message::Chosen { first: Slot::FIRST, values };
     cluster.deliver(Envelope { from: NodeId(2), to: NodeId(1), message });
     cluster.step();
@@ -60,7 +60,7 @@ fn appended(batches: &[(u64, u64, char)]) -> String {
 /// An old leader's entry is chosen after a new leader's first entry, or after a new configuration.
 /// Its timestamp would expire the lock.
 #[test]
-pub(crate) fn entry_of_an_older_ballot_is_void_with_its_time_stamp() {
+pub(crate) fn entry_from_an_older_ballot_is_void_including_its_timestamp() {
     let id = BatchId::default();
     let mark = Value::Batch { id, payload: Entry::encode(head(2, 1_000), &[]) };
     let next = Configuration { number: 1, slot: Slot(2), ..configuration(3) };
@@ -74,7 +74,7 @@ pub(crate) fn entry_of_an_older_ballot_is_void_with_its_time_stamp() {
 }
 
 #[test]
-pub(crate) fn copy_of_a_batch_in_the_log_is_void() {
+pub(crate) fn duplicate_batch_in_the_log_is_void() {
     assert_eq!(appended(&[(1, 0, 'a'), (1, 0, 'x'), (1, 1, 'b'), (1, 0, 'x'), (1, 1, 'x')]), "ab");
 }
 
@@ -111,11 +111,11 @@ fn restarted_node_does_not_send_replies_from_a_batch_of_its_previous_process() {
 
 /// The first node's process has start count 1 and nonce 1.
 #[test]
-fn node_notices_a_batch_of_its_clone_or_of_a_newer_disk() {
+fn node_detects_a_batch_from_its_clone_or_from_a_newer_disk() {
     for (start, nonce, runs_twice) in [(0, 7, false), (1, 1, false), (1, 7, true), (2, 7, true)] {
         let name = BatchName { process: ProcessId { start, nonce }, ..name(1, 0, 0) };
         let cluster = with_log(vec![entry(head(1, 1), name, "SET k v")]);
-        assert_eq!(cluster.nodes[0].runs_twice(), runs_twice, "{name:?}");
+        assert_eq!(cluster.nodes[0].has_duplicate_process(), runs_twice, "{name:?}");
     }
 }
 
@@ -140,7 +140,7 @@ pub(crate) fn order_survives_a_restart_from_a_snapshot() {
 pub(crate) fn restored_cluster_can_write() {
     let (mut old, _, follower) = Cluster::with_follower();
     (0..6).for_each(|_| old.restart(follower));
-    (0..3).for_each(|place| old.make_lead(place));
+    (0..3).for_each(|index| old.make_leader(index));
     let client = old.client(follower);
     assert_eq!(old.ask(follower, client, "INCR n"), ":1");
 
@@ -161,8 +161,8 @@ pub(crate) fn restored_cluster_can_write() {
     .expect("install");
 
     let mut new = Cluster::new(3);
-    for place in 0..3 {
-        new.restart_from(place, load_newest(&*disk).expect("readable").newest.expect("a snapshot"));
+    for index in 0..3 {
+        new.restart_from(index, load_newest(&*disk).expect("readable").newest.expect("a snapshot"));
     }
     new.leader();
     let client = new.client(follower);

@@ -2,7 +2,7 @@
 
 pub(super) mod rig;
 
-use rig::{Rig, Way};
+use rig::{Direction, Rig};
 
 /// The length of a frame with a reply such as `:1`.
 const NUMBER_FRAME_BYTES: usize = 9;
@@ -66,7 +66,7 @@ fn direct_replies(rig: &mut Rig, conversation: &[Line]) -> Vec<Vec<u8>> {
     for line in conversation {
         match line {
             Own(lines) => unsent.extend(lines.split("; ")),
-            Other(lines) => _ = rig.tell(lines),
+            Other(lines) => _ = rig.ask_directly(lines),
         }
         while !unsent.is_empty() && rig.cluster.nodes[leader].data.clients.table.has_room(client) {
             rig.cluster.send(leader, client, unsent.remove(0));
@@ -86,29 +86,31 @@ fn break_after_every_byte(conversation: &[Line]) {
     let mut rig = Rig::new();
     let expected = direct_replies(&mut rig, conversation);
     // A node ignores an incomplete command, so one break inside each command is enough.
-    for (way, stride) in [(Way::FromNode, 1), (Way::ToNode, "*1\r\n$4\r\nEXEC\r\n".len())] {
+    for (direction, stride) in
+        [(Direction::FromNode, 1), (Direction::ToNode, "*1\r\n$4\r\nEXEC\r\n".len())]
+    {
         for after_bytes in (0..).step_by(stride) {
-            rig.tell("FLUSHALL");
+            rig.ask_directly("FLUSHALL");
             let mut has_broken = false;
             for (line, expected) in conversation.iter().zip(&expected) {
-                rig.break_after(way, after_bytes);
-                rig.break_after(way, after_bytes);
+                rig.break_after(direction, after_bytes);
+                rig.break_after(direction, after_bytes);
                 match line {
                     Own(lines) => rig.send(lines),
-                    Other(lines) => _ = rig.tell(lines),
+                    Other(lines) => _ = rig.ask_directly(lines),
                 }
                 rig.await_bytes(expected.len());
                 assert_eq!(
                     String::from_utf8_lossy(&std::mem::take(&mut rig.received)),
                     String::from_utf8_lossy(expected),
-                    "{line:?}, with breaks after {after_bytes} bytes {way:?}"
+                    "{line:?}, with breaks after {after_bytes} bytes {direction:?}"
                 );
                 has_broken |= std::mem::take(&mut rig.breaks).len() < 2;
             }
             if !has_broken {
                 assert!(
                     after_bytes > 50,
-                    "the upstream connections carried only {after_bytes} bytes {way:?}"
+                    "the upstream connections carried only {after_bytes} bytes {direction:?}"
                 );
                 break;
             }
@@ -144,7 +146,7 @@ fn subscriber_gets_the_same_bytes_wherever_its_upstream_breaks() {
 #[test]
 pub(crate) fn write_whose_reply_is_lost_is_executed_once() {
     let mut rig = Rig::new();
-    rig.break_after(Way::FromNode, 0);
+    rig.break_after(Direction::FromNode, 0);
     assert_eq!(rig.ask("INCR n"), ":1");
 }
 
@@ -159,36 +161,36 @@ pub(crate) fn late_copy_of_a_rerouted_write_is_not_executed() {
 }
 
 #[test]
-pub(crate) fn repeated_read_does_not_see_the_write_behind_it() {
+pub(crate) fn retried_read_does_not_see_the_write_after_it() {
     let mut rig = Rig::new();
-    rig.break_after(Way::FromNode, 0);
+    rig.break_after(Direction::FromNode, 0);
     assert_eq!(rig.ask("GET n; INCR n"), "$-1 :1");
 }
 
 #[test]
 pub(crate) fn pipeline_interrupted_between_replies_gets_each_reply_once() {
     let mut rig = Rig::new();
-    rig.break_after(Way::FromNode, NUMBER_FRAME_BYTES);
+    rig.break_after(Direction::FromNode, NUMBER_FRAME_BYTES);
     assert_eq!(rig.ask("INCR n; INCR n; INCR n"), ":1 :2 :3");
 }
 
 #[test]
 pub(crate) fn client_is_closed_if_no_node_has_the_reply_to_its_write() {
     let mut rig = Rig::new();
-    rig.break_after(Way::FromNode, 0);
+    rig.break_after(Direction::FromNode, 0);
     rig.send("INCR n");
     rig.step();
     rig.restart_all_from_snapshots();
     assert_eq!(rig.replies(), "");
     assert!(rig.is_closed);
-    assert_eq!(rig.tell("GET n"), "$1");
+    assert_eq!(rig.ask_directly("GET n"), "$1");
 }
 
 #[test]
 fn subscriber_is_closed_if_no_node_has_its_missed_message() {
     let mut rig = Rig::new();
     rig.ask("SUBSCRIBE a");
-    rig.tell("PUBLISH a 1");
+    rig.ask_directly("PUBLISH a 1");
     rig.restart_all_from_snapshots();
     assert_eq!(rig.replies(), "");
     assert!(rig.is_closed);
@@ -198,8 +200,8 @@ fn subscriber_is_closed_if_no_node_has_its_missed_message() {
 pub(crate) fn transaction_aborts_if_its_watched_key_changed_before_a_reroute() {
     let mut rig = Rig::new();
     rig.ask("WATCH n");
-    rig.tell("INCR n");
-    rig.break_after(Way::ToNode, 0);
+    rig.ask_directly("INCR n");
+    rig.break_after(Direction::ToNode, 0);
     assert_eq!(rig.ask("MULTI; INCR n; EXEC"), "+OK +QUEUED *-1");
 }
 
@@ -207,7 +209,7 @@ pub(crate) fn transaction_aborts_if_its_watched_key_changed_before_a_reroute() {
 pub(crate) fn open_transaction_is_rerouted_with_its_commands() {
     let mut rig = Rig::new();
     rig.ask("MULTI; INCR n");
-    rig.break_after(Way::ToNode, 0);
+    rig.break_after(Direction::ToNode, 0);
     assert_eq!(rig.ask("INCR n; EXEC"), "+QUEUED *2 :1 :2");
 }
 
@@ -215,11 +217,11 @@ pub(crate) fn open_transaction_is_rerouted_with_its_commands() {
 pub(crate) fn cache_keeps_no_old_value_if_its_invalidation_is_lost() {
     let mut rig = Rig::new();
     rig.ask("HELLO 3; CLIENT TRACKING ON; GET n");
-    rig.break_after(Way::FromNode, 0);
-    rig.tell("INCR n");
+    rig.break_after(Direction::FromNode, 0);
+    rig.ask_directly("INCR n");
     assert!(rig.replies().ends_with(">2 $invalidate _"), "the cache kept the old value");
     assert_eq!(rig.ask("GET n"), "$1");
-    rig.tell("INCR n");
+    rig.ask_directly("INCR n");
     assert_eq!(rig.replies(), ">2 $invalidate *1 $n");
 }
 
@@ -228,7 +230,7 @@ pub(crate) fn reader_gets_the_entry_that_was_added_during_its_reroute() {
     let mut rig = Rig::new();
     rig.ask("XREAD BLOCK 0 STREAMS s $");
     rig.stalled = Some(rig.leader);
-    rig.tell("XADD s 1-0 f a");
+    rig.ask_directly("XADD s 1-0 f a");
     assert_eq!(rig.replies(), "*1 *2 $s *1 *2 $1-0 *2 $f $a");
 }
 
@@ -237,29 +239,29 @@ fn rerouted_reader_of_the_last_entry_gets_only_the_last_one() {
     let mut rig = Rig::new();
     assert_eq!(rig.ask("XREAD BLOCK 0 STREAMS s +"), "");
     rig.stalled = Some(rig.leader);
-    rig.tell("XADD s 1-0 f a; XADD s 2-0 f b");
+    rig.ask_directly("XADD s 1-0 f a; XADD s 2-0 f b");
     assert_eq!(rig.replies(), "*1 *2 $s *1 *2 $2-0 *2 $f $b");
 }
 
 #[test]
 fn rerouted_consumer_claims_an_idle_entry_once() {
     let mut rig = Rig::new();
-    rig.tell("XADD s 1 f v; XGROUP CREATE s g 0; XREADGROUP GROUP g dead STREAMS s >");
+    rig.ask_directly("XADD s 1 f v; XGROUP CREATE s g 0; XREADGROUP GROUP g dead STREAMS s >");
     assert_eq!(rig.ask("XREADGROUP GROUP g c BLOCK 0 CLAIM 2500 STREAMS s >"), "");
     rig.stalled = Some(rig.leader);
     assert_eq!(rig.replies(), "");
     assert!(rig.replies().starts_with("*1 *2 $s *1 *4 $1-0 *2 $f $v :25"));
-    assert!(rig.tell("XPENDING s g - + 1 c").ends_with(" :2"));
+    assert!(rig.ask_directly("XPENDING s g - + 1 c").ends_with(" :2"));
 }
 
 #[test]
 pub(crate) fn rerouted_subscriber_gets_each_message_once() {
     let mut rig = Rig::new();
     rig.ask("SUBSCRIBE a");
-    rig.tell("PUBLISH a 1");
+    rig.ask_directly("PUBLISH a 1");
     rig.step();
     rig.stalled = Some(rig.leader);
-    rig.tell("PUBLISH a 2");
+    rig.ask_directly("PUBLISH a 2");
     assert_eq!(rig.replies(), "*3 $message $a $1 *3 $message $a $2");
 }
 
@@ -270,9 +272,9 @@ fn unreachable_node_pops_no_job_for_a_disconnected_worker() {
     rig.stalled = Some(rig.leader);
     rig.hang_up();
     assert_eq!(rig.replies(), "");
-    rig.tell("RPUSH jobs a");
+    rig.ask_directly("RPUSH jobs a");
     rig.cluster.wait(100);
-    assert_eq!(rig.tell("LLEN jobs"), ":1");
+    assert_eq!(rig.ask_directly("LLEN jobs"), ":1");
 }
 
 #[test]
@@ -285,7 +287,7 @@ fn reroute_does_not_extend_the_timeout_of_a_pop() {
 }
 
 /// Returns a rig whose two clients have shared upstream connections for writes and for reads.
-fn sharing() -> Rig {
+fn with_shared_upstreams() -> Rig {
     let mut rig = Rig::new();
     for command in ["DEL nothing", "DEL nothing", "GET nothing", "DEL nothing"] {
         rig.ask_both(command, command);
@@ -298,36 +300,36 @@ fn sharing() -> Rig {
 #[ignore = "slow"]
 pub(crate) fn shared_writes_are_executed_once_wherever_their_upstream_breaks() {
     for after_bytes in 0..=2 * NUMBER_FRAME_BYTES {
-        let mut rig = sharing();
+        let mut rig = with_shared_upstreams();
         let shared_count = rig.shared_count();
-        rig.break_after(Way::FromNode, after_bytes);
+        rig.break_after(Direction::FromNode, after_bytes);
         assert_eq!(rig.ask_both("INCR n", "INCR n"), [":1", ":2"], "after {after_bytes} bytes");
         assert_eq!(rig.shared_count(), shared_count + 2);
-        assert_eq!(rig.tell("GET n"), "$2");
+        assert_eq!(rig.ask_directly("GET n"), "$2");
     }
 }
 
 #[test]
 pub(crate) fn client_rerouted_alone_still_gets_the_outcome_of_its_shared_write() {
-    let mut rig = sharing();
+    let mut rig = with_shared_upstreams();
     assert_eq!(rig.ask_both_and_break_own_upstream("INCR n", "INCR n"), [":1 :3", ":2"]);
 }
 
 #[test]
 pub(crate) fn clients_of_different_databases_do_not_share_an_upstream() {
-    let mut rig = sharing();
+    let mut rig = with_shared_upstreams();
     rig.ask("SELECT 1");
     assert_eq!(rig.ask_both("INCR n", "INCR n"), [":1", ":1"]);
 }
 
 #[test]
-pub(crate) fn read_of_a_client_with_a_cache_is_tracked_beside_a_neighbour() {
+pub(crate) fn read_of_a_caching_client_is_tracked_despite_a_concurrent_neighbor() {
     let mut rig = Rig::new();
     rig.ask_both("HELLO 3", "HELLO 3; CLIENT TRACKING ON");
     for key in ["a", "b"] {
         rig.ask_both("GET nothing", &format!("GET {key}"));
     }
-    rig.tell("INCR b");
+    rig.ask_directly("INCR b");
     assert_eq!(rig.replies(), ">2 $invalidate *1 $b");
 }
 
@@ -344,14 +346,14 @@ pub(crate) fn transaction_is_executed_although_its_session_was_removed() {
 }
 
 #[test]
-pub(crate) fn write_is_not_executed_if_its_client_gives_up_while_all_stores_are_busy() {
+pub(crate) fn write_is_not_executed_if_its_client_disconnects_while_all_stores_are_busy() {
     let mut rig = Rig::new();
-    rig.pass_without_nodes(6);
+    rig.tick_without_nodes(6);
     rig.send("INCR n");
-    rig.pass_without_nodes(10);
+    rig.tick_without_nodes(10);
     rig.hang_up();
     rig.replies();
-    assert_eq!(rig.tell("GET n"), "$-1");
+    assert_eq!(rig.ask_directly("GET n"), "$-1");
 }
 
 /// Models 2 MB jobs on nodes with 256 MiB, scaled down by a factor of 16.
@@ -367,16 +369,16 @@ pub(crate) fn no_large_job_is_lost_if_workers_pop_a_full_store_at_once() {
             ..Default::default()
         });
         for count in 1..=JOB_COUNT {
-            assert_eq!(rig.tell(&format!("RPUSH later {job}")), format!(":{count}"));
+            assert_eq!(rig.ask_directly(&format!("RPUSH later {job}")), format!(":{count}"));
             rig.add_worker("BLPOP jobs 0");
         }
         rig.replies();
-        rig.tell("RENAME later jobs");
+        rig.ask_directly("RENAME later jobs");
         rig.cluster.wait(30);
         assert!(rig.cluster.nodes[rig.leader].data.store.is_empty(), "a job was not popped");
         if leader_dies {
             rig.stalled = Some(rig.leader);
-            rig.cluster.cut_off(rig.leader);
+            rig.cluster.partition(rig.leader);
         }
         rig.replies();
         rig.replies();

@@ -9,7 +9,7 @@ use super::cluster::Cluster;
 use super::events::write_with_too_many_events;
 use super::upstreams::{Upstream, parse, show};
 use super::users::{ALL, change_unseen, with_user};
-use super::waiting::tell;
+use super::waiting::run_commands;
 
 /// A subscriber that tracks its position the way a gateway does.
 struct Subscriber {
@@ -19,21 +19,21 @@ struct Subscriber {
 
 impl Subscriber {
     /// `names` lists the channels, the patterns and the shard channels.
-    fn new(cluster: &mut Cluster, place: usize, names: [&str; 3]) -> Subscriber {
+    fn new(cluster: &mut Cluster, index: usize, names: [&str; 3]) -> Subscriber {
         let lists = names.map(|names| names.split_whitespace().map(Vec::from).collect());
         let resumption = Resumption { position: Position::default(), seen_count: 0, names: lists };
-        let mut subscriber = Subscriber { upstream: Upstream::open(cluster, place), resumption };
+        let mut subscriber = Subscriber { upstream: Upstream::open(cluster, index), resumption };
         for (command, names) in ["SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"].into_iter().zip(names) {
             if !names.is_empty() {
-                cluster.send(place, subscriber.upstream.id, &format!("{command} {names}"));
+                cluster.send(index, subscriber.upstream.id, &format!("{command} {names}"));
                 assert!(subscriber.read_at_most(cluster, 1).starts_with("Reply(*3"));
             }
         }
         subscriber
     }
 
-    fn of_news(cluster: &mut Cluster, place: usize) -> Subscriber {
-        Subscriber::new(cluster, place, ["news", "", ""])
+    fn of_news(cluster: &mut Cluster, index: usize) -> Subscriber {
+        Subscriber::new(cluster, index, ["news", "", ""])
     }
 
     /// Returns the first `count` frames, not counting position frames. The rest are discarded.
@@ -63,8 +63,8 @@ impl Subscriber {
     }
 
     /// Closes the upstream connection and waits until the log no longer counts this subscriber.
-    fn leave(&self, cluster: &mut Cluster) {
-        cluster.nodes[self.upstream.place].data.close(self.upstream.id);
+    fn disconnect(&self, cluster: &mut Cluster) {
+        cluster.nodes[self.upstream.index].data.close(self.upstream.id);
         cluster.wait(200);
     }
 
@@ -73,8 +73,8 @@ impl Subscriber {
         upstream.request(cluster, &Request::Resume(self.resumption.clone()));
     }
 
-    fn resume(&mut self, cluster: &mut Cluster, place: usize) -> String {
-        let upstream = Upstream::open(cluster, place);
+    fn resume(&mut self, cluster: &mut Cluster, index: usize) -> String {
+        let upstream = Upstream::open(cluster, index);
         self.resume_on(cluster, upstream);
         self.read(cluster)
     }
@@ -93,7 +93,7 @@ fn with_small_rings() -> Cluster {
 
 fn fill_small_rings(cluster: &mut Cluster) {
     for _ in 0..8 {
-        tell(cluster, 0, &format!("PUBLISH other {}", "v".repeat(20_000)));
+        run_commands(cluster, 0, &format!("PUBLISH other {}", "v".repeat(20_000)));
     }
 }
 
@@ -101,18 +101,22 @@ fn fill_small_rings(cluster: &mut Cluster) {
 #[ignore = "slow"]
 pub(crate) fn resumed_subscriber_gets_messages_published_to_zero_subscribers() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
-    tell(&mut cluster, leader, "PUBLISH news 0; CONFIG SET notify-keyspace-events K$");
+    run_commands(&mut cluster, leader, "PUBLISH news 0; CONFIG SET notify-keyspace-events K$");
     let mut subscriber = Subscriber::new(&mut cluster, leader, ["news", "__key*", "shard"]);
-    subscriber.leave(&mut cluster);
+    subscriber.disconnect(&mut cluster);
     let lines = "PUBLISH news 1; SPUBLISH news 2; SPUBLISH __key 3; SPUBLISH shard 4; SET k v";
-    assert_eq!(tell(&mut cluster, leader, lines), ":0 :0 :0 :0 +OK");
-    tell(&mut cluster, leader, "EVAL redis.call('publish','news','undone')string.rep('x',1e9) 0");
+    assert_eq!(run_commands(&mut cluster, leader, lines), ":0 :0 :0 :0 +OK");
+    run_commands(
+        &mut cluster,
+        leader,
+        "EVAL redis.call('publish','news','undone')string.rep('x',1e9) 0",
+    );
     assert_eq!(
         subscriber.resume(&mut cluster, follower),
         "Message(*3 message news 1) Message(*3 smessage shard 4) \
          Message(*4 pmessage __key* __keyspace@0__:k set) End"
     );
-    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 5"), ":1");
+    assert_eq!(run_commands(&mut cluster, leader, "PUBLISH news 5"), ":1");
     assert_eq!(subscriber.read(&mut cluster), "Message(*3 message news 5)");
     cluster.assert_equal();
 }
@@ -124,7 +128,11 @@ pub(crate) fn upstream_may_break_after_any_frame_of_a_message() {
     for count in 1..=8 {
         let mut staying = Subscriber::new(&mut cluster, 0, names);
         let mut rerouted = Subscriber::new(&mut cluster, 0, names);
-        tell(&mut cluster, leader, "MULTI; PUBLISH news 1; PUBLISH x 2; PUBLISH news 3; EXEC");
+        run_commands(
+            &mut cluster,
+            leader,
+            "MULTI; PUBLISH news 1; PUBLISH x 2; PUBLISH news 3; EXEC",
+        );
         let before = rerouted.read_at_most(&mut cluster, count);
         let after = rerouted.resume(&mut cluster, 1);
         assert_eq!(format!("{before} {after}"), staying.read(&mut cluster) + " End");
@@ -132,14 +140,14 @@ pub(crate) fn upstream_may_break_after_any_frame_of_a_message() {
 }
 
 #[test]
-pub(crate) fn full_ring_forgets_the_oldest_position() {
+pub(crate) fn full_ring_evicts_the_oldest_position() {
     let mut cluster = with_small_rings();
     let mut subscriber = Subscriber::of_news(&mut cluster, 0);
-    subscriber.leave(&mut cluster);
-    tell(&mut cluster, 0, "PUBLISH news 1");
+    subscriber.disconnect(&mut cluster);
+    run_commands(&mut cluster, 0, "PUBLISH news 1");
     fill_small_rings(&mut cluster);
     assert_eq!(subscriber.resume(&mut cluster, 1), "Unknown");
-    assert_eq!(tell(&mut cluster, 0, "PUBLISH news 2"), ":0");
+    assert_eq!(run_commands(&mut cluster, 0, "PUBLISH news 2"), ":0");
 }
 
 #[test]
@@ -158,9 +166,12 @@ fn huge_message_stops_only_its_own_subscribers() {
         let mut cluster = with_small_rings();
         let mut other = Subscriber::of_news(&mut cluster, 0);
         let mut own = Subscriber::new(&mut cluster, 0, ["huge", "", ""]);
-        own.leave(&mut cluster);
+        own.disconnect(&mut cluster);
         let script = format!("redis.call('publish','huge',string.rep('x',{bytes}))");
-        assert_eq!(tell(&mut cluster, 0, &format!("PUBLISH news 1; EVAL {script} 0")), ":1 $-1");
+        assert_eq!(
+            run_commands(&mut cluster, 0, &format!("PUBLISH news 1; EVAL {script} 0")),
+            ":1 $-1"
+        );
         assert_eq!(other.resume(&mut cluster, 1), FIRST_NEWS);
         assert_eq!(own.resume(&mut cluster, 1), "Unknown");
     }
@@ -171,8 +182,8 @@ pub(crate) fn journal_fills_the_ring_but_a_snapshot_does_not() {
     let (mut cluster, leader, restarted) = Cluster::with_follower();
     let behind = (restarted + 1) % 3;
     let mut subscriber = Subscriber::of_news(&mut cluster, leader);
-    cluster.cut_off(behind);
-    tell(&mut cluster, leader, "PUBLISH news 1");
+    cluster.partition(behind);
+    run_commands(&mut cluster, leader, "PUBLISH news 1");
     cluster.transfer_snapshot(leader, behind);
     cluster.heal();
     cluster.restart(restarted);
@@ -182,7 +193,7 @@ pub(crate) fn journal_fills_the_ring_but_a_snapshot_does_not() {
 
     // A snapshot does not prevent resuming if it covers only slots that the subscriber has already
     // passed.
-    tell(&mut cluster, leader, "SET k v");
+    run_commands(&mut cluster, leader, "SET k v");
     cluster.wait(200);
     let snapshot = cluster.snapshot(behind);
     cluster.restart_from(behind, snapshot);
@@ -201,11 +212,11 @@ pub(crate) fn subscriber_cannot_resume_before_lost_events() {
             Subscriber::new(&mut cluster, leader, ["", "*", ""]);
             write_with_too_many_events(&mut cluster, leader);
         } else {
-            subscriber.leave(&mut cluster);
-            tell(&mut cluster, leader, "CONFIG SET notify-keyspace-events KEA");
+            subscriber.disconnect(&mut cluster);
+            run_commands(&mut cluster, leader, "CONFIG SET notify-keyspace-events KEA");
             let script =
                 "for\ti=1,100\tdo\tredis.call('set',KEYS[1],1)end\tredis.call('del',KEYS[1])";
-            tell(&mut cluster, leader, &format!("EVAL {script} 1 {}", "k".repeat(60_000)));
+            run_commands(&mut cluster, leader, &format!("EVAL {script} 1 {}", "k".repeat(60_000)));
         }
         assert_eq!(subscriber.resume(&mut cluster, follower), "Unknown");
     }
@@ -216,22 +227,22 @@ pub(crate) fn subscriber_of_a_stopping_node_keeps_its_position() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let mut subscriber = Subscriber::of_news(&mut cluster, follower);
     cluster.nodes[follower].data.clients.table.close_after_replies(subscriber.upstream.id);
-    tell(&mut cluster, leader, "PUBLISH news 1");
+    run_commands(&mut cluster, leader, "PUBLISH news 1");
     cluster.wait(2_000);
     assert_eq!(subscriber.read(&mut cluster), "");
     assert_eq!(subscriber.resume(&mut cluster, leader), FIRST_NEWS);
 }
 
 #[test]
-fn subscriber_of_a_paused_node_resumes_after_the_end_of_its_lease() {
+fn subscriber_of_a_paused_node_resumes_after_its_lease_expires() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let mut subscriber = Subscriber::of_news(&mut cluster, follower);
-    cluster.held.insert(follower);
+    cluster.stalled_data.insert(follower);
     cluster.wait(31_000);
-    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1"), ":0");
-    cluster.held.clear();
+    assert_eq!(run_commands(&mut cluster, leader, "PUBLISH news 1"), ":0");
+    cluster.stalled_data.clear();
     assert_eq!(subscriber.read(&mut cluster), "");
-    assert!(subscriber.upstream.has_ended(&cluster));
+    assert!(subscriber.upstream.is_closed(&cluster));
     assert_eq!(subscriber.resume(&mut cluster, leader), FIRST_NEWS);
 }
 
@@ -239,9 +250,9 @@ fn subscriber_of_a_paused_node_resumes_after_the_end_of_its_lease() {
 pub(crate) fn resuming_requires_authentication_and_current_permissions() {
     let (mut cluster, leader, follower) = with_user(ALL);
     let mut subscriber = Subscriber::of_news(&mut cluster, leader);
-    tell(&mut cluster, leader, "PUBLISH news 1");
+    run_commands(&mut cluster, leader, "PUBLISH news 1");
     let unauthenticated_client = Upstream::open_as_unauthenticated(&mut cluster, leader);
-    let [lagging, current] = [follower, leader].map(|place| Upstream::log_in(&mut cluster, place));
+    let [lagging, current] = [follower, leader].map(|index| Upstream::log_in(&mut cluster, index));
     change_unseen(&mut cluster, leader, follower, UserChange::SetRules("&other +@all".into()));
     for (upstream, error) in
         [(lagging, "NOPERM"), (current, "NOPERM"), (unauthenticated_client, "NOAUTH")]
@@ -251,7 +262,7 @@ pub(crate) fn resuming_requires_authentication_and_current_permissions() {
         let frames = subscriber.read(&mut cluster);
         assert!(frames.starts_with(&format!("Reply(-{error}")), "{frames}");
     }
-    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 2"), ":1");
+    assert_eq!(run_commands(&mut cluster, leader, "PUBLISH news 2"), ":1");
 }
 
 #[test]

@@ -43,7 +43,7 @@ pub(crate) fn waiting_worker_keeps_its_session_while_another_user_takes_all() {
     let (mut cluster, leader, _) = with_user("-@all");
     Upstream::with_session(&mut cluster, leader).ask_chunk(&mut cluster, 1, "BLPOP jobs 0");
     cluster.wait(61_000);
-    super::waiting::tell(&mut cluster, leader, "DEL k");
+    super::waiting::run_commands(&mut cluster, leader, "DEL k");
     take_all_sessions(&mut cluster);
     assert_eq!(settle(&mut cluster, leader, 1), "end");
 }

@@ -3,7 +3,7 @@
 
 use store::UserChange;
 
-use super::reroutes::rig::{ADDRESS, Rig, Way};
+use super::reroutes::rig::{ADDRESS, Direction, Rig};
 use super::users::{ALL, addition, change, password, with_user};
 
 /// Each case has commands, the `CLIENT INFO` field they produce, and whether restoring it on a new
@@ -38,7 +38,7 @@ fn rig_with_user(rules: &str) -> Rig {
 #[track_caller]
 fn assert_shown_before_and_after_a_reroute(rig: &mut Rig, field: &str) {
     let before = rig.ask("CLIENT INFO");
-    rig.break_after(Way::ToNode, 0);
+    rig.break_after(Direction::ToNode, 0);
     for info in [before, rig.ask("CLIENT INFO")] {
         assert!(info.contains(field), "{info:?} does not contain {field:?}");
     }
@@ -47,14 +47,14 @@ fn assert_shown_before_and_after_a_reroute(rig: &mut Rig, field: &str) {
 #[test]
 #[ignore = "slow"]
 pub(crate) fn losing_a_permission_has_the_same_result_after_a_reroute() {
-    for (commands, field, needs_right) in SETTINGS {
+    for (commands, field, needs_permission) in SETTINGS {
         let mut rig = rig_with_user(ALL);
         assert_eq!(rig.ask(&auth_command()), "+OK");
         rig.ask(commands);
         change(&mut rig.cluster, rig.leader, UserChange::SetRules(ONLY_INFO.into()));
         rig.replies();
-        assert_eq!(rig.is_closed, needs_right, "{commands}");
-        if !needs_right {
+        assert_eq!(rig.is_closed, needs_permission, "{commands}");
+        if !needs_permission {
             assert_shown_before_and_after_a_reroute(&mut rig, field);
         }
     }
@@ -63,11 +63,11 @@ pub(crate) fn losing_a_permission_has_the_same_result_after_a_reroute() {
 #[test]
 #[ignore = "slow"]
 pub(crate) fn auth_without_a_permission_has_the_same_result_after_a_reroute() {
-    for (commands, field, needs_right) in SETTINGS {
+    for (commands, field, needs_permission) in SETTINGS {
         let mut rig = rig_with_user(ONLY_INFO);
         rig.ask(commands);
         let reply = rig.ask(&auth_command());
-        assert!(reply.starts_with(if needs_right { "-NOPERM" } else { "+OK" }), "{commands}");
+        assert!(reply.starts_with(if needs_permission { "-NOPERM" } else { "+OK" }), "{commands}");
         assert_shown_before_and_after_a_reroute(&mut rig, field);
     }
 }
@@ -81,7 +81,7 @@ fn client_keeps_its_database_if_it_loses_only_other_permissions() {
 }
 
 #[test]
-fn direct_client_keeps_its_database_without_the_right_to_select() {
+fn direct_client_keeps_its_database_without_permission_to_select() {
     let (mut cluster, leader, _) = with_user(ALL);
     let client = cluster.client(leader);
     cluster.ask(leader, client, &format!("{}; SELECT 1", auth_command()));
@@ -92,7 +92,7 @@ fn direct_client_keeps_its_database_without_the_right_to_select() {
 
 #[test]
 #[ignore = "slow"]
-pub(crate) fn read_before_hello_3_is_tracked_beside_a_neighbour() {
+pub(crate) fn read_before_hello_3_is_tracked_despite_a_concurrent_neighbor() {
     for (options, caching) in
         [("ON", None), ("ON OPTOUT", None), ("ON OPTIN", Some("CLIENT CACHING YES"))]
     {
@@ -106,7 +106,7 @@ pub(crate) fn read_before_hello_3_is_tracked_beside_a_neighbour() {
         }
         rig.ask_both("GET nothing", "GET b");
         assert!(!rig.ask("HELLO 3").contains("invalidate"), "{options}");
-        rig.tell("INCR b");
+        rig.ask_directly("INCR b");
         assert_eq!(rig.replies(), ">2 $invalidate *1 $b", "{options}");
     }
 }
@@ -120,7 +120,7 @@ pub(crate) fn reroute_before_hello_3_invalidates_all_keys_after_the_hello() {
     ] {
         let mut rig = Rig::new();
         rig.ask("CLIENT TRACKING ON; GET n");
-        rig.break_after(Way::ToNode, 0);
+        rig.break_after(Direction::ToNode, 0);
         assert_eq!(rig.ask("PING"), "+PONG");
         assert_eq!(rig.ask(commands).ends_with(">2 $invalidate _"), is_invalidated, "{commands}");
         assert_eq!(rig.ask("PING"), "+PONG");
@@ -136,7 +136,7 @@ pub(crate) fn failed_shared_upstream_does_not_pause_other_databases() {
     // The first reads of each pair only open its shared upstream connection.
     rig.send_as_workers("GET k");
     rig.replies();
-    rig.break_after(Way::ToNode, 0);
+    rig.break_after(Direction::ToNode, 0);
     rig.send_as_workers("GET k");
     rig.step();
     assert_eq!(rig.shared_count(), 2);
@@ -149,9 +149,9 @@ pub(crate) fn failed_shared_upstream_does_not_pause_other_databases() {
 fn operator_finds_a_client_by_its_address() {
     let mut rig = Rig::new();
     let field = format!(" addr={ADDRESS} ");
-    assert!(rig.tell("CLIENT LIST").contains(&field));
+    assert!(rig.ask_directly("CLIENT LIST").contains(&field));
     // The rig only counts the killed clients.
-    assert_eq!(rig.tell(&format!("CLIENT KILL ADDR {ADDRESS}")), ":1");
+    assert_eq!(rig.ask_directly(&format!("CLIENT KILL ADDR {ADDRESS}")), ":1");
     assert_shown_before_and_after_a_reroute(&mut rig, &field);
 }
 
@@ -160,11 +160,11 @@ fn slow_log_shows_the_address_on_a_dedicated_upstream_and_the_user_on_a_shared_o
     for command in ["GET k", "INCR k"] {
         let mut rig = rig_with_user(ALL);
         rig.ask_both(&auth_command(), &auth_command());
-        assert_eq!(rig.tell("CONFIG SET slowlog-log-slower-than 0"), "+OK");
+        assert_eq!(rig.ask_directly("CONFIG SET slowlog-log-slower-than 0"), "+OK");
         rig.ask(command);
-        assert!(rig.tell("SLOWLOG GET 1").contains(ADDRESS), "{command}");
+        assert!(rig.ask_directly("SLOWLOG GET 1").contains(ADDRESS), "{command}");
         rig.ask_both(command, command);
         rig.ask_both(command, command);
-        assert!(rig.tell("SLOWLOG GET 1").ends_with("$gateway-shared:app"), "{command}");
+        assert!(rig.ask_directly("SLOWLOG GET 1").ends_with("$gateway-shared:app"), "{command}");
     }
 }

@@ -14,7 +14,7 @@ const YEAR_AND_DAY_MS: [i64; 2] = [YEAR_MS, 24 * HOUR_MS];
 /// must still live for exactly its TTL.
 #[test]
 #[ignore = "slow"]
-fn keys_live_as_long_as_asked_with_clocks_a_year_apart() {
+fn ttls_are_exact_with_clocks_a_year_apart() {
     for clocks in [[YEAR_MS, 0, 0], [-YEAR_MS, 0, 0], [0, YEAR_MS, 0], [-YEAR_MS, YEAR_MS, 0]] {
         let mut cluster = Cluster::with_clocks(&clocks);
         for round in 0..4 {
@@ -24,7 +24,7 @@ fn keys_live_as_long_as_asked_with_clocks_a_year_apart() {
             let left = cluster.ask(leader, client, &format!("PTTL k{round}"));
             let left_ms: u64 = left.trim_start_matches(':').parse().expect("the key still exists");
             assert!((7_950..=8_000).contains(&left_ms), "{left_ms} ms, clocks {clocks:?}");
-            cluster.cut_off(leader);
+            cluster.partition(leader);
             let next = cluster.leader();
             cluster.heal();
             cluster.wait(300);
@@ -44,12 +44,12 @@ fn keys_live_as_long_as_asked_with_clocks_a_year_apart() {
 pub(crate) fn log_time_continues_after_all_clocks_were_set_back() {
     let (mut cluster, old, client) = Cluster::with_client(3);
     cluster.ask(old, client, "SET lock me PX 10000");
-    for place in 0..3 {
-        cluster.set_wall_clock(place, -HOUR_MS);
+    for index in 0..3 {
+        cluster.set_wall_clock(index, -HOUR_MS);
     }
     let before_ms = cluster.nodes[old].data.store.time_ms();
     cluster.wait(200);
-    cluster.cut_off(old);
+    cluster.partition(old);
     let (new, client) = cluster.client_of_leader();
     assert_eq!(cluster.ask(new, client, "SET k v; GET lock"), "+OK $me");
     assert!(cluster.nodes[new].data.store.time_ms() >= before_ms, "log time moved backward");
@@ -69,7 +69,7 @@ pub(crate) fn keys_expire_only_by_log_time() {
     let ahead = (leader + 1) % 3;
     cluster.set_wall_clock(ahead, 2 * HOUR_MS);
     assert_eq!(cluster.ask(leader, client, "INCR m"), ":1");
-    cluster.make_lead(ahead);
+    cluster.make_leader(ahead);
     let client = cluster.client(ahead);
     assert_eq!(cluster.ask(ahead, client, "GET k"), "$v");
     cluster.assert_equal();
@@ -84,7 +84,7 @@ pub(crate) fn heartbeat_gets_its_timestamp_before_it_is_sent() {
     cluster.wait(500);
     let (now, replica) = (cluster.now(leader), &cluster.nodes[leader].replica);
     let terms = replica.lease_terms();
-    let ballot = replica.reads_under().expect("leases are enabled");
+    let ballot = replica.lease_read_ballot().expect("leases are enabled");
     let holds = |after_us| {
         let then = Now { mono_us: now.mono_us + after_us, ..now };
         replica.holds_lease(then, ballot)
@@ -111,7 +111,7 @@ fn locks_survive_a_first_leader_a_year_behind() {
     let log_ms = cluster.nodes[leader].data.store.time_ms() as i64;
     assert!(log_ms < 1_700_000_000_000 - YEAR_MS / 2, "log time did not start from the slow clock");
     cluster.wait(1_000);
-    cluster.cut_off(leader);
+    cluster.partition(leader);
     let (next, client) = cluster.client_of_leader();
     let replies = cluster.ask(next, client, "GET lock; PTTL lock");
     let left = replies.strip_prefix("$me :").expect("the lock still exists");
@@ -127,14 +127,14 @@ fn locks_survive_a_first_leader_a_year_behind() {
 /// PITFALLS 107: the clocks of a quorum jump ahead by a year while there is no leader. The nodes
 /// measured the leaderless period as short, so the lock must survive.
 #[test]
-pub(crate) fn lock_survives_a_jump_of_the_clocks_during_an_election() {
-    for off_ms in YEAR_AND_DAY_MS {
+pub(crate) fn lock_survives_a_clock_jump_during_an_election() {
+    for skew_ms in YEAR_AND_DAY_MS {
         let mut cluster = Cluster::new(3);
         let (leader, client) = cluster.client_of_leader();
         assert_eq!(cluster.ask(leader, client, "SET lock me PX 10000"), "+OK");
-        cluster.cut_off(leader);
-        for place in 0..3 {
-            cluster.set_wall_clock(place, off_ms);
+        cluster.partition(leader);
+        for index in 0..3 {
+            cluster.set_wall_clock(index, skew_ms);
         }
         let (next, client) = cluster.client_of_leader();
         assert_eq!(cluster.ask(next, client, "GET lock"), "$me");
@@ -153,20 +153,20 @@ pub(crate) fn lock_survives_restarts_while_log_time_is_a_year_behind() {
     let first = Cluster::new(3).leader();
     let next = (first + 1) % 3;
     let restarts = [&[next][..], &[next, first]];
-    let cases = YEAR_AND_DAY_MS.map(|off_ms| restarts.map(|restarted| (off_ms, restarted)));
-    for (off_ms, restarted) in cases.concat() {
+    let cases = YEAR_AND_DAY_MS.map(|skew_ms| restarts.map(|restarted| (skew_ms, restarted)));
+    for (skew_ms, restarted) in cases.concat() {
         let mut clocks = [0; 3];
-        clocks[first] = -off_ms;
+        clocks[first] = -skew_ms;
         let mut cluster = Cluster::with_clocks(&clocks);
         assert_eq!(cluster.leader(), first, "clocks must not change which node is elected");
         let client = cluster.client(first);
         assert_eq!(cluster.ask(first, client, "SET lock me PX 3600000"), "+OK");
         cluster.wait(10_000);
         cluster.set_wall_clock(first, 0);
-        restarted.iter().for_each(|place| cluster.cut_off(*place));
-        restarted.iter().for_each(|place| cluster.restart(*place));
+        restarted.iter().for_each(|index| cluster.partition(*index));
+        restarted.iter().for_each(|index| cluster.restart(*index));
         cluster.heal();
-        cluster.make_lead(next);
+        cluster.make_leader(next);
         let client = cluster.client(next);
         let replies = cluster.ask(next, client, "GET lock; PTTL lock");
         let left = replies.strip_prefix("$me :").unwrap_or_else(|| panic!("{replies}"));
@@ -182,26 +182,29 @@ pub(crate) fn lock_survives_restarts_while_log_time_is_a_year_behind() {
 #[test]
 #[ignore = "slow"]
 fn time_without_writes_counts_for_a_lock_if_log_time_is_ahead() {
-    for was_away in [false, true] {
+    for was_isolated in [false, true] {
         let mut cluster = Cluster::with_clocks(&[YEAR_MS; 3]);
         let old = cluster.leader();
         let new = (old + 1) % 3;
-        if was_away {
-            cluster.cut_off(new);
+        if was_isolated {
+            cluster.partition(new);
         }
         let client = cluster.client(old);
         cluster.ask(old, client, "SET lock me PX 300000");
-        (0..3).for_each(|place| cluster.set_wall_clock(place, 0));
+        (0..3).for_each(|index| cluster.set_wall_clock(index, 0));
         cluster.wait(150_000);
-        if was_away {
+        if was_isolated {
             cluster.heal();
             cluster.wait(1_000);
         }
-        cluster.make_lead(new);
+        cluster.make_leader(new);
         let client = cluster.client(new);
         let left = cluster.ask(new, client, "PTTL lock");
         let left_ms: u64 = left.trim_start_matches(':').parse().expect("a TTL");
-        assert!((140_000..=152_000).contains(&left_ms), "{left_ms} ms, was isolated: {was_away}");
+        assert!(
+            (140_000..=152_000).contains(&left_ms),
+            "{left_ms} ms, was isolated: {was_isolated}"
+        );
     }
 }
 
@@ -213,8 +216,8 @@ fn idle_time_counts_after_a_restart_of_all_nodes() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     cluster.ask(leader, client, "SET k v PX 600000");
     cluster.wait(50_000);
-    (0..3).for_each(|place| cluster.cut_off(place));
-    (0..3).for_each(|place| cluster.restart(place));
+    (0..3).for_each(|index| cluster.partition(index));
+    (0..3).for_each(|index| cluster.restart(index));
     cluster.heal();
     let (leader, client) = cluster.client_of_leader();
     let left = cluster.ask(leader, client, "PTTL k");
@@ -225,13 +228,13 @@ fn idle_time_counts_after_a_restart_of_all_nodes() {
 /// PITFALLS 108: a lock does not expire while there is no leader, because its owner cannot renew it
 /// then.
 #[test]
-pub(crate) fn lock_survives_a_time_without_a_leader() {
+pub(crate) fn lock_survives_a_leaderless_period() {
     let (mut cluster, old, client) = Cluster::with_client(3);
     cluster.ask(old, client, "SET lock me PX 500");
     cluster.wait(100);
     // All nodes are isolated for ten seconds.
-    for place in 0..3 {
-        cluster.cut_off(place);
+    for index in 0..3 {
+        cluster.partition(index);
     }
     cluster.wait(10_000);
     cluster.heal();
@@ -252,7 +255,7 @@ pub(crate) fn lock_survives_a_pause_of_all_nodes() {
         if leader_is_gone {
             cluster.lose_power(old);
         }
-        cluster.stand_still(10_000);
+        cluster.pause_all(10_000);
         cluster.step();
         let leader = cluster.leader();
         assert_eq!(
@@ -271,13 +274,13 @@ pub(crate) fn lock_survives_a_pause_of_all_nodes() {
 /// node. It loses leadership and is later re-elected. The time without a working leader must not
 /// count toward a lock's TTL.
 #[test]
-pub(crate) fn lock_keeps_its_time_if_a_paused_leader_is_deposed_and_elected_again() {
+pub(crate) fn lock_keeps_its_ttl_if_a_paused_leader_is_deposed_and_reelected() {
     let (mut cluster, old, client) = Cluster::with_client(3);
     cluster.ask(old, client, "SET lock me PX 10000");
     cluster.lose(|_| true);
-    cluster.stand_still(850);
+    cluster.pause_all(850);
     cluster.wait(3_000);
-    assert_eq!(cluster.who_leads(), None);
+    assert_eq!(cluster.current_leader(), None);
     // Only the old leader can win the election.
     cluster.lose(move |sent| {
         sent.from != id_of(old) && matches!(sent.message, Message::Prepare { .. })
@@ -296,7 +299,7 @@ pub(crate) fn read_of_an_expired_key_waits_for_the_time_mark() {
     assert_eq!(cluster.ask(leader, client, "SET k v PX 200"), "+OK");
     cluster.wait(170);
     assert_eq!(cluster.ask(leader, client, "GET k"), "$v");
-    cluster.stand_still(40);
+    cluster.pause_all(40);
     assert_eq!(cluster.ask(leader, client, "GET k"), "$-1");
     cluster.assert_equal();
 }
@@ -333,7 +336,7 @@ fn expireat_follows_the_clocks_of_a_quorum() {
     let left_ms = cluster.now(0).wall_ms;
     let at_ms = left_ms + 1_000;
     cluster.ask(old, client, &format!("SET k v; PEXPIREAT k {at_ms}"));
-    cluster.cut_off(old);
+    cluster.partition(old);
     let (new, client) = cluster.client_of_leader();
     let leaderless_ms = cluster.now(0).wall_ms - left_ms;
     assert!(leaderless_ms < 900, "{leaderless_ms} ms: too long to see the key");
@@ -357,7 +360,7 @@ fn expireat_is_exact_after_an_election_with_slow_promises() {
     let mut cluster = Cluster::new(3);
     let old = cluster.leader();
     cluster.lose(|envelope| matches!(envelope.message, Message::Promise { .. }));
-    cluster.cut_off(old);
+    cluster.partition(old);
     while cluster.lost.is_empty() {
         cluster.step();
     }
@@ -377,16 +380,16 @@ fn expireat_is_exact_after_an_election_with_slow_promises() {
 /// correct time.
 #[test]
 #[ignore = "slow"]
-pub(crate) fn key_set_after_a_time_without_a_leader_lives_as_long_as_asked() {
+pub(crate) fn ttl_set_after_a_leaderless_period_is_exact() {
     for gap_ms in [0, 3_000, 70_000] {
         let mut cluster = Cluster::new(3);
         for _ in 0..2 {
             let (old, client) = cluster.client_of_leader();
             cluster.ask(old, client, "SET before v PX 600000");
-            (0..3).for_each(|place| cluster.cut_off(place));
+            (0..3).for_each(|index| cluster.partition(index));
             cluster.wait(gap_ms);
             cluster.heal();
-            cluster.make_lead((old + 1) % 3);
+            cluster.make_leader((old + 1) % 3);
             let (leader, client) = cluster.client_of_leader();
             cluster.ask(leader, client, "SET lock me NX PX 30000; SET short v PX 2000");
             cluster.wait(1_950);
@@ -409,18 +412,18 @@ pub(crate) fn key_set_after_a_time_without_a_leader_lives_as_long_as_asked() {
 /// an election. `EXPIREAT` must follow the correction, and relative TTLs must be unaffected.
 #[test]
 pub(crate) fn expireat_follows_a_correction_of_all_clocks() {
-    for off_ms in [YEAR_MS, -YEAR_MS] {
-        let mut cluster = Cluster::with_clocks(&[off_ms; 3]);
+    for skew_ms in [YEAR_MS, -YEAR_MS] {
+        let mut cluster = Cluster::with_clocks(&[skew_ms; 3]);
         let (leader, client) = cluster.client_of_leader();
         cluster.ask(leader, client, "SET lock v EX 60");
-        (0..3).for_each(|place| cluster.set_wall_clock(place, 0));
+        (0..3).for_each(|index| cluster.set_wall_clock(index, 0));
         cluster.wait(2_000);
         let at_ms = cluster.now(0).wall_ms + 5_000;
         assert_eq!(cluster.ask(leader, client, &format!("SET k v PXAT {at_ms}")), "+OK");
         cluster.wait(4_900);
-        assert_eq!(cluster.ask(leader, client, "EXISTS k lock"), ":2", "{off_ms}");
+        assert_eq!(cluster.ask(leader, client, "EXISTS k lock"), ":2", "{skew_ms}");
         cluster.wait(200);
-        assert_eq!(cluster.ask(leader, client, "EXISTS k; TTL lock"), ":0 :53", "{off_ms}");
+        assert_eq!(cluster.ask(leader, client, "EXISTS k; TTL lock"), ":0 :53", "{skew_ms}");
         cluster.assert_equal();
     }
 }
@@ -454,8 +457,8 @@ pub(crate) fn leader_does_not_report_the_time_of_its_pause() {
     cluster.ask(leader, client, "SET lock me PX 1500");
     let reported_ms = |cluster: &Cluster| cluster.nodes[leader].measured_time().unwrap().log_ms;
     let before_ms = reported_ms(&cluster);
-    cluster.cut_off(leader);
-    cluster.stand_still(850);
+    cluster.partition(leader);
+    cluster.pause_all(850);
     cluster.step();
     assert!(reported_ms(&cluster) < before_ms + 100, "the report includes the pause");
 }

@@ -15,40 +15,40 @@ use super::cluster::Cluster;
 const LONG_GET: &str = "EVAL_RO for\ti=1,2e4\tdo\tend\treturn(redis.call('get',ARGV[1])) 0";
 
 /// Sends commands, lets their effects reach all nodes, and returns what the client has received.
-fn ask(cluster: &mut Cluster, place: usize, id: ClientId, lines: &str) -> String {
-    cluster.send(place, id, lines);
+fn ask(cluster: &mut Cluster, index: usize, id: ClientId, lines: &str) -> String {
+    cluster.send(index, id, lines);
     cluster.wait(50);
-    cluster.replies(place, id)
+    cluster.replies(index, id)
 }
 
-fn tell(cluster: &mut Cluster, place: usize, lines: &str) {
-    let id = cluster.client(place);
-    let replies = ask(cluster, place, id, lines);
+fn run_commands(cluster: &mut Cluster, index: usize, lines: &str) {
+    let id = cluster.client(index);
+    let replies = ask(cluster, index, id, lines);
     assert!(!replies.is_empty() && !replies.contains('-'), "{replies}");
 }
 
 /// Connects a RESP3 client. `commands` enable tracking for it.
-fn tracker(cluster: &mut Cluster, place: usize, commands: &str) -> ClientId {
-    let id = cluster.client(place);
-    let replies = ask(cluster, place, id, &format!("HELLO 3; {commands}"));
+fn tracker(cluster: &mut Cluster, index: usize, commands: &str) -> ClientId {
+    let id = cluster.client(index);
+    let replies = ask(cluster, index, id, &format!("HELLO 3; {commands}"));
     assert!(!replies.contains('-'), "{replies}");
     id
 }
 
 /// Runs a node's data side. Unlike [`Cluster::step`], it returns a long read for the caller to run.
-fn begin_long_read(cluster: &mut Cluster, place: usize) -> Option<BackgroundTask> {
-    let (now, mut effects) = (cluster.now(place), Effects::default());
+fn begin_long_read(cluster: &mut Cluster, index: usize) -> Option<BackgroundTask> {
+    let (now, mut effects) = (cluster.now(index), Effects::default());
     // The first iteration only detects that the read is long.
     for _ in 0..2 {
-        cluster.nodes[place].turn_data(now, &mut effects);
+        cluster.nodes[index].run_data_iteration(now, &mut effects);
     }
-    cluster.nodes[place].data.begin_task()
+    cluster.nodes[index].data.begin_task()
 }
 
 #[test]
 fn tracking_costs_no_log_entry_and_expiry_invalidates_in_an_idle_cluster() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
-    tell(&mut cluster, leader, "SET k v PX 3000");
+    run_commands(&mut cluster, leader, "SET k v PX 3000");
     let slot = cluster.nodes[leader].first_unapplied();
     let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON; GET k");
     cluster.wait(2_850);
@@ -64,7 +64,7 @@ pub(crate) fn invalidation_follows_the_replies_that_wait_behind_a_write() {
     let client = tracker(&mut cluster, follower, "PING");
     cluster.lose_forwards();
     cluster.send(follower, client, "INCR n; CLIENT TRACKING ON BCAST PREFIX k");
-    tell(&mut cluster, leader, "SET k 1");
+    run_commands(&mut cluster, leader, "SET k 1");
     assert_eq!(cluster.replies(follower, client), "");
     cluster.lose(|_| false);
     cluster.wait(2_000);
@@ -75,19 +75,19 @@ pub(crate) fn invalidation_follows_the_replies_that_wait_behind_a_write() {
 fn blocked_client_gets_invalidations_while_it_waits() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON; GET k; BLPOP jobs 0");
-    tell(&mut cluster, leader, "SET k 1");
+    run_commands(&mut cluster, leader, "SET k 1");
     assert_eq!(cluster.replies(follower, client), ">2 $invalidate *1 $k");
 }
 
 #[test]
-fn old_value_of_a_long_read_is_invalidated_behind_its_reply() {
+fn old_value_of_a_long_read_is_invalidated_after_its_reply() {
     for (options, early) in [("ON", ""), ("ON BCAST", ">2 $invalidate *1 $k")] {
         let (mut cluster, leader, follower) = Cluster::with_follower();
-        tell(&mut cluster, follower, "SET k old");
+        run_commands(&mut cluster, follower, "SET k old");
         let client = tracker(&mut cluster, leader, &format!("CLIENT TRACKING {options}"));
         cluster.send(leader, client, &format!("{LONG_GET} k"));
         let read = begin_long_read(&mut cluster, leader).expect("the lease confirms the read");
-        tell(&mut cluster, follower, "SET k new");
+        run_commands(&mut cluster, follower, "SET k new");
         assert_eq!(cluster.replies(leader, client), early);
         cluster.nodes[leader].data.finish_task(read.run());
         assert_eq!(cluster.replies(leader, client), "$old >2 $invalidate *1 $k");
@@ -101,13 +101,13 @@ pub(crate) fn noloop_hides_only_own_writes_and_keeps_the_key() {
     let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON NOLOOP");
     let replies = ask(&mut cluster, follower, client, "MULTI; SET k 1; GET k; EXEC");
     assert_eq!(replies, "+OK +QUEUED +QUEUED *2 +OK $1");
-    tell(&mut cluster, leader, "SET k 2");
+    run_commands(&mut cluster, leader, "SET k 2");
     assert_eq!(cluster.replies(follower, client), ">2 $invalidate *1 $k");
 
     // An entry removes only some expired keys before its commands. The long write removes the others.
     let keys = Vec::from_iter((0..4_200).map(|number| format!("k{number}")));
     let script = "for\ti=0,4199\tdo\tredis.call('set','k'..i,1,'px',500)end\treturn(1)";
-    tell(&mut cluster, leader, &format!("EVAL {script} 0"));
+    run_commands(&mut cluster, leader, &format!("EVAL {script} 0"));
     let client = tracker(&mut cluster, leader, "CLIENT TRACKING ON NOLOOP");
     ask(&mut cluster, leader, client, &format!("MGET {}", keys.join(" ")));
     let deadline_ms =
@@ -124,12 +124,12 @@ fn too_many_changed_or_read_keys_invalidate_the_whole_cache() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let keys = Vec::from_iter((0..20).map(|number| format!("{number}{}", "k".repeat(60_000))));
     let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON; GET k");
-    tell(&mut cluster, leader, &format!("MSET {} v k v", keys.join(" v ")));
+    run_commands(&mut cluster, leader, &format!("MSET {} v k v", keys.join(" v ")));
     assert_eq!(cluster.replies(follower, client), ">2 $invalidate _");
     let replies = ask(&mut cluster, follower, client, &format!("EXISTS {}", keys.join(" ")));
     assert_eq!(replies, ":20 >2 $invalidate _");
     for command in ["SWAPDB 0 1", "FLUSHDB", "FLUSHALL"] {
-        tell(&mut cluster, leader, command);
+        run_commands(&mut cluster, leader, command);
         assert_eq!(cluster.replies(follower, client), ">2 $invalidate _", "{command}");
     }
 }
@@ -170,7 +170,7 @@ fn tracker_that_does_not_read_is_closed() {
     let [lazy, eager] = [0; 2].map(|_| tracker(&mut cluster, leader, "CLIENT TRACKING ON BCAST"));
     let key = "k".repeat(60_000);
     for _ in 0..30 {
-        tell(&mut cluster, leader, &format!("SET {key} v"));
+        run_commands(&mut cluster, leader, &format!("SET {key} v"));
         assert!(cluster.replies(leader, eager).ends_with(&key));
         cluster.nodes[leader].data.clients.table.recount(eager);
     }
@@ -184,7 +184,7 @@ fn isolated_node_closes_its_trackers_and_their_targets() {
     let on = format!("CLIENT TRACKING ON REDIRECT {}", target.0);
     let client = tracker(&mut cluster, follower, &on);
     let previous = tracker(&mut cluster, follower, "CLIENT TRACKING ON; RESET");
-    cluster.cut_off(follower);
+    cluster.partition(follower);
     cluster.wait(6_000);
     let closing = [client, target, other, previous].map(|id| cluster.is_closing(follower, id));
     assert_eq!(closing, [true, true, false, false]);
@@ -202,14 +202,14 @@ fn redirect_to_another_user_is_rejected() {
 }
 
 #[test]
-fn target_that_has_logged_out_learns_no_key() {
+fn deauthenticated_redirect_target_receives_no_key_names() {
     let (mut cluster, leader, _) = Cluster::with_follower();
     let target = tracker(&mut cluster, leader, "PING");
     tracker(&mut cluster, leader, &format!("CLIENT TRACKING ON BCAST REDIRECT {}", target.0));
-    tell(&mut cluster, leader, "SET public 1");
+    run_commands(&mut cluster, leader, "SET public 1");
     assert!(cluster.replies(leader, target).ends_with("$public"));
     cluster.nodes[leader].data.clients.table.get_mut(target).unwrap().connection.identity = None;
-    tell(&mut cluster, leader, "SET secret 1");
+    run_commands(&mut cluster, leader, "SET secret 1");
     assert_eq!(cluster.replies(leader, target), "");
 }
 
@@ -217,7 +217,7 @@ fn target_that_has_logged_out_learns_no_key() {
 fn tracker_of_an_isolated_node_gets_the_reply_to_its_write_before_it_is_closed() {
     let (mut cluster, _, follower) = Cluster::with_follower();
     let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON");
-    cluster.cut_off(follower);
+    cluster.partition(follower);
     cluster.send(follower, client, "INCR n");
     cluster.wait(7_000);
     assert_eq!(cluster.replies(follower, client), ">2 $invalidate _");
@@ -230,7 +230,7 @@ fn tracker_of_an_isolated_node_gets_the_reply_to_its_write_before_it_is_closed()
 
 #[test]
 #[ignore = "slow"]
-fn lost_keyspace_events_close_no_tracker() {
+fn lost_keyspace_events_do_not_close_a_tracking_client() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let subscriber = super::waiting::subscribed(&mut cluster, follower, "PSUBSCRIBE *");
     let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON");
@@ -242,8 +242,8 @@ fn lost_keyspace_events_close_no_tracker() {
 pub(crate) fn tracker_keeps_no_old_value_if_a_snapshot_covers_the_write() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON; GET k");
-    cluster.cut_off(follower);
-    tell(&mut cluster, leader, "SET k new");
+    cluster.partition(follower);
+    run_commands(&mut cluster, leader, "SET k new");
     cluster.transfer_snapshot(leader, follower);
     cluster.heal();
     cluster.wait(500);

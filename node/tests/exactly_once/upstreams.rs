@@ -10,31 +10,31 @@ use store::resp::gateway::{Frame, NAME, Request, Status, UpstreamKind, VERSION};
 use super::cluster::Cluster;
 use super::dispatch;
 use super::users::{ALL, change, password, unauthenticated_client, with_user};
-use super::waiting::tell;
+use super::waiting::run_commands;
 
 /// An upstream connection from a gateway to a node.
 #[derive(Clone, Copy)]
 pub(super) struct Upstream {
-    pub(super) place: usize,
+    pub(super) index: usize,
     pub(super) id: ClientId,
 }
 
 impl Upstream {
-    pub(super) fn open(cluster: &mut Cluster, place: usize) -> Upstream {
-        Upstream { place, id: cluster.client(place) }.greet(cluster)
+    pub(super) fn open(cluster: &mut Cluster, index: usize) -> Upstream {
+        Upstream { index, id: cluster.client(index) }.handshake(cluster)
     }
 
-    pub(super) fn open_as_unauthenticated(cluster: &mut Cluster, place: usize) -> Upstream {
-        Upstream { place, id: unauthenticated_client(cluster, place) }.greet(cluster)
+    pub(super) fn open_as_unauthenticated(cluster: &mut Cluster, index: usize) -> Upstream {
+        Upstream { index, id: unauthenticated_client(cluster, index) }.handshake(cluster)
     }
 
-    pub(super) fn log_in(cluster: &mut Cluster, place: usize) -> Upstream {
-        let upstream = Upstream::open_as_unauthenticated(cluster, place);
+    pub(super) fn log_in(cluster: &mut Cluster, index: usize) -> Upstream {
+        let upstream = Upstream::open_as_unauthenticated(cluster, index);
         assert_eq!(upstream.ask(cluster, &format!("AUTH app {}", password(1))), "Reply(+OK)");
         upstream
     }
 
-    fn greet(self, cluster: &mut Cluster) -> Upstream {
+    fn handshake(self, cluster: &mut Cluster) -> Upstream {
         self.request(
             cluster,
             &Request::Upstream {
@@ -48,27 +48,27 @@ impl Upstream {
 
     pub(super) fn request(self, cluster: &mut Cluster, request: &Request) {
         let command = CommandBuf::of([NAME, &borsh::to_vec(request).unwrap()]);
-        let now = cluster.now(self.place);
-        dispatch::send(&mut cluster.nodes[self.place].data, now, self.id, command.as_command());
+        let now = cluster.now(self.index);
+        dispatch::send(&mut cluster.nodes[self.index].data, now, self.id, command.as_command());
     }
 
     pub(super) fn ask(self, cluster: &mut Cluster, lines: &str) -> String {
-        cluster.send(self.place, self.id, lines);
+        cluster.send(self.index, self.id, lines);
         self.frames(cluster)
     }
 
-    /// Waits briefly and returns the new frames as text: `Reply(+OK) End`.
+    /// Waits briefly and returns the new frames as text: `Reply(+OK) Endpoint`.
     pub(super) fn frames(self, cluster: &mut Cluster) -> String {
         Vec::from_iter(parse(&self.bytes(cluster)).iter().map(show)).join(" ")
     }
 
     pub(super) fn bytes(self, cluster: &mut Cluster) -> Vec<u8> {
         cluster.wait(200);
-        cluster.nodes[self.place].data.clients.table.get_mut(self.id).unwrap().take_replies()
+        cluster.nodes[self.index].data.clients.table.get_mut(self.id).unwrap().take_replies()
     }
 
-    pub(super) fn has_ended(self, cluster: &Cluster) -> bool {
-        cluster.is_closing(self.place, self.id)
+    pub(super) fn is_closed(self, cluster: &Cluster) -> bool {
+        cluster.is_closing(self.index, self.id)
     }
 }
 
@@ -99,8 +99,8 @@ pub(super) fn show(frame: &Frame<'_>) -> String {
 
 const HEARTBEAT: Request = Request::Status { version: VERSION, with_commands: true };
 
-fn status(cluster: &mut Cluster, place: usize) -> Status {
-    let heartbeat = Upstream { place, id: unauthenticated_client(cluster, place) };
+fn status(cluster: &mut Cluster, index: usize) -> Status {
+    let heartbeat = Upstream { index, id: unauthenticated_client(cluster, index) };
     heartbeat.request(cluster, &HEARTBEAT);
     match &parse(&heartbeat.bytes(cluster))[..] {
         [Frame::Status(status)] => Status::clone(status),
@@ -109,7 +109,7 @@ fn status(cluster: &mut Cluster, place: usize) -> Status {
 }
 
 #[test]
-fn status_tells_an_unauthenticated_client_who_serves_and_which_commands_it_may_repeat() {
+fn status_reports_readiness_and_retryable_commands_without_authentication() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let Status { serves, leads, members, repeatable, .. } = status(&mut cluster, leader);
     assert!(serves && leads);
@@ -121,22 +121,22 @@ fn status_tells_an_unauthenticated_client_who_serves_and_which_commands_it_may_r
         assert!(!repeatable.contains(&name.into()), "{name}");
     }
     assert!(matches!(status(&mut cluster, follower), Status { serves: true, leads: false, .. }));
-    cluster.cut_off(follower);
+    cluster.partition(follower);
     cluster.wait(1_000);
     assert!(!status(&mut cluster, follower).serves);
 }
 
 #[test]
 pub(crate) fn upstream_for_another_cluster_or_version_is_rejected() {
-    let (mut cluster, place, _) = Cluster::with_follower();
+    let (mut cluster, index, _) = Cluster::with_follower();
     for (version, uuid) in [(VERSION, "other"), (VERSION + 1, "")] {
-        let upstream = Upstream { place, id: cluster.client(place) };
+        let upstream = Upstream { index, id: cluster.client(index) };
         upstream.request(
             &mut cluster,
             &Request::Upstream { version, cluster_uuid: uuid.into(), kind: UpstreamKind::Unstated },
         );
         assert!(
-            !cluster.nodes[place].data.clients.table.has_room(upstream.id),
+            !cluster.nodes[index].data.clients.table.has_room(upstream.id),
             "the node still executes commands from the rejected connection"
         );
         assert!(upstream.frames(&mut cluster).starts_with("Refusal(-ERR this node"));
@@ -147,7 +147,7 @@ pub(crate) fn upstream_for_another_cluster_or_version_is_rejected() {
 fn each_reply_and_each_push_is_one_frame() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let long = "v".repeat(700_000);
-    tell(&mut cluster, leader, &format!("MSET k 1 long {long}"));
+    run_commands(&mut cluster, leader, &format!("MSET k 1 long {long}"));
     let upstream = Upstream::open(&mut cluster, follower);
     let frames = upstream.ask(&mut cluster, "GET long; PING; GET k");
     assert!(frames == format!("Reply({long}) Reply(+PONG) Reply(1)"));
@@ -156,14 +156,14 @@ fn each_reply_and_each_push_is_one_frame() {
     let frames = upstream.ask(&mut cluster, &format!("AUTH app {}", password(1)));
     assert!(frames.starts_with("Reply(-WRONGPASS"), "{frames}");
     upstream.ask(&mut cluster, "HELLO 3; CLIENT TRACKING ON; GET k");
-    tell(&mut cluster, leader, "SET k 2");
+    run_commands(&mut cluster, leader, "SET k 2");
     assert_eq!(upstream.frames(&mut cluster), "Push(>2 invalidate *1 k)");
     let frames = upstream.ask(&mut cluster, "SUBSCRIBE a b");
     assert!(frames.contains("Position Reply(>3 subscribe a :1 >3 subscribe b :2)"), "{frames}");
 }
 
 #[test]
-fn request_of_a_gateway_keeps_its_place_and_is_no_command_of_the_client() {
+fn gateway_request_stays_in_order_and_does_not_count_as_a_client_command() {
     let (mut cluster, _, follower) = Cluster::with_follower();
     let upstream = Upstream::open(&mut cluster, follower);
     cluster.send(follower, upstream.id, "GET k; CLIENT REPLY SKIP");
@@ -197,7 +197,7 @@ pub(crate) fn isolated_node_closes_its_upstreams_without_an_error() {
     let (mut cluster, _, follower) = Cluster::with_follower();
     let subscriber = Upstream::open(&mut cluster, follower);
     subscriber.ask(&mut cluster, "SUBSCRIBE news");
-    cluster.cut_off(follower);
+    cluster.partition(follower);
     cluster.wait(1_000);
     let mut upstreams = vec![subscriber];
     for lines in ["GET k; PING", "SUBSCRIBE news", &format!("AUTH app {}", password(1))] {
@@ -209,7 +209,7 @@ pub(crate) fn isolated_node_closes_its_upstreams_without_an_error() {
     cluster.wait(6_000);
     for upstream in upstreams {
         assert_eq!(upstream.frames(&mut cluster), "");
-        assert!(upstream.has_ended(&cluster));
+        assert!(upstream.is_closed(&cluster));
     }
 }
 

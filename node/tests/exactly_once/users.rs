@@ -27,11 +27,11 @@ pub(super) fn addition(number: u8, rules: &str) -> UserChange {
 /// Requests a change to a user, and returns as soon as the operator has the reply.
 fn try_change(
     cluster: &mut Cluster,
-    place: usize,
+    index: usize,
     name: &str,
     change: UserChange,
 ) -> Result<(), UsersError> {
-    let (data, (send, receiver)) = (&mut cluster.nodes[place].data, mpsc::channel());
+    let (data, (send, receiver)) = (&mut cluster.nodes[index].data, mpsc::channel());
     let request =
         UsersRequest::Change { revision: data.users().revision(), name: name.to_owned(), change };
     data.request_users(&request, UsersReply::new(move |it| send.send(it.map(drop)).unwrap()));
@@ -44,8 +44,8 @@ fn try_change(
     panic!("the operator got no reply");
 }
 
-pub(super) fn change(cluster: &mut Cluster, place: usize, change: UserChange) {
-    try_change(cluster, place, "app", change).unwrap();
+pub(super) fn change(cluster: &mut Cluster, index: usize, change: UserChange) {
+    try_change(cluster, index, "app", change).unwrap();
 }
 
 /// Returns a cluster with the user `app`, its leader and a follower.
@@ -56,14 +56,14 @@ pub(super) fn with_user(rules: &str) -> (Cluster, usize, usize) {
     (cluster, leader, follower)
 }
 
-pub(super) fn unauthenticated_client(cluster: &mut Cluster, place: usize) -> ClientId {
+pub(super) fn unauthenticated_client(cluster: &mut Cluster, index: usize) -> ClientId {
     let state = |id| ConnectionState::new(id, String::new(), String::new(), false, 0);
-    cluster.nodes[place].data.clients.table.open(state)
+    cluster.nodes[index].data.clients.table.open(state)
 }
 
-fn log_in(cluster: &mut Cluster, place: usize, number: u8) -> ClientId {
-    let client = unauthenticated_client(cluster, place);
-    assert_eq!(cluster.ask(place, client, &format!("AUTH app {}", password(number))), "+OK");
+fn log_in(cluster: &mut Cluster, index: usize, number: u8) -> ClientId {
+    let client = unauthenticated_client(cluster, index);
+    assert_eq!(cluster.ask(index, client, &format!("AUTH app {}", password(number))), "+OK");
     client
 }
 
@@ -83,7 +83,7 @@ pub(super) fn change_unseen(
 }
 
 /// Authenticates with the first password, and sends each kind of request on its own connection.
-fn attack(cluster: &mut Cluster, place: usize) -> Vec<ClientId> {
+fn attack(cluster: &mut Cluster, index: usize) -> Vec<ClientId> {
     let long_write = format!("SET k {}", "v".repeat(1_100_000));
     let mut clients = Vec::new();
     for line in [
@@ -95,20 +95,20 @@ fn attack(cluster: &mut Cluster, place: usize) -> Vec<ClientId> {
         "SUBSCRIBE c",
         &long_write,
     ] {
-        let client = log_in(cluster, place, 1);
-        cluster.send(place, client, line);
+        let client = log_in(cluster, index, 1);
+        cluster.send(index, client, line);
         clients.push(client);
     }
     clients
 }
 
-fn assert_attack_has_failed(cluster: &mut Cluster, place: usize, clients: Vec<ClientId>) {
+fn assert_attack_has_failed(cluster: &mut Cluster, index: usize, clients: Vec<ClientId>) {
     cluster.assert_equal();
-    assert!(cluster.nodes[place].data.store.is_empty(), "a write was executed");
+    assert!(cluster.nodes[index].data.store.is_empty(), "a write was executed");
     for client in clients {
-        assert!(cluster.is_closing(place, client));
+        assert!(cluster.is_closing(index, client));
         assert!(
-            !cluster.nodes[place]
+            !cluster.nodes[index]
                 .data
                 .clients
                 .table
@@ -131,7 +131,7 @@ pub(crate) fn removed_user_can_do_nothing_at_a_lagging_node() {
 fn removed_user_can_do_nothing_at_a_node_that_was_down() {
     let (mut cluster, leader, follower) = with_user(ALL);
     let on_disk = cluster.snapshot(follower);
-    cluster.cut_off(follower);
+    cluster.partition(follower);
     change(&mut cluster, leader, UserChange::Remove);
     cluster.restart_from(follower, on_disk);
     let clients = attack(&mut cluster, follower);
@@ -143,10 +143,10 @@ fn removed_user_can_do_nothing_at_a_node_that_was_down() {
 #[test]
 pub(crate) fn removed_user_can_do_nothing_at_a_node_that_installs_a_snapshot() {
     let (mut cluster, leader, follower) = with_user(ALL);
-    cluster.cut_off(follower);
+    cluster.partition(follower);
     change(&mut cluster, leader, UserChange::Remove);
     let loaded = cluster.snapshot(leader);
-    cluster.make_room(follower, &loaded);
+    cluster.drop_store(follower, &loaded);
     cluster.wait(100);
     let clients = attack(&mut cluster, follower);
     cluster.wait(100);
@@ -157,7 +157,7 @@ pub(crate) fn removed_user_can_do_nothing_at_a_node_that_installs_a_snapshot() {
 }
 
 #[test]
-fn end_of_a_rotation_closes_only_connections_with_the_old_password() {
+fn finishing_a_rotation_closes_only_connections_with_the_old_password() {
     let (mut cluster, leader, follower) = with_user(ALL);
     change(&mut cluster, leader, UserChange::AddPassword(digest(&password(2))));
     let new = log_in(&mut cluster, follower, 2);
@@ -168,7 +168,7 @@ fn end_of_a_rotation_closes_only_connections_with_the_old_password() {
 }
 
 #[test]
-pub(crate) fn narrower_rules_hold_at_once_at_a_lagging_node() {
+pub(crate) fn narrower_rules_apply_immediately_on_a_lagging_node() {
     for line in
         ["GET k", "SET k 1", "WATCH k", "BLPOP k 0", "XREAD BLOCK 0 STREAMS k $", "SET a 1; GET k"]
     {
@@ -180,7 +180,7 @@ pub(crate) fn narrower_rules_hold_at_once_at_a_lagging_node() {
 }
 
 #[test]
-fn new_rules_close_listeners_and_hold_for_a_blocked_client() {
+fn new_rules_close_listeners_and_apply_to_a_blocked_client() {
     let (mut cluster, leader, follower) = with_user(ALL);
     try_change(&mut cluster, follower, "other", addition(2, ALL)).unwrap();
     let disguised = format!("CLIENT TRACKING ON; AUTH other {}", password(2));
@@ -202,7 +202,7 @@ fn new_rules_close_listeners_and_hold_for_a_blocked_client() {
 }
 
 #[test]
-pub(crate) fn new_user_and_wider_rules_work_at_once_at_a_lagging_node() {
+pub(crate) fn new_user_and_wider_rules_work_immediately_on_a_lagging_node() {
     for redirect in [false, true] {
         let mut cluster =
             Cluster::start(&[0; 3], vec![Behaviour { redirect, ..Behaviour::default() }; 3]);
@@ -224,14 +224,14 @@ pub(crate) fn new_user_and_wider_rules_work_at_once_at_a_lagging_node() {
 }
 
 #[test]
-fn wrong_password_needs_no_log_entry_and_an_isolated_node_does_not_judge_it() {
+fn wrong_password_needs_no_log_entry_and_gets_clusterdown_on_an_isolated_node() {
     let (mut cluster, leader, follower) = with_user(ALL);
     let (client, auth_command) =
         (unauthenticated_client(&mut cluster, follower), format!("AUTH {}", password(2)));
     let before = cluster.nodes[leader].first_unapplied();
     assert!(cluster.ask(follower, client, &auth_command).starts_with("-WRONGPASS"));
     assert_eq!(cluster.nodes[leader].first_unapplied(), before);
-    cluster.cut_off(follower);
+    cluster.partition(follower);
     let outcome = try_change(&mut cluster, follower, "app", UserChange::Remove);
     assert!(matches!(outcome, Err(UsersError::TryAgain(_))));
     assert!(cluster.ask(follower, client, &auth_command).starts_with("-CLUSTERDOWN"));
@@ -279,8 +279,8 @@ fn users_change_while_memory_and_disks_are_full() {
     let (leader, client) = cluster.client_of_leader();
     cluster.wait(200);
     assert!(cluster.ask(leader, client, "SET k 1").contains("maxmemory"));
-    for place in 0..3 {
-        cluster.set_full(place, true);
+    for index in 0..3 {
+        cluster.set_full(index, true);
     }
     cluster.wait(3_000);
     let (leader, client) = cluster.client_of_leader();
@@ -290,7 +290,7 @@ fn users_change_while_memory_and_disks_are_full() {
 }
 
 #[test]
-fn clients_can_neither_send_nor_see_a_change_of_users() {
+fn clients_can_neither_send_nor_see_user_changes() {
     let (mut cluster, leader, _) = with_user(ALL);
     let [client, monitor] = [(); 2].map(|()| cluster.client(leader));
     let name = str::from_utf8(UsersRequest::NAME).unwrap();

@@ -11,24 +11,24 @@ use rand::{Rng, SeedableRng};
 use super::cluster::Cluster;
 
 /// Connects a client that sends a blocking command, and waits until it is blocked.
-pub(super) fn blocked(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
-    let client = cluster.client(place);
-    cluster.send(place, client, command);
+pub(super) fn blocked(cluster: &mut Cluster, index: usize, command: &str) -> ClientId {
+    let client = cluster.client(index);
+    cluster.send(index, client, command);
     cluster.wait(50);
-    assert!(cluster.nodes[place].data.is_blocked(client), "{}", cluster.replies(place, client));
+    assert!(cluster.nodes[index].data.is_blocked(client), "{}", cluster.replies(index, client));
     client
 }
 
-pub(super) fn subscribed(cluster: &mut Cluster, place: usize, command: &str) -> ClientId {
-    let client = cluster.client(place);
-    cluster.ask(place, client, command);
+pub(super) fn subscribed(cluster: &mut Cluster, index: usize, command: &str) -> ClientId {
+    let client = cluster.client(index);
+    cluster.ask(index, client, command);
     client
 }
 
 /// Sends commands from a new client, and lets their effects reach all nodes.
-pub(super) fn tell(cluster: &mut Cluster, place: usize, commands: &str) -> String {
-    let client = cluster.client(place);
-    let replies = cluster.ask(place, client, commands);
+pub(super) fn run_commands(cluster: &mut Cluster, index: usize, commands: &str) -> String {
+    let client = cluster.client(index);
+    let replies = cluster.ask(index, client, commands);
     cluster.wait(10);
     replies
 }
@@ -43,7 +43,7 @@ fn waiting_costs_no_log_entry_and_a_push_wakes_only_the_oldest_client() {
     assert_eq!(cluster.replies(follower, with_timeout), "*-1");
     assert_eq!(cluster.nodes[leader].first_unapplied().0, slot);
 
-    tell(&mut cluster, leader, "RPUSH jobs a b");
+    run_commands(&mut cluster, leader, "RPUSH jobs a b");
     let replies = workers.map(|worker| cluster.replies(follower, worker));
     assert_eq!(replies, ["*2 $jobs $a", "*2 $jobs $b", "", "", ""]);
     cluster.wait(100);
@@ -71,29 +71,29 @@ fn read_after_a_remotely_triggered_blmove_sees_the_moved_element_popped() {
 }
 
 #[test]
-pub(crate) fn pop_behind_its_own_push_does_not_overtake_a_waiting_client() {
+pub(crate) fn pop_after_its_own_push_does_not_overtake_a_waiting_client() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
-    for (place, pop) in [(leader, "BLPOP k 0"), (follower, "BLPOP other k 0")] {
-        let (older, pusher) = (blocked(&mut cluster, place, "BLPOP k 0"), cluster.client(place));
-        cluster.send(place, pusher, "LPUSH k a");
-        cluster.send(place, pusher, pop);
+    for (index, pop) in [(leader, "BLPOP k 0"), (follower, "BLPOP other k 0")] {
+        let (older, pusher) = (blocked(&mut cluster, index, "BLPOP k 0"), cluster.client(index));
+        cluster.send(index, pusher, "LPUSH k a");
+        cluster.send(index, pusher, pop);
         cluster.wait(100);
-        assert_eq!([older, pusher].map(|it| cluster.replies(place, it)), ["*2 $k $a", ":1"]);
-        assert_eq!(cluster.nodes[place].data.counts.held[Hold::OlderPops as usize], 1);
-        tell(&mut cluster, place, "LPUSH k b");
-        assert_eq!(cluster.replies(place, pusher), "*2 $k $b");
+        assert_eq!([older, pusher].map(|it| cluster.replies(index, it)), ["*2 $k $a", ":1"]);
+        assert_eq!(cluster.nodes[index].data.counts.held[Hold::OlderPops as usize], 1);
+        run_commands(&mut cluster, index, "LPUSH k b");
+        assert_eq!(cluster.replies(index, pusher), "*2 $k $b");
     }
 }
 
 #[test]
-fn client_that_loses_an_element_to_another_node_keeps_its_place_and_its_deadline() {
+fn client_that_loses_an_element_to_another_node_keeps_its_position_and_deadline() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let first = blocked(&mut cluster, follower, "BLPOP jobs 0");
     let second = blocked(&mut cluster, follower, "BLPOP jobs 1");
     let rival = blocked(&mut cluster, leader, "BLPOP jobs 0");
-    tell(&mut cluster, leader, "RPUSH jobs a");
+    run_commands(&mut cluster, leader, "RPUSH jobs a");
     assert_eq!(cluster.replies(leader, rival), "*2 $jobs $a");
-    tell(&mut cluster, leader, "RPUSH jobs b");
+    run_commands(&mut cluster, leader, "RPUSH jobs b");
     assert_eq!(cluster.replies(follower, first), "*2 $jobs $b");
     cluster.wait(900);
     assert_eq!(cluster.replies(follower, second), "*-1");
@@ -135,8 +135,10 @@ fn job_counts(load: Load) -> Vec<usize> {
     cluster.wait(200);
     let mut workers = Vec::new();
     for (index, count) in load.workers.iter().enumerate() {
-        let place = (leader + index) % node_count;
-        workers.extend((0..*count).map(|_| (index, place, blocked(&mut cluster, place, load.pop))));
+        let node_index = (leader + index) % node_count;
+        workers.extend(
+            (0..*count).map(|_| (index, node_index, blocked(&mut cluster, node_index, load.pop))),
+        );
     }
     let (mut counts, mut returns_at) = (vec![0; node_count], vec![None; workers.len()]);
     let push_steps = PUSH_COUNT * load.steps_per_push;
@@ -151,14 +153,14 @@ fn job_counts(load: Load) -> Vec<usize> {
             cluster.send(leader, pusher, &vec![load.push; load.jobs_per_push].join("; "));
         }
         cluster.step();
-        for (&(index, place, worker), returns_at) in workers.iter().zip(&mut returns_at) {
-            let reply = cluster.replies(place, worker);
+        for (&(index, node_index, worker), returns_at) in workers.iter().zip(&mut returns_at) {
+            let reply = cluster.replies(node_index, worker);
             if !reply.is_empty() {
                 counts[index] += usize::from(reply != "*-1");
                 *returns_at = Some(step + load.steps_per_job - 1);
             }
             if *returns_at == Some(step) {
-                cluster.send(place, worker, load.pop);
+                cluster.send(node_index, worker, load.pop);
             }
         }
     }
@@ -201,7 +203,7 @@ fn busy_queue_keeps_each_worker_busy() {
 }
 
 #[test]
-fn waiter_is_delayed_only_once_for_a_rival_that_has_left() {
+fn waiter_is_delayed_only_once_for_a_disconnected_rival() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let rival = blocked(&mut cluster, follower, "BLPOP jobs 0");
     let pusher = cluster.client(leader);
@@ -224,7 +226,7 @@ fn long_message_counts_once_until_the_last_subscriber_has_it() {
     let [slow, fast @ ..] = [0; 20].map(|_| subscribed(&mut cluster, follower, "SUBSCRIBE c"));
     let megabytes =
         |cluster: &Cluster| cluster.nodes[follower].data.clients.table.memory.bytes() >> 20;
-    tell(&mut cluster, leader, &format!("PUBLISH c {}", "x".repeat(1 << 20)));
+    run_commands(&mut cluster, leader, &format!("PUBLISH c {}", "x".repeat(1 << 20)));
     assert_eq!(megabytes(&cluster), 1);
     for subscriber in fast {
         assert!(cluster.replies(follower, subscriber).len() > 1 << 20);
@@ -242,7 +244,7 @@ pub(crate) fn element_goes_to_the_next_client_if_the_woken_one_takes_another() {
     let first = blocked(&mut cluster, follower, "BLPOP a b 0");
     let second = blocked(&mut cluster, follower, "BLPOP b 0");
     cluster.nodes[follower].data.close(gone);
-    tell(&mut cluster, leader, "MULTI; RPUSH b 2; RPUSH a 1; EXEC");
+    run_commands(&mut cluster, leader, "MULTI; RPUSH b 2; RPUSH a 1; EXEC");
     assert_eq!(cluster.replies(follower, first), "*2 $a $1");
     assert_eq!(cluster.replies(follower, second), "*2 $b $2");
 }
@@ -250,8 +252,12 @@ pub(crate) fn element_goes_to_the_next_client_if_the_woken_one_takes_another() {
 #[test]
 fn each_kind_of_waiter_on_one_key_is_woken_by_its_own_kind() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
-    tell(&mut cluster, leader, "XGROUP CREATE k g $ MKSTREAM; XGROUP CREATE k h $; XADD k 1 f v");
-    tell(&mut cluster, leader, "XGROUP SETID k g $; XGROUP SETID k h $");
+    run_commands(
+        &mut cluster,
+        leader,
+        "XGROUP CREATE k g $ MKSTREAM; XGROUP CREATE k h $; XADD k 1 f v",
+    );
+    run_commands(&mut cluster, leader, "XGROUP SETID k g $; XGROUP SETID k h $");
     let readers = [
         "XREAD BLOCK 0 STREAMS k $",
         "XREADGROUP GROUP g c BLOCK 0 STREAMS k >",
@@ -259,16 +265,16 @@ fn each_kind_of_waiter_on_one_key_is_woken_by_its_own_kind() {
     ];
     let readers = readers.map(|command| blocked(&mut cluster, follower, command));
     let late = blocked(&mut cluster, follower, "XREADGROUP GROUP g d BLOCK 0 STREAMS k >");
-    tell(&mut cluster, leader, "XADD k 2 f w");
+    run_commands(&mut cluster, leader, "XADD k 2 f w");
     for reader in readers {
         assert_eq!(cluster.replies(follower, reader), "*1 *2 $k *1 *2 $2-0 *2 $f $w");
     }
-    tell(&mut cluster, leader, "DEL k");
+    run_commands(&mut cluster, leader, "DEL k");
     assert!(cluster.replies(follower, late).starts_with("-NOGROUP No such key 'k'"));
 
     let list = blocked(&mut cluster, follower, "BLPOP k 0");
     let sorted = blocked(&mut cluster, follower, "BZPOPMIN k 0");
-    tell(&mut cluster, leader, "ZADD k 1 m");
+    run_commands(&mut cluster, leader, "ZADD k 1 m");
     assert_eq!(cluster.replies(follower, sorted), "*3 $k $m $1");
     assert_eq!(cluster.replies(follower, list), "");
 }
@@ -278,16 +284,16 @@ pub(crate) fn waiter_survives_a_snapshot_but_a_subscriber_is_closed() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let worker = blocked(&mut cluster, follower, "BRPOP jobs 0");
     let subscriber = subscribed(&mut cluster, follower, "SUBSCRIBE news");
-    cluster.cut_off(follower);
-    assert_eq!(tell(&mut cluster, leader, "RPUSH jobs a; PUBLISH news lost"), ":1 :1");
+    cluster.partition(follower);
+    assert_eq!(run_commands(&mut cluster, leader, "RPUSH jobs a; PUBLISH news lost"), ":1 :1");
     cluster.transfer_snapshot(leader, follower);
     cluster.heal();
     cluster.wait(1_000);
     assert_eq!(cluster.replies(follower, worker), "*2 $jobs $a");
     assert!(cluster.is_closing(follower, subscriber));
-    assert_eq!(tell(&mut cluster, leader, "PUBSUB NUMSUB news"), "*2 $news :0");
+    assert_eq!(run_commands(&mut cluster, leader, "PUBSUB NUMSUB news"), "*2 $news :0");
     subscribed(&mut cluster, follower, "SUBSCRIBE news");
-    assert_eq!(tell(&mut cluster, leader, "PUBLISH news found"), ":1");
+    assert_eq!(run_commands(&mut cluster, leader, "PUBLISH news found"), ":1");
     cluster.assert_equal();
 }
 
@@ -300,7 +306,7 @@ fn waiter_that_does_not_read_delays_no_other_client() {
     connection.protocol = store::resp::Protocol::Resp3;
     cluster.send(follower, lazy, "BLPOP jobs 0");
     for _ in 0..3 {
-        tell(&mut cluster, leader, &format!("PUBLISH big {}", "x".repeat(4 << 20)));
+        run_commands(&mut cluster, leader, &format!("PUBLISH big {}", "x".repeat(4 << 20)));
     }
     let other = blocked(&mut cluster, follower, "BLPOP jobs 0");
     let pusher = cluster.client(follower);
@@ -318,37 +324,37 @@ fn blocking_command_with_endless_options_is_rejected() {
 
 #[test]
 #[ignore = "slow"]
-fn isolated_node_sends_its_waiters_and_subscribers_away() {
+fn isolated_node_disconnects_its_waiters_and_subscribers() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let worker = blocked(&mut cluster, follower, "BLPOP jobs 0");
     let subscriber = subscribed(&mut cluster, follower, "PSUBSCRIBE n*");
     cluster.wait(60_000);
     assert_eq!(
-        tell(&mut cluster, leader, "PUBSUB NUMPAT"),
+        run_commands(&mut cluster, leader, "PUBSUB NUMPAT"),
         ":1",
         "the lease should have been renewed"
     );
-    cluster.cut_off(follower);
+    cluster.partition(follower);
     cluster.wait(4_000);
     assert_eq!(cluster.replies(follower, worker), "");
     cluster.wait(2_000);
     assert!(cluster.is_closing(follower, worker));
     assert!(cluster.is_closing(follower, subscriber));
-    assert_eq!(cluster.nodes[follower].data.message_counts().subscribers_closed, 1);
+    assert_eq!(cluster.nodes[follower].data.pubsub_counts().subscribers_closed, 1);
     cluster.wait(30_000);
-    assert_eq!(tell(&mut cluster, leader, "PUBSUB NUMPAT; PUBLISH news 1"), ":0 :0");
+    assert_eq!(run_commands(&mut cluster, leader, "PUBSUB NUMPAT; PUBLISH news 1"), ":0 :0");
 }
 
 #[test]
 #[ignore = "slow"]
-fn publish_counts_the_subscribers_of_all_nodes_and_an_undone_script_publishes_nothing() {
+fn publish_counts_subscribers_on_all_nodes_and_a_rolled_back_script_publishes_nothing() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let here = subscribed(&mut cluster, leader, "SUBSCRIBE news sport");
     let there = subscribed(&mut cluster, follower, "PSUBSCRIBE n*");
     let shard = subscribed(&mut cluster, follower, "SSUBSCRIBE news");
-    assert_eq!(tell(&mut cluster, follower, "PUBLISH news 1; SPUBLISH news 2"), ":2 :1");
+    assert_eq!(run_commands(&mut cluster, follower, "PUBLISH news 1; SPUBLISH news 2"), ":2 :1");
     let greedy = "EVAL redis.call('publish','news',3)string.rep('x',1e9) 0";
-    assert!(tell(&mut cluster, leader, greedy).contains("was not executed"));
+    assert!(run_commands(&mut cluster, leader, greedy).contains("was not executed"));
     assert_eq!(cluster.replies(leader, here), "*3 $message $news $1");
     assert_eq!(cluster.replies(follower, there), "*4 $pmessage $n* $news $1");
     assert_eq!(cluster.replies(follower, shard), "*3 $smessage $news $2");
@@ -358,12 +364,15 @@ fn publish_counts_the_subscribers_of_all_nodes_and_an_undone_script_publishes_no
     for (client, command) in [(here, "UNSUBSCRIBE news"), (late, "SUBSCRIBE news sport")] {
         cluster.send(leader, client, command);
         let now = cluster.now(leader);
-        cluster.nodes[leader].turn_data(now, &mut Default::default());
+        cluster.nodes[leader].run_data_iteration(now, &mut Default::default());
         cluster.nodes[leader].data.close(client);
     }
     subscribed(&mut cluster, leader, "SUBSCRIBE news");
     cluster.wait(50);
-    assert_eq!(tell(&mut cluster, follower, "PUBSUB NUMSUB news sport"), "*4 $news :1 $sport :0");
+    assert_eq!(
+        run_commands(&mut cluster, follower, "PUBSUB NUMSUB news sport"),
+        "*4 $news :1 $sport :0"
+    );
 }
 
 #[test]
@@ -373,8 +382,8 @@ fn woken_client_that_finds_nothing_keeps_its_first_deadline() {
     cluster.wait(500);
     // The worker's pop reaches the log only after another client's pop.
     cluster.lose_forwards();
-    tell(&mut cluster, leader, "RPUSH jobs a");
-    assert_eq!(tell(&mut cluster, leader, "LPOP jobs"), "$a");
+    run_commands(&mut cluster, leader, "RPUSH jobs a");
+    assert_eq!(run_commands(&mut cluster, leader, "LPOP jobs"), "$a");
     cluster.lose(|_| false);
     let pops = std::mem::take(&mut cluster.lost);
     assert!(!pops.is_empty(), "the worker should have been woken");
@@ -400,7 +409,7 @@ fn push_between_the_check_and_the_wait_wakes_the_client() {
         cluster.lose(|envelope| matches!(envelope.message, paxos::Message::ReadFrom { .. }));
         cluster.send(follower, worker, command);
         cluster.step();
-        tell(&mut cluster, leader, push);
+        run_commands(&mut cluster, leader, push);
         cluster.lose(|_| false);
         let replies = std::mem::take(&mut cluster.lost);
         assert!(!replies.is_empty(), "the check should still be pending");
@@ -416,23 +425,23 @@ fn push_between_the_check_and_the_wait_wakes_the_client() {
 fn older_waiter_for_a_list_does_not_hide_a_consumer_of_the_same_key() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let list = blocked(&mut cluster, follower, "BLPOP k 0");
-    tell(&mut cluster, leader, "XGROUP CREATE k g $ MKSTREAM");
+    run_commands(&mut cluster, leader, "XGROUP CREATE k g $ MKSTREAM");
     let consumer = blocked(&mut cluster, follower, "XREADGROUP GROUP g c BLOCK 0 STREAMS k >");
-    tell(&mut cluster, leader, "XADD k 1 f v");
+    run_commands(&mut cluster, leader, "XADD k 1 f v");
     assert_eq!(cluster.replies(follower, consumer), "*1 *2 $k *1 *2 $1-0 *2 $f $v");
-    tell(&mut cluster, leader, "DEL k; RPUSH k a");
+    run_commands(&mut cluster, leader, "DEL k; RPUSH k a");
     assert_eq!(cluster.replies(follower, list), "*2 $k $a");
 }
 
 #[test]
 fn reader_of_an_emptied_stream_waits() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
-    tell(&mut cluster, leader, "XADD s 5 f v; XGROUP CREATE s g 0; XDEL s 5");
+    run_commands(&mut cluster, leader, "XADD s 5 f v; XGROUP CREATE s g 0; XDEL s 5");
     let readers = ["XREAD BLOCK 0 STREAMS s 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"];
     let readers = readers.map(|command| blocked(&mut cluster, follower, command));
-    tell(&mut cluster, leader, "MULTI; XADD s 6 f v; XDEL s 6; EXEC");
+    run_commands(&mut cluster, leader, "MULTI; XADD s 6 f v; XDEL s 6; EXEC");
     assert_eq!(readers.map(|reader| cluster.replies(follower, reader)), ["", ""]);
-    tell(&mut cluster, leader, "XADD s 7 f v");
+    run_commands(&mut cluster, leader, "XADD s 7 f v");
     for reader in readers {
         assert_eq!(cluster.replies(follower, reader), "*1 *2 $s *1 *2 $7-0 *2 $f $v");
     }
@@ -444,21 +453,21 @@ fn reader_of_an_emptied_stream_waits() {
 fn consumers_under_load_get_one_reply_for_each_request_and_each_entry_once() {
     let (mut cluster, ..) = Cluster::with_follower();
     let mut random = SmallRng::seed_from_u64(1);
-    tell(&mut cluster, 0, "XGROUP CREATE s g $ MKSTREAM");
+    run_commands(&mut cluster, 0, "XGROUP CREATE s g $ MKSTREAM");
     let consumers = Vec::from_iter((0..6).map(|index| (index % 3, cluster.client(index % 3))));
-    let producers = [0, 1, 2].map(|place| cluster.client(place));
+    let producers = [0, 1, 2].map(|node_index| cluster.client(node_index));
     let (mut added, mut taken) = (0, Vec::new());
     for step in 0..600 {
         while (1..500).contains(&step) && random.random_ratio(1, 2) {
-            let place = random.random_range(0..3);
-            cluster.send(place, producers[place], &format!("XADD s * f {added}"));
+            let node_index = random.random_range(0..3);
+            cluster.send(node_index, producers[node_index], &format!("XADD s * f {added}"));
             added += 1;
         }
-        for &(place, consumer) in &consumers {
-            if cluster.nodes[place].data.clients.table.get(consumer).unwrap().has_pending() {
+        for &(node_index, consumer) in &consumers {
+            if cluster.nodes[node_index].data.clients.table.get(consumer).unwrap().has_pending() {
                 continue;
             }
-            match Vec::from_iter(cluster.replies(place, consumer).split(' '))[..] {
+            match Vec::from_iter(cluster.replies(node_index, consumer).split(' '))[..] {
                 [""] => assert_eq!(step, 0),
                 ["*-1"] => {}
                 ["*1", "*2", "$s", "*1", "*2", _, "*2", "$f", value] => {
@@ -466,7 +475,7 @@ fn consumers_under_load_get_one_reply_for_each_request_and_each_entry_once() {
                 }
                 ref other => panic!("{other:?} is not one reply"),
             }
-            cluster.send(place, consumer, "XREADGROUP GROUP g c COUNT 1 BLOCK 10 STREAMS s >");
+            cluster.send(node_index, consumer, "XREADGROUP GROUP g c COUNT 1 BLOCK 10 STREAMS s >");
         }
         cluster.step();
     }
@@ -484,7 +493,7 @@ fn message_that_matches_many_patterns_arrives_once_for_each() {
     // A heartbeat tells the leader that it must report chosen slots immediately.
     cluster.wait(200);
     let slot = cluster.nodes[leader].first_unapplied().0;
-    assert_eq!(tell(&mut cluster, leader, "PUBLISH news hello"), format!(":{COUNT}"));
+    assert_eq!(run_commands(&mut cluster, leader, "PUBLISH news hello"), format!(":{COUNT}"));
     assert_eq!(cluster.nodes[leader].first_unapplied().0, slot + 1);
     let messages = cluster.replies(follower, subscriber) + " ";
     let mut messages = Vec::from_iter(messages.split("*4 $pmessage $").skip(1));
@@ -503,13 +512,13 @@ fn follower_that_redirects_serves_subscribe_and_unsubscribe_itself() {
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;
     cluster.wait(200);
-    assert!(tell(&mut cluster, follower, "GET k").starts_with("-MOVED"));
+    assert!(run_commands(&mut cluster, follower, "GET k").starts_with("-MOVED"));
     let subscriber = subscribed(&mut cluster, follower, "SUBSCRIBE news sport");
     cluster.wait(200);
     assert_eq!(cluster.ask(follower, subscriber, "UNSUBSCRIBE news"), "*3 $unsubscribe $news :1");
-    assert_eq!(tell(&mut cluster, leader, "PUBLISH news 1; PUBLISH sport 2"), ":0 :1");
+    assert_eq!(run_commands(&mut cluster, leader, "PUBLISH news 1; PUBLISH sport 2"), ":0 :1");
     assert_eq!(cluster.replies(follower, subscriber), "*3 $message $sport $2");
     assert_eq!(cluster.ask(follower, subscriber, "UNSUBSCRIBE"), "*3 $unsubscribe $sport :0");
     assert_eq!(cluster.ask(follower, subscriber, "UNSUBSCRIBE"), "*3 $unsubscribe $-1 :0");
-    assert_eq!(tell(&mut cluster, leader, "PUBSUB NUMSUB sport"), "*2 $sport :0");
+    assert_eq!(run_commands(&mut cluster, leader, "PUBSUB NUMSUB sport"), "*2 $sport :0");
 }

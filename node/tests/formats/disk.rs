@@ -14,7 +14,7 @@ use node::consensus::RestoredState;
 use node::disk::identity::{self, ClusterUuid, PREVIOUS_COUNT, Process};
 use node::disk::log_writer::{Append, Appender};
 use node::disk::{first_members, lockout, skipped};
-use node::loading::{Origin, load};
+use node::loading::{LoadParams, load};
 use node::log::order::{BatchName, Order, ProcessId};
 use node::snapshot::{Done, Files, SnapshotTask, load_newest};
 use node::wire::{self, JournalRecord, PeerDisk, RECORD_VERSION};
@@ -33,8 +33,8 @@ fn encode(record: &Record) -> Vec<u8> {
 fn records_keep_their_format() {
     let name = format!("record-{RECORD_VERSION}.hex");
     let expected = one_of_each_record(a_configuration());
-    let today = expected.iter().map(|(name, record)| (*name, encode(record)));
-    golden::check(&name, "RECORD_VERSION in node/src/wire/record.rs", &golden::lines(today));
+    let current = expected.iter().map(|(name, record)| (*name, encode(record)));
+    golden::check(&name, "RECORD_VERSION in node/src/wire/record.rs", &golden::lines(current));
     for ((name, mut bytes), (_, expected)) in golden::read_lines(&name).into_iter().zip(expected) {
         let decoded = wire::decode_records(&bytes);
         assert_eq!(decoded, Ok(vec![JournalRecord::Log(expected)]), "{name}");
@@ -50,8 +50,8 @@ fn confirmed_hash_keeps_its_format() {
     let record = JournalRecord::Confirmed { slot: Slot(4), hash: (0xfeed << 64) + 7 };
     let mut bytes = Vec::new();
     record.encode(&mut bytes);
-    let today = golden::lines([("confirmed", bytes)]);
-    golden::check(&name, "RECORD_VERSION in node/src/wire/record.rs", &today);
+    let current = golden::lines([("confirmed", bytes)]);
+    golden::check(&name, "RECORD_VERSION in node/src/wire/record.rs", &current);
     assert_eq!(wire::decode_records(&golden::read_lines(&name)[0].1), Ok(vec![record]));
 }
 
@@ -140,17 +140,17 @@ fn disk_with(files: &[(String, Vec<u8>)]) -> FaultyDisk {
 
 #[test]
 fn journal_segments_keep_their_format() {
-    let today = segments(&a_journal(FaultyDisk::new(1)));
-    assert_eq!(today.len(), 2, "one segment must be full, and one in use");
-    let version = u32::from_le_bytes(today[0].1[8..12].try_into().unwrap());
+    let current = segments(&a_journal(FaultyDisk::new(1)));
+    assert_eq!(current.len(), 2, "one segment must be full, and one in use");
+    let version = u32::from_le_bytes(current[0].1[8..12].try_into().unwrap());
     let name = format!("journal-{version}-{RECORD_VERSION}.hex");
-    let text = golden::files(today.iter().map(|(name, bytes)| (&name[..], bytes.clone())));
+    let text = golden::files(current.iter().map(|(name, bytes)| (&name[..], bytes.clone())));
     golden::check(&name, "VERSION in node/journal/src/segment.rs", &text);
 
-    let kept = disk_with(&golden::read_files(&name)).owned_by(OWNER);
+    let golden_data = disk_with(&golden::read_files(&name)).owned_by(OWNER);
     let mut checkpoints = Vec::new();
     let mut records = Vec::new();
-    let found = Journal::open(Arc::new(kept.clone()), OPTIONS, &mut |entry| {
+    let found = Journal::open(Arc::new(golden_data.clone()), OPTIONS, &mut |entry| {
         match entry {
             Entry::Checkpoint(bytes) => {
                 let mut checkpoint = wire::decode_records(bytes)?;
@@ -172,7 +172,7 @@ fn journal_segments_keep_their_format() {
     assert_eq!(checkpoints, [checkpoint(), checkpoint()]);
     let first = records[0].slot().expect("a slot's record").0;
     assert_eq!(records, (first..10).map(large).collect::<Vec<_>>());
-    assert!(first > 5 && summary.cut.is_none(), "from slot {first}, {summary:?}");
+    assert!(first > 5 && summary.truncated_at.is_none(), "from slot {first}, {summary:?}");
     // New records can be appended to this journal.
     let bytes = encode(&large(10));
     journal.append(journal::Group { records: &[(10, &bytes)], checkpoint: &[] }).unwrap();
@@ -181,7 +181,7 @@ fn journal_segments_keep_their_format() {
 
 /// Release 0.2 ignores the owner bytes, so nothing else may differ.
 #[test]
-fn owner_of_a_segment_keeps_its_format() {
+fn segment_owner_keeps_its_format() {
     let (_, mut owned) = segments(&a_journal(FaultyDisk::new(1).owned_by(OWNER))).remove(0);
     assert_eq!(
         golden::hex(&owned[60..88]),
@@ -242,11 +242,11 @@ const SNAPSHOT: &str = "snapshot-00000000000000000005";
 fn snapshot_files_keep_their_format() {
     let (mut store, below, configuration) = (a_store(), Slot(5), a_configuration());
     store.set_version(configuration.store_version);
-    let today = a_snapshot(&store, below, configuration.clone());
+    let current = a_snapshot(&store, below, configuration.clone());
     // The file version follows a 9-byte frame header.
-    let name = format!("snapshot-{}.hex", today[9]);
+    let name = format!("snapshot-{}.hex", current[9]);
     let place = "VERSION in node/src/snapshot/file.rs";
-    golden::check(&name, place, &golden::files([(SNAPSHOT, today)]));
+    golden::check(&name, place, &golden::files([(SNAPSHOT, current)]));
 
     let loaded = load_newest(&disk_with(&golden::read_files(&name))).unwrap().newest.unwrap();
     assert_eq!((loaded.below, &loaded.configuration), (below, &configuration));
@@ -266,7 +266,7 @@ fn older_journal_and_snapshot_are_rejected_and_not_changed() {
         (vec![], golden::read_files("older-snapshot.hex"), "file version 1 is older than"),
     ] {
         let disks = [disk_with(&journal), disk_with(&snapshots)];
-        let origin = Origin {
+        let origin = LoadParams {
             name: "n1".to_owned(),
             journal: Arc::new(disks[0].clone()),
             snapshots: Arc::new(disks[1].clone()),
@@ -302,7 +302,7 @@ fn config(data_dir: &Path) -> NodeConfig {
 }
 
 /// Replaces each random value (at least 16 hex digits) in the text with `…`.
-fn without_chance(text: &str) -> String {
+fn mask_random_values(text: &str) -> String {
     let words = text.split_inclusive(|c: char| !c.is_ascii_hexdigit());
     let shown = words.map(|word| match word.trim_end_matches(|c: char| !c.is_ascii_hexdigit()) {
         digits if digits.len() >= 16 => word.replace(digits, "…"),
@@ -324,18 +324,18 @@ fn identity_file_keeps_its_format() {
     if golden::should_write(name) {
         fs::write(golden::path(name), &fresh).unwrap();
     }
-    let kept = golden::read(name);
+    let golden_data = golden::read(name);
     assert_eq!(
-        without_chance(&fresh),
-        without_chance(&kept),
+        mask_random_values(&fresh),
+        mask_random_values(&golden_data),
         "`format` writes a different identity file under the same version: raise SCHEMA in \
          node/src/disk/identity.rs, and keep the code that reads the old version"
     );
 
-    fs::write(&path, &kept).unwrap();
+    fs::write(&path, &golden_data).unwrap();
     let loaded = identity::load(&config(&data_dir)).unwrap();
     let public = serde_json::to_value(loaded.public()).unwrap();
-    let stored = kept.lines().next().unwrap();
+    let stored = golden_data.lines().next().unwrap();
     let stored = serde_json::from_str::<serde_json::Value>(stored).unwrap();
     for field in ["id", "cluster_uuid", "incarnation", "public_key"] {
         assert_eq!(public[field], stored[field], "{field}");
@@ -353,8 +353,8 @@ fn starts_file_keeps_its_format() {
     (previous[0], previous[1]) = (0xbeef, 0xcafe);
     let last = Process { starts: 5, nonce: 0xfeed, previous };
     identity::count_process(directory.path(), OWNER, &last).unwrap();
-    let today = golden::files([("starts", fs::read(&path).unwrap())]);
-    golden::check("starts-2-owned.hex", "STARTS_VERSION in node/src/disk/identity.rs", &today);
+    let current = golden::files([("starts", fs::read(&path).unwrap())]);
+    golden::check("starts-2-owned.hex", "STARTS_VERSION in node/src/disk/identity.rs", &current);
 
     for name in ["starts-2.hex", "starts-2-owned.hex"] {
         fs::write(&path, &golden::read_files(name)[0].1).unwrap();
@@ -381,12 +381,12 @@ fn tombstone_file_keeps_its_format() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("tombstone");
     lockout::mark_removed(directory.path(), 7).unwrap();
-    let today = fs::read_to_string(&path).unwrap();
-    golden::check("tombstone-2.txt", "TOMBSTONE in node/src/disk/lockout.rs", &today);
+    let current = fs::read_to_string(&path).unwrap();
+    golden::check("tombstone-2.txt", "TOMBSTONE in node/src/disk/lockout.rs", &current);
     let error =
         lockout::ensure_not_removed_or_diverged(directory.path(), "n3").unwrap_err().to_string();
     assert!(error.contains("removed by configuration 7. It will not start again"), "{error}");
-    let newer = today.replace("version 2", "version 3");
+    let newer = current.replace("version 2", "version 3");
     fs::write(&path, &newer).unwrap();
     let error = lockout::ensure_not_removed_or_diverged(directory.path(), "n3").unwrap_err();
     assert_rejected(&error, &path, "has version 3, but");
@@ -405,8 +405,8 @@ fn divergence_file_keeps_its_format() {
         contradiction: "behind slot 64 the nodes differ".to_owned(),
     };
     diverged.write(directory.path()).unwrap();
-    let today = fs::read_to_string(&path).unwrap();
-    golden::check("outvoted-1.txt", "DIVERGED in node/src/disk/lockout.rs", &today);
+    let current = fs::read_to_string(&path).unwrap();
+    golden::check("outvoted-1.txt", "DIVERGED in node/src/disk/lockout.rs", &current);
     fs::write(&path, golden::read("outvoted-1.txt")).unwrap();
     assert_eq!(lockout::ensure_may_start(directory.path(), "n3").unwrap(), Some(diverged));
     let error = check_start().unwrap_err().to_string();
@@ -415,7 +415,7 @@ fn divergence_file_keeps_its_format() {
     {
         assert!(error.contains(words), "{error}");
     }
-    let newer = today.replace("version 1", "version 3");
+    let newer = current.replace("version 1", "version 3");
     fs::write(&path, &newer).unwrap();
     assert_rejected(&check_start().unwrap_err(), &path, "has version 3, but");
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
@@ -425,8 +425,8 @@ fn divergence_file_keeps_its_format() {
 fn fence_keeps_its_format() {
     let directory = tempfile::tempdir().unwrap();
     let error = lockout::fence(directory.path(), "n3", "n2 says: it lacks a vote").to_string();
-    let today = fs::read_to_string(directory.path().join("outvoted")).unwrap();
-    golden::check("outvoted-2.txt", "FENCED in node/src/disk/lockout.rs", &today);
+    let current = fs::read_to_string(directory.path().join("outvoted")).unwrap();
+    golden::check("outvoted-2.txt", "FENCED in node/src/disk/lockout.rs", &current);
     assert_eq!(lockout::ensure_may_start(directory.path(), "n3").unwrap_err().to_string(), error);
 }
 
@@ -437,8 +437,8 @@ fn first_members_keep_their_format() {
     fs::write(&path, golden::read("members-1.toml")).unwrap();
     let members = first_members::read(directory.path(), OWNER).unwrap();
     first_members::write(directory.path(), OWNER, &members).unwrap();
-    let today = fs::read_to_string(&path).unwrap();
-    golden::check("members-1-owned.toml", "the schema of members.toml", &today);
+    let current = fs::read_to_string(&path).unwrap();
+    golden::check("members-1-owned.toml", "the schema of members.toml", &current);
     assert_eq!(Members::load(&path).unwrap(), members);
 }
 
@@ -450,14 +450,14 @@ fn skipped_file_keeps_its_format() {
     for position in positions {
         skipped::add(directory.path(), cluster, position).unwrap();
     }
-    let today = fs::read_to_string(&path).unwrap();
-    golden::check("skipped-1-owned.txt", "SKIPPED in node/src/disk/skipped.rs", &today);
-    for text in [&today, &golden::read("skipped-1.txt")] {
+    let current = fs::read_to_string(&path).unwrap();
+    golden::check("skipped-1-owned.txt", "SKIPPED in node/src/disk/skipped.rs", &current);
+    for text in [&current, &golden::read("skipped-1.txt")] {
         fs::write(&path, text).unwrap();
         assert_eq!(skipped::read(directory.path(), cluster).unwrap(), positions);
     }
     // After a rollback, release 0.2 adds a request without updating the checksum.
-    fs::write(&path, today.replacen('\n', " 5000.1.1.1.0\n", 1)).unwrap();
+    fs::write(&path, current.replacen('\n', " 5000.1.1.1.0\n", 1)).unwrap();
     assert_eq!(skipped::read(directory.path(), cluster).unwrap().len(), 3);
 }
 
@@ -468,16 +468,16 @@ fn longest_lease_file_keeps_its_format() {
     let longest =
         |lease_us| node::disk::longest_lease::longest_lease_us(directory.path(), lease_us);
     assert_eq!(longest(100_000).unwrap(), 100_000);
-    let today = fs::read_to_string(&path).unwrap();
+    let current = fs::read_to_string(&path).unwrap();
     golden::check(
         "longest_lease_us-2.txt",
         "LONGEST_LEASE in node/src/disk/longest_lease.rs",
-        &today,
+        &current,
     );
     assert_eq!(longest(50_000).unwrap(), 100_000);
-    fs::write(&path, today.replace("version 2", "version 1")).unwrap();
+    fs::write(&path, current.replace("version 2", "version 1")).unwrap();
     assert_rejected(&longest(200_000).unwrap_err(), &path, "has version 1, but");
-    let newer = today.replace("version 2", "version 3");
+    let newer = current.replace("version 2", "version 3");
     fs::write(&path, &newer).unwrap();
     assert_rejected(&longest(200_000).unwrap_err(), &path, "has version 3, but");
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
@@ -524,7 +524,7 @@ fn settings_files_keep_their_format() {
 
 /// A rollback keeps `access.toml`, and the previous release rejects unknown keys.
 #[test]
-fn access_file_gets_no_new_key_without_a_change_of_the_inventory() {
+fn access_file_gets_no_new_key_unless_the_inventory_changes() {
     let mut node = config(Path::new("/data"));
     let (certificate, key) = ("PEM".to_owned(), "PEM".to_owned());
     node.tls = Some(config::ClientTls { allow_plain: false, certificate, key });

@@ -2,7 +2,7 @@
 
 use store::resp::CommandBuf;
 use store::resp::gateway::{
-    Abilities, Chunk, ChunkId, Frame, NAME, Position, Request, Resumption, SessionId, Status,
+    Capabilities, Chunk, ChunkId, Frame, NAME, Position, Request, Resumption, SessionId, Status,
     UpstreamKind, VERSION,
 };
 
@@ -46,7 +46,7 @@ fn gateway_protocol_keeps_its_format() {
         members: vec![(2, "10.0.0.2:6379".to_owned())],
         repeatable: vec!["get".to_owned()],
         shareable: Vec::new(),
-        abilities: Abilities::default(),
+        capabilities: Capabilities::default(),
         pops: Vec::new(),
     };
     let pop = CommandBuf::of(["BLPOP", "k", "0"]);
@@ -113,7 +113,7 @@ fn additions_of_release_0_3_keep_their_format() {
         assert_eq!(Request::read(CommandBuf::of([NAME, &bytes]).as_command()), Some(request));
     }
     let status =
-        Status { abilities: Abilities::BLOCKS, pops: vec!["p".into()], ..Status::default() };
+        Status { capabilities: Capabilities::BLOCKS, pops: vec!["p".into()], ..Status::default() };
     for (frame, hex) in [
         (Frame::Postponed, "4c00000000".to_owned()),
         (

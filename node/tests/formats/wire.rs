@@ -7,8 +7,8 @@ use node::log::entry::{Entry, Head};
 use node::log::order::BatchName;
 use node::log::order::ProcessId;
 use node::wire::{
-    FRAME_BYTES_MAX, FileId, Frame, FrameDecoder, Hello, Lane, LeaderChanges, Led, PACE_SINCE,
-    Pulse, Rejection, RejectionCode, Stats, TransferMessage, Versions, WIRE_VERSION,
+    FRAME_BYTES_MAX, FileId, Frame, FrameDecoder, Hello, Lane, LeaderActivity, LeaderChanges,
+    PACE_SINCE, Pulse, Rejection, RejectionCode, Stats, TransferMessage, Versions, WIRE_VERSION,
     WIRE_VERSION_OLDEST, WireError,
 };
 use paxos::{Heartbeat, Message, NodeId, Pace, Slot};
@@ -35,7 +35,7 @@ pub(crate) fn hello() -> Hello {
         promised: ballot(7),
         last_slot: Slot(12),
         store_version_newest: Some(3),
-        led: Some(Led { log_ms: 0x0102_0304_0506, ago_us: 0x0708 }),
+        leader_activity: Some(LeaderActivity { log_ms: 0x0102_0304_0506, ago_us: 0x0708 }),
     }
 }
 
@@ -160,7 +160,7 @@ fn log_entries_keep_their_format() {
     {
         internal.push_encoded(mode, &[action.command().as_command().encoded()], false);
     }
-    let chunk = ChunkHead { id, kind: ChunkKind::MaySleep, is_muted: false };
+    let chunk = ChunkHead { id, kind: ChunkKind::MayBlock, is_muted: false };
     let chunk =
         chunk.command(&[LocalReply { position: 1, reply: Reply::OK }], mode.protocol, b"further");
     internal.push_encoded(mode, &[chunk.as_command().encoded()], false);

@@ -36,7 +36,7 @@ pub const PARSERS: &[Parser] = &[
     Parser {
         name: "wire",
         enter: wire,
-        mend: |bytes| mend_wire(bytes),
+        mend: |bytes| fix_wire_checksums(bytes),
         bytes_max: (160 << 10) + STRING_BYTES_MAX,
         // A 1-byte log entry takes 104 bytes in memory, and a growing list needs three times its
         // size.
@@ -59,21 +59,21 @@ pub const PARSERS: &[Parser] = &[
     Parser {
         name: "journal",
         enter: journal,
-        mend: mend_journal,
+        mend: fix_journal_checksums,
         bytes_max: 4 << 20,
         bytes_max_per_byte: 16,
     },
     Parser {
         name: "snapshot",
         enter: snapshot,
-        mend: mend_snapshot,
+        mend: fix_snapshot_checksums,
         bytes_max: 8 << 20,
         bytes_max_per_byte: 64,
     },
     Parser {
         name: "part",
         enter: parts,
-        mend: |bytes| mend_wire(bytes),
+        mend: |bytes| fix_wire_checksums(bytes),
         bytes_max: 8 << 20,
         bytes_max_per_byte: 64,
     },
@@ -255,11 +255,11 @@ fn parts(bytes: &[u8]) -> bool {
     let mut decoder = FrameDecoder::new(FRAME_BYTES_MAX);
     decoder.spare().extend_from_slice(bytes);
     while let Ok(Some(wire::Frame::Snapshot(part))) = decoder.next_frame() {
-        follower.part(part);
+        follower.receive_part(part);
         // A snapshot part can trigger a sequence of file operations. Run them all.
         for _ in 0..6 {
             assert!(
-                follower.go_on().expect("its disks are healthy"),
+                follower.run_tasks().expect("its disks are healthy"),
                 "data from a peer stopped the node"
             );
         }
@@ -271,15 +271,15 @@ fn parts(bytes: &[u8]) -> bool {
 
 fn node_toml(bytes: &[u8]) -> bool {
     let parsed = config::NodeConfig::parse(&String::from_utf8_lossy(bytes), "node.toml");
-    says_where(parsed.as_ref().err().map(ToString::to_string), "node.toml")
+    check_toml_result(parsed.as_ref().err().map(ToString::to_string), "node.toml")
 }
 
 fn members_toml(bytes: &[u8]) -> bool {
     let parsed = config::Members::parse(&String::from_utf8_lossy(bytes), "members.toml");
-    says_where(parsed.as_ref().err().map(ToString::to_string), "members.toml")
+    check_toml_result(parsed.as_ref().err().map(ToString::to_string), "members.toml")
 }
 
-fn says_where(problems: Option<String>, file: &str) -> bool {
+fn check_toml_result(problems: Option<String>, file: &str) -> bool {
     problems.is_none_or(|text| {
         assert!(text.contains(file), "the error does not name the file: {text}");
         false
@@ -299,7 +299,7 @@ fn u32_at(bytes: &[u8], at: usize) -> usize {
 }
 
 /// Recomputes the length and checksum of each frame.
-fn mend_wire(bytes: &mut [u8]) {
+fn fix_wire_checksums(bytes: &mut [u8]) {
     let mut at = 0;
     while at + 8 < bytes.len() {
         let end = (at + 8).saturating_add(u32_at(bytes, at)).min(bytes.len());
@@ -319,13 +319,13 @@ fn each_file(bytes: &mut Vec<u8>, mend: fn(&mut [u8])) {
     *bytes = joined(&files);
 }
 
-fn mend_journal(bytes: &mut Vec<u8>) {
-    each_file(bytes, mend_segment);
+fn fix_journal_checksums(bytes: &mut Vec<u8>) {
+    each_file(bytes, fix_segment_checksums);
 }
 
 /// Recomputes the length and checksum in a journal segment's header, and then the checksum of each
 /// record group.
-fn mend_segment(file: &mut [u8]) {
+fn fix_segment_checksums(file: &mut [u8]) {
     const PAGE: usize = 4096;
     if file.len() < PAGE {
         return;
@@ -349,13 +349,13 @@ fn mend_segment(file: &mut [u8]) {
     }
 }
 
-fn mend_snapshot(bytes: &mut Vec<u8>) {
-    each_file(bytes, mend_snapshot_file);
+fn fix_snapshot_checksums(bytes: &mut Vec<u8>) {
+    each_file(bytes, fix_snapshot_file_checksums);
 }
 
 /// Recomputes the length and checksum of each frame in a snapshot file. The checksum also covers
 /// the frame's index in the file.
-fn mend_snapshot_file(file: &mut [u8]) {
+fn fix_snapshot_file_checksums(file: &mut [u8]) {
     let (mut at, mut number) = (0, 0_u64);
     while at + 9 <= file.len() {
         let length = u32_at(file, at + 1).min(file.len() - at - 9);

@@ -31,7 +31,7 @@ async fn assert_rejected(
     }
     assert!(!end_two.connections.is_connected(NodeId(1)));
     for end in [end_one, end_two, end_three] {
-        end.end().await;
+        end.close().await;
     }
 }
 
@@ -174,7 +174,7 @@ fn a_copied_data_directory_is_rejected() {
         let mut end_two = two.start_as(original, &listed, two.settings(PeerSecurity::Tls));
         end_one.until(PeerEvent::Connected(NodeId(2))).await;
         end_two.until(PeerEvent::Connected(NodeId(1))).await;
-        end_one.hear(&end_two, (2, 1)).await;
+        end_one.receive_ping_from(&end_two, (2, 1)).await;
         let name = |process: Process| format!("{:016x}", process.nonce);
 
         // `early` was copied before the original process started, so a process on this copy does
@@ -185,7 +185,7 @@ fn a_copied_data_directory_is_rejected() {
             let end = early.start_as(process, &listed, early.settings(PeerSecurity::Tls));
             let names = ["rejected this node", "was copied", &name(original), &name(process)];
             end.until_error(NodeId(1), &names).await;
-            end.end().await;
+            end.close().await;
         }
         // `late` was copied while the original was running. A process on this copy looks like the
         // next process of the same node, and must be rejected because the original is still
@@ -202,17 +202,17 @@ fn a_copied_data_directory_is_rejected() {
 
         // The original restarts. `late` was copied before this restart, so it has no record of the
         // new process. From now on, its processes are rejected as copies.
-        end_late.end().await;
-        end_two.end().await;
+        end_late.close().await;
+        end_two.close().await;
         let end_two = two.start(&listed, PeerSecurity::Tls);
         end_one.until(PeerEvent::Connected(NodeId(2))).await;
-        end_one.hear(&end_two, (2, 1)).await;
-        end_two.end().await;
+        end_one.receive_ping_from(&end_two, (2, 1)).await;
+        end_two.close().await;
         end_one.until(PeerEvent::Disconnected(NodeId(2))).await;
         for _ in 0..2 {
             let end_late = late.start(&listed, PeerSecurity::Tls);
             end_late.until_error(NodeId(1), &["rejected this node", "was copied"]).await;
-            end_late.end().await;
+            end_late.close().await;
         }
         let _end_two = two.start(&listed, PeerSecurity::Tls);
         end_one.until(PeerEvent::Connected(NodeId(2))).await;
@@ -236,9 +236,9 @@ fn a_stale_data_directory_is_rejected() {
             first_unchosen: Slot(1),
             wall_ms: 0,
         };
-        let full = Remembered { promised: ballot(3), last_slot: slot };
-        let no_promise = Remembered { promised: ballot(2), ..full };
-        let no_entry = Remembered { last_slot: slot.previous(), ..full };
+        let full = VotingState { promised: ballot(3), last_slot: slot };
+        let no_promise = VotingState { promised: ballot(2), ..full };
+        let no_entry = VotingState { last_slot: slot.previous(), ..full };
         for (stated, forgetful, words) in [
             (&accepted, no_promise, "a promise for ballot 2.1"),
             (&accepted, no_entry, "up to slot 39"),
@@ -247,33 +247,33 @@ fn a_stale_data_directory_is_rejected() {
             let [one, two] = format_all::<2>();
             let [elsewhere] = addresses::<1>();
             let listed = configuration([&one, &two]);
-            let start = |disk: &Disk, remembered| {
+            let start = |disk: &Disk, voting_state| {
                 let settings =
-                    ConnectionSettings { remembered, ..disk.settings(PeerSecurity::Tls) };
+                    ConnectionSettings { voting_state, ..disk.settings(PeerSecurity::Tls) };
                 disk.start_as(disk.begin_process(), &listed, settings)
             };
-            let ancient = copy_of(&two, elsewhere);
+            let stale = copy_of(&two, elsewhere);
             let mut end_one = one.start(&listed, PeerSecurity::Tls);
             two.begin_process();
-            let end_two = start(&two, Remembered::default());
+            let end_two = start(&two, VotingState::default());
             end_one.until(PeerEvent::Connected(NodeId(2))).await;
             while end_two.send(NodeId(1), stated) != Sent::Queued {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             assert_eq!(end_one.until_message(NodeId(2)).await, *stated);
-            end_two.end().await;
+            end_two.close().await;
             end_one.until(PeerEvent::Disconnected(NodeId(2))).await;
 
-            let end_ancient = start(&ancient, full);
+            let end_stale = start(&stale, full);
             let reason = ["data directory is stale", "has counted 1 starts", "had counted 2"];
-            end_ancient.until_error(NodeId(1), &reason).await;
-            end_ancient.end().await;
+            end_stale.until_error(NodeId(1), &reason).await;
+            end_stale.close().await;
             let end_two = start(&two, forgetful);
             end_two
                 .until_error(NodeId(1), &["data directory is stale", "must not vote", words])
                 .await;
             assert!(!end_one.connections.is_connected(NodeId(2)));
-            end_two.end().await;
+            end_two.close().await;
             // n2 is accepted again when its disk contains everything that n2 has reported.
             let _end_two = start(&two, full);
             end_one.until(PeerEvent::Connected(NodeId(2))).await;
@@ -290,10 +290,10 @@ fn leader_that_forgot_what_it_reported_is_rejected() {
         let ([one, two], listed) = format_cluster();
         let mut end_one = one.start(&listed, PeerSecurity::Plain);
         let promised = Ballot { round: 3, node: NodeId(2), ..Ballot::ZERO };
-        let mut first = welcomed(&one, hello_of(&two, NodeId(1), 1)).await;
-        let word = bytes_of(&Frame::Durable { promised, last_slot: Slot(40) });
+        let mut first = dial_expecting_welcome(&one, hello_of(&two, NodeId(1), 1)).await;
+        let report = bytes_of(&Frame::Durable { promised, last_slot: Slot(40) });
         let ping = bytes_of(&Frame::Paxos(Message::Ping));
-        first.write_all(&[&word[..], &ping].concat()).await.expect("write");
+        first.write_all(&[&report[..], &ping].concat()).await.expect("write");
         assert_eq!(end_one.until_message(NodeId(2)).await, Message::Ping);
         let next = |promised, last_slot| Hello {
             starts: 2,
@@ -310,9 +310,9 @@ fn leader_that_forgot_what_it_reported_is_rejected() {
             let Frame::Rejected(rejection) = reply else {
                 panic!("{reply:?} instead of a rejection")
             };
-            assert_eq!(rejection.code, RejectionCode::OlderCopy, "{rejection}");
+            assert_eq!(rejection.code, RejectionCode::StaleDisk, "{rejection}");
         }
-        welcomed(&one, next(promised, 40)).await;
+        dial_expecting_welcome(&one, next(promised, 40)).await;
     });
 }
 
@@ -322,13 +322,14 @@ fn node_reports_its_durable_state_to_its_peers() {
     run(async {
         let ([one, two], listed) = format_cluster();
         let truth = hello_of(&two, NodeId(1), 5);
-        let held =
-            play(&two, move |theirs| Frame::Welcome(Hello { lane: theirs.lane, ..truth.clone() }));
+        let held = fake_peer(&two, move |theirs| {
+            Frame::Welcome(Hello { lane: theirs.lane, ..truth.clone() })
+        });
         let mut end_one = one.start(&listed, PeerSecurity::Plain);
         end_one.until(PeerEvent::Connected(NodeId(2))).await;
         let promised = |round| Ballot { round, node: NodeId(1), ..Ballot::ZERO };
         let remembered =
-            |round, slot| Remembered { promised: promised(round), last_slot: Slot(slot) };
+            |round, slot| VotingState { promised: promised(round), last_slot: Slot(slot) };
         end_one.connections.note_durable(remembered(3, 40));
         end_one.connections.note_durable(remembered(3, 41));
         end_one.send(NodeId(2), &Message::Heartbeat(Heartbeat::default()));
@@ -371,7 +372,7 @@ fn outgoing_connection_verifies_the_peer_too() {
         for (lie, words) in lies {
             let ([one, two, _three], listed) = format_cluster();
             let truth = hello_of(&two, NodeId(1), 5);
-            let _held = play(&two, move |theirs| {
+            let _held = fake_peer(&two, move |theirs| {
                 let mut hello = Hello { lane: theirs.lane, ..truth.clone() };
                 lie(&mut hello);
                 Frame::Welcome(hello)
@@ -390,7 +391,7 @@ fn rejected_node_backs_off_before_reconnecting() {
     run(async {
         let ([one, two], listed) = format_cluster();
         let rejection = Rejection::new(RejectionCode::NotAMember, "you have\nbeen removed");
-        let held = play(&two, move |_| Frame::Rejected(rejection.clone()));
+        let held = fake_peer(&two, move |_| Frame::Rejected(rejection.clone()));
         let began = tokio::time::Instant::now();
         let end_one = one.start(&listed, PeerSecurity::Plain);
         end_one.until_error(NodeId(2), &["rejected this node", "you have been removed"]).await;
@@ -468,22 +469,22 @@ fn invalid_member_does_not_keep_a_removed_one_connected() {
 
 /// Otherwise a removed member could make the leader write log entries by reconnecting repeatedly.
 #[test]
-fn connections_of_a_removed_member_are_no_events() {
+fn connections_from_a_removed_member_produce_no_events() {
     run(async {
         let ([one, two], mut listed) = format_cluster();
         let mut end_two = two.start(&listed, PeerSecurity::Tls);
         listed.removed.insert(NodeId(2));
         let mut end_one = one.start(&listed, PeerSecurity::Tls);
         end_two.until(PeerEvent::Connected(NodeId(1))).await;
-        let question = Message::CatchUp { first_unchosen: Slot(1) };
+        let request = Message::CatchUp { first_unchosen: Slot(1) };
         let reply = Message::Chosen { first: Slot(1), values: Vec::new() };
         // These two messages use different lanes.
-        for message in [&question, &reply] {
+        for message in [&request, &reply] {
             while end_one.send(NodeId(2), message) != Sent::Queued {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }
-        end_two.send(NodeId(1), &question);
+        end_two.send(NodeId(1), &request);
         assert!(matches!(end_one.next().await, PeerEvent::Received { .. }));
     });
 }
@@ -498,7 +499,7 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         let mut end_two = two.start(&listed, PeerSecurity::Tls);
         end_one.until(PeerEvent::Connected(NodeId(2))).await;
         end_two.until(PeerEvent::Connected(NodeId(1))).await;
-        let introduced = || end_one.connections.introduction(NodeId(2)).store_version_newest;
+        let introduced = || end_one.connections.handshake_info(NodeId(2)).store_version_newest;
         assert!(introduced().is_some());
 
         listed.removed.insert(NodeId(2));
@@ -510,11 +511,11 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         // block reads.
         end_two.send(NodeId(1), &Message::Ping);
         end_two.send(NodeId(1), &Message::ReadFrom { read: 1, slot: None, clock_ms: u64::MAX });
-        let question = Message::CatchUp { first_unchosen: Slot(1) };
-        let only_question =
-            PeerEvent::Received { from: NodeId(2), frames: vec![Frame::Paxos(question.clone())] };
-        end_two.send(NodeId(1), &question);
-        assert_eq!(end_one.next().await, only_question);
+        let request = Message::CatchUp { first_unchosen: Slot(1) };
+        let only_request =
+            PeerEvent::Received { from: NodeId(2), frames: vec![Frame::Paxos(request.clone())] };
+        end_two.send(NodeId(1), &request);
+        assert_eq!(end_one.next().await, only_request);
         // An oversized frame closes its connection, even a newly opened one. The removed member can
         // still send requests afterward.
         for _ in 0..2 {
@@ -522,11 +523,11 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
             end_two.until(PeerEvent::Disconnected(NodeId(1))).await;
             end_two.until(PeerEvent::Connected(NodeId(1))).await;
         }
-        end_two.send(NodeId(1), &question);
-        assert_eq!(end_one.next().await, only_question);
+        end_two.send(NodeId(1), &request);
+        assert_eq!(end_one.next().await, only_request);
         // Requests are rate-limited, because each reply takes time.
         for _ in 0..100 {
-            end_two.send(NodeId(1), &question);
+            end_two.send(NodeId(1), &request);
         }
         let PeerEvent::Received { frames, .. } = end_one.next().await else { panic!("no frames") };
         assert!(frames.len() <= 16, "{}", frames.len());

@@ -138,11 +138,11 @@ fn restarted_node_learns_the_log_time_from_its_peer() {
             disks.each_ref().map(|disk| disk.start(&configuration, PeerSecurity::Tls));
         two.until(PeerEvent::Connected(NodeId(1))).await;
         assert_eq!(
-            two.connections.introduction(NodeId(1)).log_time,
+            two.connections.handshake_info(NodeId(1)).log_time,
             None,
             "the peer has no sample yet"
         );
-        two.end().await;
+        two.close().await;
         let mono_us = node::os::clock::now().mono_us;
         let hour_ms = 3_600_000;
         let log_time = LogTimeSample::new(mono_us - 2_000_000, hour_ms);
@@ -151,7 +151,7 @@ fn restarted_node_learns_the_log_time_from_its_peer() {
         two.until(PeerEvent::Connected(NodeId(1))).await;
         let told = two
             .connections
-            .introduction(NodeId(1))
+            .handshake_info(NodeId(1))
             .log_time
             .expect("the peer has a sample")
             .ms(mono_us);
@@ -170,8 +170,9 @@ fn buffer_for_a_peer_that_never_reads_stays_bounded() {
     run(async {
         let ([one, two, three], listed) = format_cluster();
         let hello = hello_of(&two, NodeId(1), 5);
-        let held =
-            play(&two, move |theirs| Frame::Welcome(Hello { lane: theirs.lane, ..hello.clone() }));
+        let held = fake_peer(&two, move |theirs| {
+            Frame::Welcome(Hello { lane: theirs.lane, ..hello.clone() })
+        });
         let mut settings = one.settings(PeerSecurity::Plain);
         settings.limits.control_bytes_max = 1 << 20;
         settings.limits.bulk_bytes_max = 2 << 20;
@@ -259,7 +260,7 @@ fn heartbeats_do_not_queue_behind_bulk() {
 /// instead of filling its memory. When the event loop resumes, the queued messages arrive in order.
 #[test]
 #[ignore = "slow"]
-fn busy_node_slows_its_peers_down() {
+fn busy_node_applies_backpressure_to_its_peers() {
     run(async {
         let ([one, two], listed) = format_cluster();
         let mut settings = one.settings(PeerSecurity::Tls);

@@ -5,7 +5,7 @@ use super::*;
 /// A node detects immediately that a peer's process has exited, and reconnects when the process is
 /// back.
 #[test]
-fn end_and_return_of_a_peer_are_noticed_at_once() {
+fn peer_exit_and_restart_are_detected_immediately() {
     run(async {
         for security in [PeerSecurity::Tls, PeerSecurity::Plain] {
             let ([one, two], listed) = format_cluster();
@@ -20,7 +20,7 @@ fn end_and_return_of_a_peer_are_noticed_at_once() {
                 end_two.until(PeerEvent::Connected(NodeId(1))).await;
                 assert_eq!(end_one.send(NodeId(2), &Message::Ping), Sent::Queued);
                 assert_eq!(end_two.until_message(NodeId(1)).await, Message::Ping);
-                end_two.end().await;
+                end_two.close().await;
                 end_one.until(PeerEvent::Disconnected(NodeId(2))).await;
                 assert_eq!(end_one.disconnects(NodeId(2)), 2 * round, "one for each lane");
                 assert_eq!(end_one.send(NodeId(2), &Message::Ping), Sent::Unconnected);
@@ -102,7 +102,7 @@ fn half_open_connection_is_detected() {
     if std::env::var_os("IN_OWN_NETWORK").is_some() {
         return run(half_open_connections());
     }
-    if let Err(why) = can_make_networks() {
+    if let Err(why) = can_create_network_namespaces() {
         eprintln!("skipped: {why}");
         return;
     }
@@ -119,7 +119,7 @@ fn half_open_connection_is_detected() {
     assert!(result.contains("test result: ok. 1 passed"), "in its own network namespace: {result}");
 }
 
-fn can_make_networks() -> Result<(), String> {
+fn can_create_network_namespaces() -> Result<(), String> {
     for command in [&["unshare", "--net", "true"][..], &["nft", "--version"], &["ip", "-V"]] {
         let output = std::process::Command::new(command[0]).args(&command[1..]).output();
         match output {

@@ -61,7 +61,7 @@ fn long_tls_hello_of_an_unauthenticated_client_is_not_read() {
 /// Handshakes take time away from the consensus thread, so the node starts at most one every 2 ms.
 /// A slow machine only makes this test take longer.
 #[test]
-fn unauthenticated_clients_get_their_handshakes_one_after_the_other() {
+fn handshakes_with_unauthenticated_clients_are_rate_limited() {
     run(async {
         let ([one, _two], listed) = format_cluster();
         let _end_one = one.start(&listed, PeerSecurity::Tls);
@@ -116,7 +116,7 @@ fn silent_unauthenticated_clients_cannot_keep_a_member_out() {
 /// Unauthenticated clients control many addresses in the members' network. A connection from a
 /// member's address must not be evicted, even though it is the oldest.
 #[test]
-fn unauthenticated_clients_do_not_take_the_places_of_members() {
+fn unauthenticated_clients_do_not_evict_members() {
     run(async {
         let ([one, two], listed) = format_cluster();
         let mut settings = one.settings(PeerSecurity::Plain);
@@ -148,7 +148,7 @@ fn member_connects_from_the_address_that_its_peer_knows() {
     run(async {
         let ([one, two], listed) = format_cluster();
         let _end_one = one.start(&listed, PeerSecurity::Plain);
-        let _stream = welcomed(&one, hello_on(&two, Lane::Control)).await;
+        let _stream = dial_expecting_welcome(&one, hello_on(&two, Lane::Control)).await;
         let listener = tokio::net::TcpListener::bind(two.config.listen.peer).await.expect("listen");
         let mut own_count = 0;
         for _ in 0..8 {
@@ -192,7 +192,7 @@ fn connection_with_an_invalid_frame_is_closed() {
         let second_hello = bytes_of(&Frame::Hello(hello_of(&two, NodeId(1), 1)));
         for invalid in [&[0xaa; 300][..], &flipped, &newer, &endless, &half, &second_hello, &[]] {
             for lane in Lane::ALL {
-                let mut stream = welcomed(&one, hello_on(&two, lane)).await;
+                let mut stream = dial_expecting_welcome(&one, hello_on(&two, lane)).await;
                 stream.write_all(&[&ping[..], invalid].concat()).await.expect("write");
                 is_closed(&mut stream).await;
                 let event = end_one.next().await;
@@ -213,9 +213,9 @@ fn a_newer_connection_replaces_the_older_one() {
         // With this timeout, no silent connection is closed while the test runs.
         settings.limits.idle = TIMEOUT * 10;
         let _end_one = one.start_as(one.begin_process(), &listed, settings);
-        let mut older = welcomed(&one, hello_on(&two, Lane::Control)).await;
-        let mut bulk = welcomed(&one, hello_on(&two, Lane::Bulk)).await;
-        let mut newer = welcomed(&one, hello_on(&two, Lane::Control)).await;
+        let mut older = dial_expecting_welcome(&one, hello_on(&two, Lane::Control)).await;
+        let mut bulk = dial_expecting_welcome(&one, hello_on(&two, Lane::Bulk)).await;
+        let mut newer = dial_expecting_welcome(&one, hello_on(&two, Lane::Control)).await;
         is_closed(&mut older).await;
         for stream in [&mut bulk, &mut newer] {
             let mut byte = [0; 1];

@@ -53,7 +53,7 @@ fn newer_node_uses_the_version_of_an_older_peer() {
         }
 
         let [old, next, _] = ends;
-        next.end().await;
+        next.close().await;
         let newest = NEXT.newest + 1;
         let _far = start(&disks[1], Versions { oldest: NEXT.newest, newest });
         old.until_error(NodeId(2), &["upgrade one release at a time"]).await;
@@ -62,7 +62,7 @@ fn newer_node_uses_the_version_of_an_older_peer() {
 
 /// Release 0.2 closes the connection if it receives an unknown field.
 #[test]
-fn pace_goes_only_to_peers_that_know_it() {
+fn pace_is_sent_only_to_peers_that_support_it() {
     run(async {
         let (disks, configuration) = format_cluster::<3>();
         let previous = Versions { oldest: 9, newest: 10 };

@@ -14,7 +14,7 @@ use crate::addresses::own_address;
 use test_support::wait::blocking::until;
 
 /// Timeout for one step of a test. Passing tests need much less.
-pub(crate) const SOON: Duration = Duration::from_secs(120);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the settings for a node without TLS, passwords or users.
 pub(crate) fn open_node(id: u32, data_dir: PathBuf, listen: Listen) -> NodeConfig {
@@ -60,10 +60,10 @@ impl Site {
     /// node takes three addresses: client, peer and HTTP.
     pub(crate) fn format_at(at: impl Fn(usize) -> SocketAddr) -> Site {
         let dir = tempfile::tempdir().unwrap();
-        let configs = [0, 1, 2].map(|place| {
-            let listen = Listen::new(at(3 * place), at(3 * place + 1), at(3 * place + 2));
-            let data_dir = dir.path().join(format!("n{}/data", place + 1));
-            let mut config = open_node(place as u32 + 1, data_dir, listen);
+        let configs = [0, 1, 2].map(|index| {
+            let listen = Listen::new(at(3 * index), at(3 * index + 1), at(3 * index + 2));
+            let data_dir = dir.path().join(format!("n{}/data", index + 1));
+            let mut config = open_node(index as u32 + 1, data_dir, listen);
             config.behaviour.segment_bytes = 4 << 20;
             config.behaviour.command_bytes_max = 1 << 20;
             config
@@ -85,15 +85,15 @@ impl Site {
 
     /// Writes `key` through any node. Returns false if there is currently no leader.
     pub(crate) fn set(&self, key: &str) -> bool {
-        self.ask_all(&format!("SET {key} {key}\r\n"), "+OK")
+        self.any_replies_with(&format!("SET {key} {key}\r\n"), "+OK")
     }
 
     pub(crate) fn has(&self, key: &str) -> bool {
-        self.ask_all(&format!("GET {key}\r\n"), &format!("${}", key.len()))
+        self.any_replies_with(&format!("GET {key}\r\n"), &format!("${}", key.len()))
     }
 
     /// Returns true if any node sends this reply to the request.
-    pub(crate) fn ask_all(&self, request: &str, expected: &str) -> bool {
+    pub(crate) fn any_replies_with(&self, request: &str, expected: &str) -> bool {
         (1..=3).any(|id| self.replies_with(id, request, expected))
     }
 
@@ -122,7 +122,7 @@ impl Site {
     }
 
     /// Returns the addresses on which a copy of this node listens.
-    pub(crate) fn copy_listens(&self, id: u32) -> Listen {
+    pub(crate) fn copy_addresses(&self, id: u32) -> Listen {
         let moved = |address: SocketAddr| SocketAddr::new(address.ip(), address.port() + 100);
         let Listen { client, peer, http, .. } = self.configs[id as usize - 1].listen;
         Listen::new(moved(client), moved(peer), moved(http))
@@ -131,7 +131,7 @@ impl Site {
     /// Starts a node on a copy of its data, alongside the original node.
     pub(crate) fn start_copy(&self, copy: &tempfile::TempDir, id: u32) -> Process {
         let data_dir = copy.path().join("data");
-        let listen = self.copy_listens(id);
+        let listen = self.copy_addresses(id);
         let config = NodeConfig { data_dir, listen, ..self.configs[id as usize - 1].clone() };
         let path = copy.path().join("node.toml");
         std::fs::write(&path, config.to_toml()).unwrap();
@@ -150,7 +150,7 @@ impl Site {
     }
 
     /// Replaces a node's current data with a copy.
-    pub(crate) fn put_back(&self, copy: &tempfile::TempDir, id: u32) {
+    pub(crate) fn restore_copy(&self, copy: &tempfile::TempDir, id: u32) {
         let data_dir = &self.configs[id as usize - 1].data_dir;
         std::fs::remove_dir_all(data_dir).unwrap();
         copy_dir(&copy.path().join("data"), data_dir);
@@ -183,12 +183,12 @@ impl Site {
     /// Returns the reason that `paxos-node diagnose` prints.
     pub(crate) fn diagnose(&self, id: u32) -> Option<api::start_error::Reason> {
         let error: Option<api::start_error::StartError> =
-            serde_json::from_slice(&self.ask(id, &["diagnose"]).stdout).unwrap();
+            serde_json::from_slice(&self.run_command(id, &["diagnose"]).stdout).unwrap();
         error.map(|error| error.reason)
     }
 
     /// Runs `paxos-node` with these arguments and the settings of node `id`.
-    pub(crate) fn ask(&self, id: u32, words: &[&str]) -> Output {
+    pub(crate) fn run_command(&self, id: u32, words: &[&str]) -> Output {
         self.node_command(id).args(words).output().unwrap()
     }
 }
@@ -245,7 +245,7 @@ impl Process {
 
     /// Waits for the process to exit. Returns its exit code and its stderr output.
     #[track_caller]
-    pub(crate) fn ended(mut self) -> (Option<i32>, String) {
+    pub(crate) fn wait_for_exit(mut self) -> (Option<i32>, String) {
         let mut status = None;
         until("the process to exit", || {
             status = self.child.try_wait().unwrap();

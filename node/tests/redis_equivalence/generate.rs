@@ -381,12 +381,12 @@ impl Generator {
         ];
         let mut command = self.data_command();
         for _ in 0..self.random.random_range(1..=3) {
-            let place = self.random.random_range(1..=command.len());
+            let position = self.random.random_range(1..=command.len());
             match self.random.random_range(0..6) {
-                0 if place < command.len() => drop(command.remove(place)),
-                1 if place < command.len() => command[place] = self.pick(&WORDS).to_vec(),
-                2 if place < command.len() => command.swap(place, 1),
-                3 => command.insert(place, self.pick(&WORDS).to_vec()),
+                0 if position < command.len() => drop(command.remove(position)),
+                1 if position < command.len() => command[position] = self.pick(&WORDS).to_vec(),
+                2 if position < command.len() => command.swap(position, 1),
+                3 => command.insert(position, self.pick(&WORDS).to_vec()),
                 4 => {
                     let word = self.pick(&WORDS);
                     command.push(word.to_vec());
@@ -394,7 +394,7 @@ impl Generator {
                 _ => command.push(self.integer()),
             }
         }
-        if self.is_open(&command) { self.malformed_command() } else { command }
+        if self.is_nondeterministic(&command) { self.malformed_command() } else { command }
     }
 
     /// Returns a block of commands that ends with `EXEC` or `DISCARD`. Our server records key
@@ -455,7 +455,7 @@ impl Generator {
 
     /// Returns true if the replies of the two servers can differ although both are correct. The
     /// generator then replaces the command.
-    fn is_open(&self, command: &[Vec<u8>]) -> bool {
+    fn is_nondeterministic(&self, command: &[Vec<u8>]) -> bool {
         let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
         let name = &command[0];
         let has = |option: &str| command.iter().any(|word| is(word, option));

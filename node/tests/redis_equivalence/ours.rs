@@ -15,9 +15,9 @@ use store::resp::{Command, RequestLimits, RequestParser};
 use store::{Loader, STORE_VERSION_NEWEST, Users};
 
 /// The server view for the command handlers: a single-node cluster that is open to all clients.
-struct Alone;
+struct SingleNodeView;
 
-impl ServerView for Alone {
+impl ServerView for SingleNodeView {
     fn cluster(&self) -> commands::ClusterView {
         let host = "127.0.0.1".to_owned();
         let own =
@@ -90,7 +90,7 @@ impl Ours {
             if ours.node.log_time_ms(ours.now()).is_some() {
                 return ours;
             }
-            ours.turn();
+            ours.run_iteration();
         }
         panic!("the only node is still not the leader after {} us", ours.mono_us);
     }
@@ -101,13 +101,13 @@ impl Ours {
 
     /// Advances the node's clock by 5 ms, then runs the node until its new records are synced and
     /// the results are processed.
-    fn turn(&mut self) {
+    fn run_iteration(&mut self) {
         self.mono_us += 5_000;
         let (now, mut effects) = (self.now(), Effects::default());
         self.node.tick(now);
-        self.node.turn(now, &mut effects);
+        self.node.run_iteration(now, &mut effects);
         self.node.synced(now, effects.position);
-        self.node.turn(now, &mut effects);
+        self.node.run_iteration(now, &mut effects);
     }
 
     /// Returns the reply to one command. The command is sent as bytes and parsed again.
@@ -122,7 +122,7 @@ impl Ours {
     /// recomputes the hash.
     pub(crate) fn check_state_hash(&mut self) {
         let store = &self.node.data.store;
-        let mut loader = Loader::only_checking(store.snapshot_head(), store.version());
+        let mut loader = Loader::for_verification(store.snapshot_head(), store.version());
         store.clone().snapshot_chunks(|chunk| loader.add(chunk)).expect("complete records");
         loader.finish().expect("the state hash matches the records");
     }
@@ -159,7 +159,7 @@ impl Ours {
         let Some(spec) = self.node.data.command(now, self.id, command) else { return };
         let session = self.node.data.clients.table.get_mut(self.id).expect("it is open");
         let activity = &mut store::activity::Activity::default();
-        let mut context = CommandContext::new(&mut session.connection, &Alone, activity);
+        let mut context = CommandContext::new(&mut session.connection, &SingleNodeView, activity);
         let reply = commands::execute_local(spec, &mut context, command);
         self.close = spec.connection_effect == commands::ConnectionEffect::Closes;
         self.node.data.send_local_reply(now, self.id, spec, reply);
@@ -172,7 +172,7 @@ impl Ours {
             if !session.has_pending() {
                 return session.take_replies();
             }
-            self.turn();
+            self.run_iteration();
         }
         panic!("a request has no reply after a thousand iterations");
     }

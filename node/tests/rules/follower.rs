@@ -12,7 +12,7 @@ use node::consensus::Effects;
 use node::disk::log_reader::{LogReader, ReadWorker};
 use node::disk::log_writer::{Append, Appender};
 use node::engine::Engine;
-use node::loading::{Origin, load};
+use node::loading::{LoadParams, load};
 use node::log::entry::Head;
 use node::log::order::ProcessId;
 use node::settings;
@@ -36,9 +36,9 @@ pub fn members() -> Configuration {
     Configuration { members, ..Configuration::default() }
 }
 
-struct Nowhere;
+struct NullSender;
 
-impl PartSender for Nowhere {
+impl PartSender for NullSender {
     fn send(&self, _to: NodeId, _message: TransferMessage) {}
 
     fn queued_bytes(&self, _to: NodeId) -> usize {
@@ -81,10 +81,10 @@ impl Follower {
 
     /// Starts the node using the same loading code as a real node.
     pub fn start(journal: FaultyDisk, snapshot_disk: FaultyDisk) -> Follower {
-        Follower::start_without(journal, snapshot_disk, Vec::new())
+        Follower::start_skipping(journal, snapshot_disk, Vec::new())
     }
 
-    pub fn start_without(
+    pub fn start_skipping(
         journal: FaultyDisk,
         snapshot_disk: FaultyDisk,
         skipped: Vec<Position>,
@@ -99,7 +99,7 @@ impl Follower {
         skipped: Vec<Position>,
     ) -> anyhow::Result<Follower> {
         let behaviour = config::Behaviour { window_bytes: TAIL_BYTES / 2, ..Default::default() };
-        let origin = Origin {
+        let origin = LoadParams {
             name: "n2".to_owned(),
             journal: Arc::new(journal.clone()),
             options: OPTIONS,
@@ -132,7 +132,7 @@ impl Follower {
             sent: Vec::new(),
             files: Files::new(shared),
             journal_bytes: 0,
-            disks: PeerDisks { news: Vec::new(), all: start.peer_disks },
+            disks: PeerDisks { changed: Vec::new(), all: start.peer_disks },
         })
     }
 
@@ -149,7 +149,7 @@ impl Follower {
                 first: Slot(slot),
                 values: vec![Follower::value(slot)],
             });
-            self.turn();
+            self.run_iteration();
         }
     }
 
@@ -158,25 +158,25 @@ impl Follower {
         self.node.received(NOW, Envelope { from: NodeId(3), to: NodeId(2), message });
     }
 
-    pub fn turn(&mut self) {
-        self.try_turn().expect("the disk is healthy");
+    pub fn run_iteration(&mut self) {
+        self.try_run_iteration().expect("the disk is healthy");
     }
 
-    pub fn try_turn(&mut self) -> Result<(), journal::Error> {
+    pub fn try_run_iteration(&mut self) -> Result<(), journal::Error> {
         let mut effects = Effects::default();
         self.node.evict();
-        self.reads.work_off();
+        self.reads.run_pending();
         self.log_reader.finish(NOW, &mut self.node);
-        self.node.turn(NOW, &mut effects);
+        self.node.run_iteration(NOW, &mut effects);
         self.sent.extend(effects.sends.drain(..).map(|envelope| envelope.message));
         for read in effects.journal_reads.drain(..) {
             self.log_reader.begin(read);
         }
         for peer in effects.snapshot_for.drain(..) {
-            self.snapshots.wanted(NOW, peer, &self.node.replica, &Nowhere);
+            self.snapshots.offer_to(NOW, peer, &self.node.replica, &NullSender);
         }
         if let Some(append) = Append::of(&mut effects, &self.disks) {
-            self.disks.news.clear();
+            self.disks.changed.clear();
             self.appender.take(append);
         }
         self.appender.append_waiting()?;
@@ -194,7 +194,7 @@ impl Follower {
         let name = format!("snapshot-{:020}", self.node.first_unapplied().0);
         self.journal_bytes += DUE_BYTES;
         for _ in 0..100 {
-            assert!(self.go_on().expect("the disk is healthy"));
+            assert!(self.run_tasks().expect("the disk is healthy"));
         }
         assert!(self.snapshot_disk.list().expect("list").contains(&name), "{name} does not exist");
         name
@@ -202,8 +202,8 @@ impl Follower {
 
     /// Executes the pending snapshot file tasks, and handles their results. Returns false if the
     /// node must stop because a snapshot fsync failed.
-    pub fn go_on(&mut self) -> Result<bool, journal::Error> {
-        self.snapshots.tick(NOW, &mut self.node, &Nowhere, self.journal_bytes);
+    pub fn run_tasks(&mut self) -> Result<bool, journal::Error> {
+        self.snapshots.tick(NOW, &mut self.node, &NullSender, self.journal_bytes);
         while let Ok(task) = self.tasks.received.try_recv() {
             if let Some(done) = self.files.work(task) {
                 self.tasks.results.send(done).expect("the receiver exists");
@@ -212,12 +212,12 @@ impl Follower {
         if self.snapshots.failure.is_some() {
             return Ok(false);
         }
-        self.try_turn().map(|()| true)
+        self.try_run_iteration().map(|()| true)
     }
 
     /// Receives a part of a peer's snapshot. The part may contain arbitrary bytes.
-    pub fn part(&mut self, part: TransferMessage) {
-        self.snapshots.received(NOW, NodeId(1), part, &self.node.replica, &Nowhere);
+    pub fn receive_part(&mut self, receive_part: TransferMessage) {
+        self.snapshots.received(NOW, NodeId(1), receive_part, &self.node.replica, &NullSender);
     }
 
     /// Returns the first unapplied slot, and the hash of the state before it.

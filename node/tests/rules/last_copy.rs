@@ -47,7 +47,7 @@ fn snapshot_at(below: u64) -> Snapshot {
 fn settle(follower: &mut Follower) {
     for _ in 0..12 {
         // A test may have stopped the disk.
-        if !matches!(follower.go_on(), Ok(true)) {
+        if !matches!(follower.run_tasks(), Ok(true)) {
             return;
         }
     }
@@ -55,9 +55,9 @@ fn settle(follower: &mut Follower) {
 
 /// Sends a snapshot from n1. Returns true if the node installs it.
 fn installs(follower: &mut Follower, (file, bytes): &Snapshot) -> bool {
-    follower.part(TransferMessage::Offer { file: *file, first_kept: file.below });
+    follower.receive_part(TransferMessage::Offer { file: *file, first_kept: file.below });
     settle(follower);
-    follower.part(TransferMessage::Part { file: *file, offset: 0, bytes: bytes.clone() });
+    follower.receive_part(TransferMessage::Part { file: *file, offset: 0, bytes: bytes.clone() });
     settle(follower);
     follower.node.first_unapplied() == file.below
 }
@@ -113,7 +113,7 @@ pub(crate) fn saved_state_has_accepted_writes_that_are_not_known_to_be_chosen() 
         let (slot, value) = (Slot(slot), Follower::value(slot));
         let message = Message::Accept { ballot, slot, value, chosen_below: Slot::FIRST };
         follower.node.received(later, Envelope { from: STALE, to: NodeId(2), message });
-        follower.turn();
+        follower.run_iteration();
     }
     let mut follower = follower.restart();
     assert_eq!(follower.node.first_unapplied(), Slot(11));
@@ -124,7 +124,7 @@ pub(crate) fn saved_state_has_accepted_writes_that_are_not_known_to_be_chosen() 
 
 #[test]
 #[ignore = "slow"]
-fn power_cut_at_any_step_keeps_the_state_or_its_saved_copy() {
+fn power_failure_at_any_step_keeps_the_state_or_its_saved_copy() {
     let snapshot = snapshot_at(30);
     for changes in 0.. {
         let mut is_complete = false;
@@ -154,7 +154,7 @@ fn lagging_node_without_evidence_saves_nothing() {
 }
 
 #[test]
-fn snapshot_without_an_applied_batch_is_evidence_by_itself() {
+fn snapshot_missing_an_applied_batch_is_sufficient_evidence() {
     let mut follower = follower_at(11);
     let forked = RestoredState { below: Slot(30), ..follower_at(10).node.snapshot() };
     assert!(installs(&mut follower, &snapshot_of(forked)));

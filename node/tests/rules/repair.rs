@@ -8,7 +8,7 @@ use node::consensus::Effects;
 use node::consensus::marker::MARKER_WITHIN_US;
 use node::disk::DataDirError;
 use node::log::entry::Head;
-use node::peers::Remembered;
+use node::peers::VotingState;
 use node::snapshot::backup;
 use node::wire::{self, PeerDisk};
 use paxos::{Ballot, Envelope, Member, Message, NodeId, Now, Record, Slot};
@@ -54,14 +54,14 @@ impl Follower {
     fn replies_to(&mut self, message: Message) -> Vec<Message> {
         self.sent.clear();
         self.node.received(LATER, Envelope { from: NodeId(3), to: NodeId(2), message });
-        self.turn();
-        self.turn();
+        self.run_iteration();
+        self.run_iteration();
         std::mem::take(&mut self.sent)
     }
 
     fn mark(&mut self) {
         self.node.want_marker();
-        self.turn();
+        self.run_iteration();
     }
 
     fn corrupt(&self, bytes: &[u8]) {
@@ -94,7 +94,7 @@ impl Follower {
         for slot in self.node.first_unapplied().0..end {
             let values = vec![Follower::value(slot)];
             self.receive(Message::Chosen { first: Slot(slot), values });
-            if !(0..4).all(|_| self.go_on().unwrap_or(false)) {
+            if !(0..4).all(|_| self.run_tasks().unwrap_or(false)) {
                 return false;
             }
         }
@@ -109,21 +109,21 @@ fn state_below(end: u64) -> (Slot, u128) {
 }
 
 #[test]
-pub(crate) fn node_votes_no_more_in_lost_slots_and_fetches_them() {
-    let harms: [fn(&FaultyDisk, &str, u64); 4] = [
+pub(crate) fn node_stops_voting_in_lost_slots_and_fetches_them() {
+    let faults: [fn(&FaultyDisk, &str, u64); 4] = [
         |disk, name, offset| disk.flip(name, offset, 1),
         |disk, name, offset| disk.truncate(name, offset),
         |disk, name, offset| disk.fail_reads_at(name, offset),
         |disk, name, _| disk.lose(name),
     ];
-    for harm in harms {
+    for fault in faults {
         let mut follower = Follower::new();
         follower.learn(1..20);
         let (name, offset) = find(&follower.journal, b"k10");
-        harm(&follower.journal, &name, offset);
-        let reported = Remembered::durable(&follower.node.replica);
+        fault(&follower.journal, &name, offset);
+        let reported = VotingState::durable(&follower.node.replica);
         let mut follower = follower.restart();
-        assert!(Remembered::of(&follower.node.replica).last_slot >= reported.last_slot);
+        assert!(VotingState::of(&follower.node.replica).last_slot >= reported.last_slot);
         follower.assert_no_vote_in(10);
         assert!(follower.catch_up(24));
         assert_eq!(follower.state(), state_below(24));
@@ -133,12 +133,12 @@ pub(crate) fn node_votes_no_more_in_lost_slots_and_fetches_them() {
 
 /// Peers would reject the node as stale if its `Hello` did not include the lost entry's slot.
 #[test]
-fn node_that_lost_its_last_entry_still_names_its_slot() {
+fn node_that_lost_its_last_entry_still_reports_its_slot() {
     let mut follower = Follower::new();
     follower.learn(1..3);
     follower.mark();
     follower.corrupt(b"k2");
-    assert_eq!(Remembered::of(&follower.restart().node.replica).last_slot, Slot(2));
+    assert_eq!(VotingState::of(&follower.restart().node.replica).last_slot, Slot(2));
 }
 
 /// Slots are accepted in any order, so an old group may hold a vote for a slot that is not chosen
@@ -169,7 +169,7 @@ pub(crate) fn marker_keeps_the_promise_and_the_disks_of_peers() {
     const ROUND: u64 = 0x7777_7777;
     let disk = PeerDisk { node: NodeId(3), process: 0x5555_5555, ..PeerDisk::default() };
     let mut follower = Follower::new();
-    (follower.disks.news, follower.disks.all) = (vec![disk], vec![disk]);
+    (follower.disks.changed, follower.disks.all) = (vec![disk], vec![disk]);
     follower.replies_to(prepare(ROUND, 1));
     follower.mark();
     follower.corrupt(&ROUND.to_le_bytes());
@@ -181,7 +181,7 @@ pub(crate) fn marker_keeps_the_promise_and_the_disks_of_peers() {
 /// In release 0.2, the member list in the data directory has no checksum. It may be missing a
 /// voter, or have a different address.
 #[test]
-pub(crate) fn node_with_a_changed_list_of_members_needs_a_rebuild() {
+pub(crate) fn node_with_a_modified_member_list_needs_a_rebuild() {
     for id in [3, 4] {
         let mut follower = Follower::new();
         let mut original = members();
@@ -199,7 +199,7 @@ pub(crate) fn node_with_a_changed_list_of_members_needs_a_rebuild() {
 }
 
 #[test]
-fn older_vote_does_not_pass_for_the_lost_chosen_value() {
+fn older_vote_is_not_mistaken_for_the_lost_chosen_value() {
     let mut follower = Follower::new();
     follower.replies_to(accept(1, 1, "superseded"));
     follower.replies_to(accept(2, 1, "chosen"));
@@ -297,9 +297,10 @@ fn one_marker_follows_the_last_record_unless_the_disk_is_full() {
     let mut marks_after = |waits: u64, is_full: bool| {
         let mut effects = Effects::default();
         follower.node.set_can_accept(true, is_full);
-        follower
-            .node
-            .turn(Now { mono_us: NOW.mono_us + waits * MARKER_WITHIN_US, ..NOW }, &mut effects);
+        follower.node.run_iteration(
+            Now { mono_us: NOW.mono_us + waits * MARKER_WITHIN_US, ..NOW },
+            &mut effects,
+        );
         !effects.marker.is_empty()
     };
     assert!(!marks_after(0, false) && !marks_after(1, true));

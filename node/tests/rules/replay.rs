@@ -4,7 +4,7 @@
 use journal::Disk;
 use node::consensus::Effects;
 use node::consensus::divergence::DISPUTE_US;
-use node::consensus::replay_check::{RECORD_WAIT_US, ReplayDiffers};
+use node::consensus::replay_check::{RECORD_WAIT_US, ReplayMismatch};
 use node::log::entry::Head;
 use node::log::skip;
 use node::snapshot::set_aside_after;
@@ -30,7 +30,7 @@ impl Follower {
 
     /// Starts a simulated release that skips the first command of `slot`, and returns the reason
     /// why it refuses to start.
-    fn start_error_when_skipping(&self, slot: u64) -> ReplayDiffers {
+    fn start_error_when_skipping(&self, slot: u64) -> ReplayMismatch {
         self.journal.kill();
         let skipped = vec![skip::position(slot, name(3, 1, slot - 1), 0)];
         let started =
@@ -41,7 +41,7 @@ impl Follower {
     /// Runs an iteration at a later time. Returns whether it writes a hash to the journal.
     fn writes_after(&mut self, later_us: u64) -> bool {
         let mut effects = Effects::default();
-        self.node.turn(Now { mono_us: NOW.mono_us + later_us, ..NOW }, &mut effects);
+        self.node.run_iteration(Now { mono_us: NOW.mono_us + later_us, ..NOW }, &mut effects);
         effects.confirmed.is_some()
     }
 }
@@ -66,7 +66,7 @@ fn later_write_does_not_hide_a_difference() {
     for (slot, line) in [(1, "SET k a"), (2, "SET k b"), (3, "SET k c")] {
         let values = vec![entry(Head::default(), name(3, 1, slot - 1), line)];
         follower.receive(Message::Chosen { first: Slot(slot), values });
-        follower.turn();
+        follower.run_iteration();
         follower.confirm();
     }
     assert_eq!(follower.start_error_when_skipping(1).slot, Slot(1));
@@ -84,11 +84,11 @@ pub(crate) fn last_accepted_slot_is_checked_without_peers() {
         Message::ChosenBelow { ballot, below: Slot(2) },
     ] {
         follower.node.received(later, paxos::Envelope { from: PEER, to: NodeId(2), message });
-        follower.turn();
+        follower.run_iteration();
     }
     follower.confirm();
     follower.node.announce_stop();
-    follower.turn();
+    follower.run_iteration();
     assert_eq!(follower.start_error_when_skipping(1).slot, Slot(1));
 }
 
@@ -139,7 +139,7 @@ pub(crate) fn node_that_needs_peers_for_its_replay_uses_no_unchecked_state() {
         follower.confirm();
         follower.journal_bytes += DUE_BYTES;
         for _ in 0..10 {
-            follower.go_on().unwrap();
+            follower.run_tasks().unwrap();
         }
         assert_eq!(follower.snapshot_disk.list().unwrap(), [""; 0]);
         assert_eq!(follower.node.take_unsent_states(), []);
@@ -179,9 +179,9 @@ pub(crate) fn hashes_from_before_a_peer_restart_are_ignored() {
     follower.learn(4..6);
     follower.node.receive_states(PEER, vec![(Slot(5), 7)]);
     assert!(follower.node.divergence.contradicts(PEER));
-    assert_eq!(follower.node.divergence.divided(0), None);
+    assert_eq!(follower.node.divergence.expired_dispute(0), None);
     follower.node.divergence.forget(PEER);
     follower.node.receive_states(PEER, vec![right]);
     assert!(!follower.node.divergence.contradicts(PEER));
-    assert_eq!(follower.node.divergence.divided(DISPUTE_US), None);
+    assert_eq!(follower.node.divergence.expired_dispute(DISPUTE_US), None);
 }

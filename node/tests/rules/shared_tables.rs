@@ -62,7 +62,7 @@ impl Log {
 
 #[test]
 #[ignore = "slow"]
-pub(crate) fn changes_of_many_keys_abort_only_watches_in_their_database() {
+pub(crate) fn changes_to_many_keys_abort_only_watches_in_their_database() {
     for (busy, other) in [(1, 0), (0, 1), (15, 14)] {
         let mut filled = Log::new(STORE_VERSION_NEWEST);
         filled.call_for_keys(busy, "'set',i,1");
@@ -111,7 +111,7 @@ pub(crate) fn watch_sees_a_change_from_before_store_version_3() {
 }
 
 #[test]
-pub(crate) fn script_in_use_outlives_other_texts() {
+pub(crate) fn script_in_use_outlives_other_scripts() {
     let in_transaction = format!("MULTI 0 3 {EVALSHA}");
     for (call, first_version, earlier_count) in [
         (EVALSHA, 3, 0),

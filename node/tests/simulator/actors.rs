@@ -11,10 +11,10 @@ use store::Reading;
 use store::resp::Protocol;
 
 use super::MS;
-use super::calm::CALM_US_MAX;
 use super::clients::Server;
 use super::coverage::Rare;
 use super::machine::Connection;
+use super::recovery::RECOVERY_US_MAX;
 use super::requests::HANG_UP_US;
 use super::simulation::{Event, Simulation};
 
@@ -33,25 +33,25 @@ struct Connected {
     /// The node and its process nonce, or `None` if the actor connects through a gateway.
     process: Option<(NodeId, u64)>,
     unread: BytesMut,
-    asked_us: u64,
-    sleep: Sleep,
+    sent_us: u64,
+    block_state: BlockState,
     /// Whether the actor's node has dropped or replaced its store since the actor connected.
-    has_met_snapshot: bool,
+    has_seen_snapshot: bool,
     /// The events to count if the actor later receives an element or a message.
     survived: BTreeSet<Rare>,
 }
 
 /// Whether an actor's request is blocked on its node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Sleep {
+enum BlockState {
     NotYet,
-    Asleep,
+    Blocked,
     Woken,
 }
 
 impl Simulation {
     pub(super) fn begin_round(&mut self) {
-        if self.calm {
+        if self.is_recovering {
             return;
         }
         for actor in self.actors.record.begin_round(&mut |end| self.chance.below(end)) {
@@ -76,9 +76,9 @@ impl Simulation {
             server,
             process: self.process_at(server),
             unread: BytesMut::new(),
-            asked_us: self.time_us,
-            sleep: Sleep::NotYet,
-            has_met_snapshot: false,
+            sent_us: self.time_us,
+            block_state: BlockState::NotYet,
+            has_seen_snapshot: false,
             survived: BTreeSet::new(),
         };
         self.actors.connected.insert(connection, connected);
@@ -86,14 +86,14 @@ impl Simulation {
 
     pub(super) fn actor_sends(&mut self, connection: Connection) {
         let Actors { record, connected } = &mut self.actors;
-        let Some(own) = connected.get_mut(&connection) else { return };
-        let Connected { server, process, .. } = *own;
+        let Some(client) = connected.get_mut(&connection) else { return };
+        let Connected { server, process, .. } = *client;
         let node = process.map_or(GATEWAY, |(node, _)| node.0 as usize);
-        let Some(commands) = own.actor.send(record, node, self.time_us * 1_000) else {
+        let Some(commands) = client.actor.send(record, node, self.time_us * 1_000) else {
             return self.disconnect_actor(connection);
         };
-        own.asked_us = self.time_us;
-        own.sleep = Sleep::NotYet;
+        client.sent_us = self.time_us;
+        client.block_state = BlockState::NotYet;
         let mut out = BytesMut::new();
         commands.iter().for_each(|command| resp::encode(&mut out, command));
         self.trace(|| format!("actor {} > {server:?} {commands:?}", connection.0));
@@ -102,18 +102,18 @@ impl Simulation {
 
     pub(super) fn actor_receives(&mut self, connection: Connection, bytes: &[u8]) {
         let Actors { record, connected } = &mut self.actors;
-        let Some(own) = connected.get_mut(&connection) else { return };
-        own.unread.extend_from_slice(bytes);
-        while let Some(reply) = resp::take(&mut own.unread).expect("a node speaks RESP") {
-            self.clients.check_timeout(own.server, own.asked_us, self.time_us, &reply);
-            own.actor.receive(record, self.time_us * 1_000, &reply);
-            let survived = std::mem::take(&mut own.survived);
+        let Some(client) = connected.get_mut(&connection) else { return };
+        client.unread.extend_from_slice(bytes);
+        while let Some(reply) = resp::take(&mut client.unread).expect("a node speaks RESP") {
+            self.clients.check_timeout(client.server, client.sent_us, self.time_us, &reply);
+            client.actor.receive(record, self.time_us * 1_000, &reply);
+            let survived = std::mem::take(&mut client.survived);
             if matches!(reply, Reply::Array(_) | Reply::Bulk(_)) {
                 survived.into_iter().for_each(|rare| self.coverage.count(rare));
             }
         }
-        if !own.actor.waits() {
-            let delay_us = own.actor.think_ms * MS;
+        if !client.actor.waits() {
+            let delay_us = client.actor.think_ms * MS;
             self.after(delay_us, Event::ActorSends { connection });
         }
         self.trace(|| format!("actor {} < {}", connection.0, bytes.escape_ascii()));
@@ -130,28 +130,31 @@ impl Simulation {
     }
 
     pub(super) fn disconnect_actor(&mut self, connection: Connection) {
-        let Some(mut own) = self.actors.connected.remove(&connection) else { return };
-        own.actor.close(&mut self.actors.record, self.time_us * 1_000);
+        let Some(mut client) = self.actors.connected.remove(&connection) else { return };
+        client.actor.close(&mut self.actors.record, self.time_us * 1_000);
         self.trace(|| format!("actor {} is disconnected", connection.0));
-        self.hang_up(own.process, connection);
+        self.hang_up(client.process, connection);
     }
 
     /// Returns the connections of the actors on a node, including those that the node has not seen
     /// yet.
     pub(super) fn actors_at(&self, node: NodeId) -> Vec<Connection> {
-        let here = self.actors.connected.iter().filter(|(_, own)| own.server == Server::Node(node));
+        let here =
+            self.actors.connected.iter().filter(|(_, client)| client.server == Server::Node(node));
         here.map(|(connection, _)| *connection).collect()
     }
 
     /// Checks that a node had a valid reason to disconnect an actor: a snapshot install, the node's
     /// removal, or a timeout. A leader change is not a valid reason.
     pub(super) fn check_closed_actor(&mut self, connection: Connection) {
-        let Some(own) = self.actors.connected.get(&connection) else { return };
-        if own.has_met_snapshot {
-            let is_subscribed = own.actor.is_subscribed(&self.actors.record);
+        let Some(client) = self.actors.connected.get(&connection) else { return };
+        if client.has_seen_snapshot {
+            let is_subscribed = client.actor.is_subscribed(&self.actors.record);
             self.coverage.add(Rare::SubscriberClosedForSnapshot, is_subscribed.into());
-        } else if own.process.is_some_and(|(node, _)| self.checker.configuration().contains(node))
-            && !self.clients.has_waited(own.asked_us, self.time_us, 0)
+        } else if client
+            .process
+            .is_some_and(|(node, _)| self.checker.configuration().contains(node))
+            && !self.clients.has_waited(client.sent_us, self.time_us, 0)
         {
             self.checker
                 .fail(format!("actor {} was disconnected before its timeout", connection.0));
@@ -163,28 +166,32 @@ impl Simulation {
         let Some(process) = &self.machines[&node].process else { return };
         let has_dropped_store = process.node.data.to_consensus.report.has_dropped_store;
         let actors = self.actors.connected.iter_mut();
-        for (connection, own) in actors.filter(|(_, own)| own.server == Server::Node(node)) {
-            own.has_met_snapshot |= has_installed || has_dropped_store;
-            if has_installed && own.sleep == Sleep::Asleep {
-                own.survived.insert(Rare::WaiterSurvivedSnapshot);
+        for (connection, client) in actors.filter(|(_, client)| client.server == Server::Node(node))
+        {
+            client.has_seen_snapshot |= has_installed || has_dropped_store;
+            if has_installed && client.block_state == BlockState::Blocked {
+                client.survived.insert(Rare::WaiterSurvivedSnapshot);
             }
             let is_blocked = process.is_blocked(*connection);
-            self.coverage.add(Rare::SleptAgain, (is_blocked && own.sleep == Sleep::Woken).into());
-            own.sleep = match (is_blocked, own.sleep) {
-                (true, _) => Sleep::Asleep,
-                (false, Sleep::NotYet) => Sleep::NotYet,
-                (false, _) => Sleep::Woken,
+            self.coverage.add(
+                Rare::BlockedAgain,
+                (is_blocked && client.block_state == BlockState::Woken).into(),
+            );
+            client.block_state = match (is_blocked, client.block_state) {
+                (true, _) => BlockState::Blocked,
+                (false, BlockState::NotYet) => BlockState::NotYet,
+                (false, _) => BlockState::Woken,
             };
         }
     }
 
     pub(super) fn note_election(&mut self) {
         let Actors { record, connected } = &mut self.actors;
-        for own in connected.values_mut() {
-            if own.sleep == Sleep::Asleep {
-                own.survived.insert(Rare::WaiterSurvivedElection);
-            } else if own.actor.is_subscribed(record) {
-                own.survived.insert(Rare::SubscriberSurvivedElection);
+        for client in connected.values_mut() {
+            if client.block_state == BlockState::Blocked {
+                client.survived.insert(Rare::WaiterSurvivedElection);
+            } else if client.actor.is_subscribed(record) {
+                client.survived.insert(Rare::SubscriberSurvivedElection);
             }
         }
     }
@@ -194,8 +201,8 @@ impl Simulation {
     }
 
     /// Checks the actors once the cluster has recovered, then disconnects them.
-    pub(super) fn judge_actors(&mut self) {
-        if !self.plan.has_actors || self.is_broken() {
+    pub(super) fn check_actors(&mut self) {
+        if !self.plan.has_actors || self.has_violation() {
             return;
         }
         self.expect_deliveries();
@@ -209,16 +216,16 @@ impl Simulation {
         for (effect, count) in self.actors.record.effects() {
             self.coverage.add(rare_of(effect), count);
         }
-        self.pass(2 * HANG_UP_US);
+        self.run_for(2 * HANG_UP_US);
     }
 
     /// Runs the simulation until no reply and no message is overdue.
     fn expect_deliveries(&mut self) {
-        let end_us = self.time_us + CALM_US_MAX;
-        while !self.is_broken() {
-            self.pass(CHECK_INTERVAL_US);
+        let end_us = self.time_us + RECOVERY_US_MAX;
+        while !self.has_violation() {
+            self.run_for(CHECK_INTERVAL_US);
             let replies = self.read_queues();
-            self.actors.record.note_left(&replies);
+            self.actors.record.record_remaining(&replies);
             match self.actors.record.check() {
                 Ok(()) => return,
                 Err(Finding::Overdue(_)) if self.time_us < end_us => {}
@@ -239,8 +246,8 @@ impl Simulation {
     }
 
     pub(super) fn read_newest_store(&self, words: &[&[u8]]) -> Reply {
-        let halves = self.up().map(|(_, process)| &process.node.data);
-        let store = &halves
+        let data_sides = self.up().map(|(_, process)| &process.node.data);
+        let store = &data_sides
             .max_by_key(|data| data.first_unapplied())
             .expect("at least one node is running")
             .store;

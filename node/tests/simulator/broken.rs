@@ -35,7 +35,7 @@ pub enum Broken {
     CopiesAdmitted,
     /// A follower serves reads from its own store, which may be stale, although the client expects
     /// linearizable reads.
-    StaleTakenForNew,
+    FollowerServesStaleReads,
     /// A node reports that it can accept new entries although its disk is too slow.
     SlowDiskTakesPart,
     /// A node reports that it can accept new entries although its disk is full.
@@ -43,8 +43,8 @@ pub enum Broken {
     /// A leader that is told to stop does not transfer its leadership first.
     StopsWithoutTransfer,
     /// A node no longer hears from its leader, but its heartbeats keep naming that leader in
-    /// `happy_with`.
-    ContentForEver,
+    /// `working_leader`.
+    HappyForever,
     /// A client retries a command with an unknown outcome, so the command may be executed twice.
     ResendsBlindly,
     /// A client does not watch the key that its transaction depends on.
@@ -64,11 +64,11 @@ impl Broken {
         (Broken::LostDiskStarts, 15),
         (Broken::ForeignDiskStarts, 6),
         (Broken::CopiesAdmitted, 35),
-        (Broken::StaleTakenForNew, 0),
+        (Broken::FollowerServesStaleReads, 0),
         (Broken::SlowDiskTakesPart, 22),
         (Broken::FullDiskTakesPart, 33),
         (Broken::StopsWithoutTransfer, 48),
-        (Broken::ContentForEver, 3),
+        (Broken::HappyForever, 3),
         (Broken::ResendsBlindly, 3),
         (Broken::WatchesNothing, 9),
     ];

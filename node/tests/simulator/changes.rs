@@ -20,7 +20,7 @@ pub(super) fn join(node: NodeId, in_place_of: Option<NodeId>) -> Change {
 
 impl Simulation {
     pub(super) fn change(&mut self) {
-        if self.calm {
+        if self.is_recovering {
             return;
         }
         let delay_us = self.chance.between(1, 2 * self.plan.change_every_us);
@@ -28,13 +28,13 @@ impl Simulation {
         let Some((leader, _)) = self.leaders().last().copied() else { return };
         let Some(change) = self.draw_change() else { return };
         if !self.paused_until_us.contains_key(&leader) {
-            self.ask_leader_for(leader, &change);
+            self.request_change(leader, &change);
         }
     }
 
     /// Requests a change from the leader, as an operator would. Skips it if too many voters in the
     /// resulting configuration have lost data.
-    pub(super) fn ask_leader_for(&mut self, leader: NodeId, change: &Change) {
+    pub(super) fn request_change(&mut self, leader: NodeId, change: &Change) {
         let Some(process) = self.process(leader) else { return };
         let mut known = process.node.configuration().clone();
         if let Change::Settings(_) = change {
@@ -59,13 +59,13 @@ impl Simulation {
             (_, Change::Move { .. }) => unreachable!("simulated peers have no addresses"),
         });
         if let Some(next) = next.filter(|_| !rejected) {
-            let worth = self.worth(&known, change);
-            self.asked.push((next, worth));
+            let event = self.event(&known, change);
+            self.requested_changes.push((next, event));
         }
     }
 
     /// Returns the coverage event, if any, to count when this change is chosen.
-    fn worth(&self, known: &Configuration, change: &Change) -> Option<Rare> {
+    fn event(&self, known: &Configuration, change: &Change) -> Option<Rare> {
         match change {
             Change::Replace { old, .. } if self.has_lost_its_disk(*old) => Some(Rare::LostReplaced),
             Change::Settings(ClusterSettings { store_version: Some(version), .. })
@@ -78,9 +78,9 @@ impl Simulation {
         }
     }
 
-    pub(super) fn count_what_was_chosen(&mut self) {
-        for (asked, worth) in std::mem::take(&mut self.asked) {
-            if let Some(rare) = worth.filter(|_| self.checker.has_chosen(&asked)) {
+    pub(super) fn count_chosen_changes(&mut self) {
+        for (requested, event) in std::mem::take(&mut self.requested_changes) {
+            if let Some(rare) = event.filter(|_| self.checker.has_chosen(&requested)) {
                 self.coverage.count(rare);
             }
         }
@@ -100,19 +100,21 @@ impl Simulation {
     /// configuration and in every configuration that may follow. A command must also have been
     /// chosen under the latest configuration, because until then only one of its members may have
     /// all the chosen entries.
-    pub(super) fn can_be_spoiled(&self, node: NodeId) -> bool {
+    pub(super) fn may_lose_data(&self, node: NodeId) -> bool {
         let newest = self.checker.configuration();
         let has_begun = newest.number == 0 || self.checker.first_unchosen() > newest.slot.next();
-        let asked = self.asked.iter().map(|(asked, _)| asked);
-        let mut may_rule = asked.filter(|asked| asked.number > newest.number).chain([newest]);
-        self.spoiled.contains(&node)
-            || has_begun && may_rule.all(|configuration| self.can_spare(configuration, Some(node)))
+        let requested = self.requested_changes.iter().map(|(requested, _)| requested);
+        let mut candidates =
+            requested.filter(|requested| requested.number > newest.number).chain([newest]);
+        self.lost_data.contains(&node)
+            || has_begun
+                && candidates.all(|configuration| self.can_spare(configuration, Some(node)))
     }
 
     /// Returns true if the voters that have lost no data still form a quorum, even if the node
     /// `one_more` loses its data too.
     fn can_spare(&self, configuration: &Configuration, one_more: Option<NodeId>) -> bool {
-        let is_intact = |id: &NodeId| !self.spoiled.contains(id) && one_more != Some(*id);
+        let is_intact = |id: &NodeId| !self.lost_data.contains(id) && one_more != Some(*id);
         configuration.voters().filter(is_intact).count() >= configuration.quorum_size()
     }
 
@@ -188,13 +190,13 @@ impl Simulation {
             // it.
             let is_removed = newest.removed.contains(&id) && can_do_without;
             if known.is_some() && is_removed && self.chance.one_in(4) {
-                self.bury(id);
+                self.stop_removed_node(id);
             } else if concerns && known.is_some_and(|known| known < newest.number) {
                 let source = other_source.unwrap_or_else(|| *self.chance.pick(&voters));
                 let named = newest.members.get(&source).cloned().unwrap_or_else(|| member(source));
                 self.at(id, |process, _| {
                     process.connections.introduce(process.node.configuration(), source, named);
-                    process.node.ask(source);
+                    process.node.request_entries(source);
                 });
             }
         }
@@ -203,12 +205,12 @@ impl Simulation {
 
     /// Stops a removed node that is no longer needed. It writes a tombstone file and never starts
     /// again.
-    pub(super) fn bury(&mut self, node: NodeId) {
+    pub(super) fn stop_removed_node(&mut self, node: NodeId) {
         self.coverage.count(Rare::Tombstone);
         self.trace(|| format!("{node} writes its tombstone"));
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         machine.has_tombstone = true;
         let connections = machine.kill();
-        self.ended(node, connections, 0);
+        self.on_exit(node, connections, 0);
     }
 }

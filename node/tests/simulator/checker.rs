@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use faulty_disk::FaultyDisk;
 use journal::Entry;
 use node::disk::identity::Process;
-use node::peers::{DiskHistory, Remembered};
+use node::peers::{DiskHistory, VotingState};
 use node::wire::{self, Hello, JournalRecord, Lane};
 use paxos::{Ballot, Configuration, Message, NodeId, Position, Record, Replica, Slot, Value};
 
@@ -51,7 +51,7 @@ struct Durable {
     applied_below: Slot,
     /// What a peer would know about this node's disk after receiving all of its messages. The
     /// checker uses it to decide whether peers would accept the node after a restart.
-    memory: DiskHistory,
+    disk_history: DiskHistory,
 }
 
 /// The contents of a journal, as read back from disk.
@@ -76,9 +76,11 @@ impl Checker {
     }
 
     /// Returns true if this configuration was chosen, in any slot.
-    pub fn has_chosen(&self, asked: &Configuration) -> bool {
-        let chosen = self.configurations.get(asked.number as usize);
-        chosen.is_some_and(|chosen| *chosen == Configuration { slot: chosen.slot, ..asked.clone() })
+    pub fn has_chosen(&self, requested: &Configuration) -> bool {
+        let chosen = self.configurations.get(requested.number as usize);
+        chosen.is_some_and(|chosen| {
+            *chosen == Configuration { slot: chosen.slot, ..requested.clone() }
+        })
     }
 
     pub fn fail(&mut self, text: String) {
@@ -229,11 +231,16 @@ impl Checker {
 
     /// Records what a process has told its peers about its disk. The disk must still hold that data
     /// after a restart.
-    pub fn record_sent(&mut self, node: NodeId, messages: &[Message], claimed: Option<Remembered>) {
-        let memory = &self.nodes.entry(node).or_default().memory;
-        messages.iter().for_each(|message| memory.heard(message));
-        if let Some(Remembered { promised, last_slot }) = claimed {
-            memory.stated(promised, last_slot);
+    pub fn record_sent(
+        &mut self,
+        node: NodeId,
+        messages: &[Message],
+        claimed: Option<VotingState>,
+    ) {
+        let disk_history = &self.nodes.entry(node).or_default().disk_history;
+        messages.iter().for_each(|message| disk_history.record_message(message));
+        if let Some(VotingState { promised, last_slot }) = claimed {
+            disk_history.record_durable(promised, last_slot);
         }
     }
 
@@ -242,7 +249,7 @@ impl Checker {
     /// Checks that peers accept a node that restarted on its own disk. Loading may have truncated
     /// the journal or fallen back to an older snapshot, and peers must not mistake that for a stale
     /// disk.
-    pub fn introduced(&mut self, node: NodeId, process: Process, remembered: Remembered) {
+    pub fn introduced(&mut self, node: NodeId, process: Process, remembered: VotingState) {
         let hello = Hello {
             versions: wire::Versions::OURS,
             cluster: [0; 16],
@@ -256,17 +263,17 @@ impl Checker {
             promised: remembered.promised,
             last_slot: remembered.last_slot,
             store_version_newest: None,
-            led: None,
+            leader_activity: None,
         };
-        let memory = &self.nodes.entry(node).or_default().memory;
-        match memory.check(&hello, "its address") {
-            Ok(()) => memory.met(&hello),
+        let disk_history = &self.nodes.entry(node).or_default().disk_history;
+        match disk_history.check(&hello, "its address") {
+            Ok(()) => disk_history.record_process(&hello),
             Err(rejection) => self.fail(format!("{node} is rejected by its peers: {rejection}")),
         }
     }
 
     /// Call this when the process of `node` has exited. Its unsynced records are lost.
-    pub fn ended(&mut self, node: NodeId) {
+    pub fn exited(&mut self, node: NodeId) {
         let durable = self.nodes.entry(node).or_default();
         durable.written.clear();
         durable.applied_below = Slot::FIRST;

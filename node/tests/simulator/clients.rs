@@ -1,13 +1,13 @@
 //! The simulated clients. They speak RESP over connections that may close, follow redirects, and
 //! record every request and reply. A client never retries a command with an unknown outcome.
-//! Requests are generated in `asking.rs`.
+//! Requests are generated in `request_generator.rs`.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use paxos::{Ballot, NodeId};
 use proof::history::{Action, Operation, Outcome, Response};
-use proof::variety::{Sample, Variety};
+use proof::random_commands::{CommandGenerator, Sample};
 use proof::{commands, encodings};
 use redis_client::resp::{self, Reply};
 
@@ -24,7 +24,7 @@ const DRIFT_PERCENT: u64 = 9;
 /// Allowed rounding error in a key's lifetime, because times in the log are whole milliseconds.
 const ROUNDING_US: u64 = 2_000;
 
-/// Maximum number of writes with an unknown outcome on one group of keys (see [`object`]). After
+/// Maximum number of writes with an unknown outcome on one group of keys (see [`key_group`]). After
 /// that, clients only read these keys.
 const UNKNOWN_MAX: usize = 8;
 
@@ -40,7 +40,7 @@ pub struct Client {
     pub server: Server,
     pub connection: Option<Connection>,
     unread: BytesMut,
-    pub(super) asked: VecDeque<Asked>,
+    pub(super) pending: VecDeque<PendingRequest>,
     /// Number of replies received so far. When a timeout fires, the client compares this with the
     /// value it had when the timer was set. If it is unchanged, the reply is overdue.
     pub replies: u64,
@@ -49,7 +49,7 @@ pub struct Client {
     /// Whether this connection has sent `WATCH` and no `EXEC` after it.
     pub(super) watching: bool,
     /// When the client sent its last requests.
-    pub asked_us: u64,
+    pub sent_us: u64,
     /// Whether this client frequently switches nodes and sends more reads than writes.
     pub roams: bool,
     /// For each counter: the last value that a command on this connection returned.
@@ -59,33 +59,33 @@ pub struct Client {
 }
 
 /// A request that is awaiting its reply.
-pub(super) struct Asked {
-    pub(super) what: What,
+pub(super) struct PendingRequest {
+    pub(super) kind: RequestKind,
     pub(super) argv: Vec<Vec<u8>>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum What {
+pub(super) enum RequestKind {
     /// A command outside a transaction, with its index in the history of all recorded commands.
     Recorded(usize),
-    Store {
+    SetWithTtl {
         key: String,
         ttl_ms: u64,
         invoked_us: u64,
     },
-    Look {
+    ReadWithTtl {
         key: String,
         invoked_us: u64,
     },
     Watch,
     /// The read of the watched key, with its index in the history.
-    LookWatched(usize),
+    ReadWatched(usize),
     /// `MULTI` or a command queued after `MULTI`, with the expected reply.
     Queue(&'static str),
     /// An `EXEC`: its index in the history, whether it may be aborted, and the value of the watched
     /// key.
     Exec {
-        place: usize,
+        history_index: usize,
         may_abort: bool,
         guard: Option<Option<Bytes>>,
     },
@@ -112,7 +112,7 @@ pub struct Clients {
     /// Number of successful operations in the history.
     pub acknowledged_count: usize,
     pub coverage: Coverage,
-    pub variety: Variety,
+    pub variety: CommandGenerator,
     pub violation: Option<String>,
     pub broken: Option<Broken>,
     pub(super) deadlines: BTreeMap<String, Deadline>,
@@ -123,7 +123,7 @@ pub struct Clients {
     steady_since_us: u64,
     /// The leader's ballot and the number of faults at `steady_since_us`.
     steady_under: (Option<Ballot>, usize),
-    /// Number of writes with an unknown outcome, for each group of keys (see [`object`]).
+    /// Number of writes with an unknown outcome, for each group of keys (see [`key_group`]).
     unknown: BTreeMap<String, usize>,
     pub(super) values: u64,
 }
@@ -136,7 +136,7 @@ pub enum Next {
     /// The client pauses briefly, then sends new requests.
     Think,
     /// The client connects to another node.
-    TurnTo(Option<NodeId>),
+    SwitchTo(Option<NodeId>),
 }
 
 impl Clients {
@@ -147,11 +147,11 @@ impl Clients {
             server: Server::Node(NodeId(1)),
             connection: None,
             unread: BytesMut::new(),
-            asked: VecDeque::new(),
+            pending: VecDeque::new(),
             replies: 0,
             watched: None,
             watching: false,
-            asked_us: 0,
+            sent_us: 0,
             roams: plan.roaming && number % 2 == 1,
             seen: BTreeMap::new(),
             was_rejected: false,
@@ -179,7 +179,7 @@ impl Clients {
     /// Handles bytes that a client receives.
     pub fn receive(&mut self, index: usize, time_us: u64, bytes: &[u8]) -> Next {
         self.all[index].unread.extend_from_slice(bytes);
-        let mut turn = None;
+        let mut switch = None;
         loop {
             let client = &mut self.all[index];
             let reply = match resp::take(&mut client.unread) {
@@ -191,55 +191,59 @@ impl Clients {
                 }
             };
             client.replies += 1;
-            let Some(asked) = client.asked.pop_front() else {
+            let Some(pending) = client.pending.pop_front() else {
                 self.violation = Some(format!("client {index} got a reply without a request"));
                 return Next::Wait;
             };
-            self.check_order(index, &asked.what, &reply);
-            self.check_counter(index, &asked.what, &reply);
-            self.check_timeout(self.all[index].server, self.all[index].asked_us, time_us, &reply);
-            if let Some(to) = self.handle_reply(index, time_us, &asked, &reply) {
-                turn = Some(to.or(turn.flatten()));
+            self.check_order(index, &pending.kind, &reply);
+            self.check_counter(index, &pending.kind, &reply);
+            self.check_timeout(self.all[index].server, self.all[index].sent_us, time_us, &reply);
+            if let Some(to) = self.handle_reply(index, time_us, &pending, &reply) {
+                switch = Some(to.or(switch.flatten()));
             }
         }
-        match (self.all[index].asked.is_empty(), turn) {
+        match (self.all[index].pending.is_empty(), switch) {
             (false, _) => Next::Wait,
             (true, None) => Next::Think,
-            (true, Some(to)) => Next::TurnTo(to),
+            (true, Some(to)) => Next::SwitchTo(to),
         }
     }
 
     /// PITFALLS 110: after a write is rejected, later commands in the same pipeline must not be
     /// executed. The only exception is a write rejected because of a full disk.
-    fn check_order(&mut self, index: usize, what: &What, reply: &Reply) {
-        let action = match what {
-            What::Recorded(place) | What::LookWatched(place) => &self.history[*place].action,
-            What::Look { .. } => &Action::Get,
-            What::Varied { request, .. } if request.is_read() => &Action::Get,
-            What::Store { .. } | What::Exec { .. } | What::Varied { .. } => &Action::Incr,
-            What::Watch | What::Queue(_) => return,
+    fn check_order(&mut self, index: usize, kind: &RequestKind, reply: &Reply) {
+        let action = match kind {
+            RequestKind::Recorded(history_index) | RequestKind::ReadWatched(history_index) => {
+                &self.history[*history_index].action
+            }
+            RequestKind::ReadWithTtl { .. } => &Action::Get,
+            RequestKind::Varied { request, .. } if request.is_read() => &Action::Get,
+            RequestKind::SetWithTtl { .. }
+            | RequestKind::Exec { .. }
+            | RequestKind::Varied { .. } => &Action::Incr,
+            RequestKind::Watch | RequestKind::Queue(_) => return,
         };
         let is_read = *action == Action::Get;
         let client = &mut self.all[index];
-        match reply.error_word() {
+        match reply.error_code() {
             Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN") => client.was_rejected |= !is_read,
             Some(_) => {}
             None if client.was_rejected => {
-                self.violation = Some(format!("{what:?} got {reply:?} after a rejected write"));
+                self.violation = Some(format!("{kind:?} got {reply:?} after a rejected write"));
             }
             None => {}
         }
         // After a transaction with `SELECT`, the node reads further commands only once it has
         // replied.
-        let pauses = matches!(what, What::Varied { request, .. } if request.selects());
-        client.was_rejected &= !client.asked.is_empty() && !pauses;
+        let pauses = matches!(kind, RequestKind::Varied { request, .. } if request.selects());
+        client.was_rejected &= !client.pending.is_empty() && !pauses;
     }
 
     /// The commands on one connection are executed in order, even if they are pipelined, so a
     /// connection never sees a counter decrease.
-    fn check_counter(&mut self, index: usize, what: &What, reply: &Reply) {
-        let What::Recorded(place) = what else { return };
-        let Operation { key, action, .. } = &self.history[*place];
+    fn check_counter(&mut self, index: usize, kind: &RequestKind, reply: &Reply) {
+        let RequestKind::Recorded(history_index) = kind else { return };
+        let Operation { key, action, .. } = &self.history[*history_index];
         let count = match commands::response(key, action, reply) {
             _ if !key.starts_with(b"counter") => return,
             Some(Response::Number(count)) => count as u64,
@@ -259,22 +263,22 @@ impl Clients {
 
     /// Checks that a request is rejected only after its timeout. A leader change alone must not
     /// cause an error.
-    pub fn check_timeout(&mut self, server: Server, asked_us: u64, time_us: u64, reply: &Reply) {
+    pub fn check_timeout(&mut self, server: Server, sent_us: u64, time_us: u64, reply: &Reply) {
         if let Server::Gateway(_) = server {
             self.violation = forbidden_error(reply).or(self.violation.take());
             return;
         }
         let Reply::Error(text) = reply else { return };
-        let gives_up = matches!(reply.error_word(), Some("CLUSTERDOWN" | "TRYAGAIN"));
-        if gives_up && !text.contains("was removed") && !self.has_waited(asked_us, time_us, 0) {
+        let is_timeout = matches!(reply.error_code(), Some("CLUSTERDOWN" | "TRYAGAIN"));
+        if is_timeout && !text.contains("was removed") && !self.has_waited(sent_us, time_us, 0) {
             self.violation = Some(format!("a request was rejected before its timeout: {text}"));
         }
     }
 
-    /// Whether requests sent at `asked_us` have waited for both `hold_ms` and `least_us`, as
+    /// Whether requests sent at `sent_us` have waited for both `hold_ms` and `least_us`, as
     /// measured by the fastest clock that a node can have.
-    pub fn has_waited(&self, asked_us: u64, time_us: u64, least_us: u64) -> bool {
-        let waited_us = time_us - asked_us;
+    pub fn has_waited(&self, sent_us: u64, time_us: u64, least_us: u64) -> bool {
+        let waited_us = time_us - sent_us;
         waited_us * (101 + DRIFT_PERCENT) / 100 >= self.hold_us.max(least_us)
     }
 
@@ -284,72 +288,80 @@ impl Clients {
         &mut self,
         index: usize,
         time_us: u64,
-        asked: &Asked,
+        pending: &PendingRequest,
         reply: &Reply,
     ) -> Option<Option<NodeId>> {
-        if let Some(word) = reply.error_word() {
-            let rare = match (word, &asked.what) {
-                (_, What::Varied { request, .. }) if request.expects(word) => {
+        if let Some(word) = reply.error_code() {
+            let rare = match (word, &pending.kind) {
+                (_, RequestKind::Varied { request, .. }) if request.expects(word) => {
                     self.check_varied(request, reply);
                     return None;
                 }
                 ("MOVED", _) => Rare::Moved,
                 ("CLUSTERDOWN" | "TRYAGAIN" | "BUSY", _) => Rare::Overdue,
                 ("OOM", _) => Rare::FullDiskRejected,
-                ("EXECABORT", What::Exec { .. } | What::Varied { .. }) => Rare::TransactionRejected,
-                (_, What::Varied { request, .. }) => {
+                ("EXECABORT", RequestKind::Exec { .. } | RequestKind::Varied { .. }) => {
+                    Rare::TransactionRejected
+                }
+                (_, RequestKind::Varied { request, .. }) => {
                     self.check_varied(request, reply);
                     return None;
                 }
                 _ => {
-                    self.violation = Some(format!("{:?} got the reply {reply:?}", asked.what));
+                    self.violation = Some(format!("{:?} got the reply {reply:?}", pending.kind));
                     return None;
                 }
             };
             self.coverage.count(rare);
             let client = &mut self.all[index];
-            match asked.what {
-                What::Recorded(place) => self.history[place].outcome = Outcome::Failed,
-                What::LookWatched(place) => {
-                    self.history[place].outcome = Outcome::Failed;
+            match pending.kind {
+                RequestKind::Recorded(history_index) => {
+                    self.history[history_index].outcome = Outcome::Failed
+                }
+                RequestKind::ReadWatched(history_index) => {
+                    self.history[history_index].outcome = Outcome::Failed;
                     client.watched = None;
                 }
-                What::Exec { place, .. } => self.history[place].outcome = Outcome::Failed,
+                RequestKind::Exec { history_index, .. } => {
+                    self.history[history_index].outcome = Outcome::Failed
+                }
                 _ => {}
             }
             return Some(reply.moved_to().and_then(node_at));
         }
-        match &asked.what {
-            What::Recorded(place) => self.done(time_us, *place, reply),
-            What::Store { key, ttl_ms, invoked_us } => {
+        match &pending.kind {
+            RequestKind::Recorded(history_index) => self.done(time_us, *history_index, reply),
+            RequestKind::SetWithTtl { key, ttl_ms, invoked_us } => {
                 let deadline = Deadline { ttl_ms: *ttl_ms, set_us: (*invoked_us, time_us) };
                 self.deadlines.insert(key.clone(), deadline);
             }
-            What::Look { key, invoked_us } => self.looked(time_us, key, *invoked_us, reply),
-            What::Watch => {}
-            What::Varied { may_abort: true, .. } if *reply == Reply::Nil => {}
-            What::Varied { request, .. } => self.check_varied(request, reply),
-            What::LookWatched(place) => {
-                self.done(time_us, *place, reply);
-                let Operation { key, outcome, .. } = &self.history[*place];
+            RequestKind::ReadWithTtl { key, invoked_us } => {
+                self.check_ttl(time_us, key, *invoked_us, reply)
+            }
+            RequestKind::Watch => {}
+            RequestKind::Varied { may_abort: true, .. } if *reply == Reply::Nil => {}
+            RequestKind::Varied { request, .. } => self.check_varied(request, reply),
+            RequestKind::ReadWatched(history_index) => {
+                self.done(time_us, *history_index, reply);
+                let Operation { key, outcome, .. } = &self.history[*history_index];
                 if let Outcome::Ok(Response::Value(value)) = outcome {
                     self.all[index].watched = Some((key.clone(), value.clone()));
                 }
             }
-            What::Queue(expected) => {
+            RequestKind::Queue(expected) => {
                 if *reply != Reply::Simple((*expected).to_owned()) {
                     self.violation = Some(format!("expected {expected}, got {reply:?}"));
                 }
             }
-            What::Exec { place, may_abort, guard } => match reply {
+            RequestKind::Exec { history_index, may_abort, guard } => match reply {
                 Reply::Nil if *may_abort => {
                     self.coverage.count(Rare::TransactionAborted);
-                    self.history[*place].outcome = Outcome::Failed;
+                    self.history[*history_index].outcome = Outcome::Failed;
                 }
                 _ => {
                     self.coverage.count(Rare::TransactionDone);
-                    self.done(time_us, *place, reply);
-                    let outcome = &mut self.history[*place].outcome;
+                    self.done(time_us, *history_index, reply);
+                    let outcome = &mut self.history[*history_index].outcome;
                     if let (Outcome::Ok(Response::All(results)), Some(held)) = (outcome, guard) {
                         results.insert(0, Response::Value(held.clone()));
                     }
@@ -366,15 +378,15 @@ impl Clients {
         }
     }
 
-    fn done(&mut self, time_us: u64, place: usize, reply: &Reply) {
-        let operation = &mut self.history[place];
+    fn done(&mut self, time_us: u64, history_index: usize, reply: &Reply) {
+        let operation = &mut self.history[history_index];
         operation.returned_ns = time_us * 1_000;
         let result = match (&operation.action, reply) {
             // In the history, the first action of an `EXEC` may be the earlier read of the watched
             // key. The reply has no result for this read, so skip it.
             (Action::All(actions), Reply::Array(replies)) if actions.len() > replies.len() => {
-                let asked = actions[actions.len() - replies.len()..].to_vec();
-                commands::response(&operation.key, &Action::All(asked), reply)
+                let pending = actions[actions.len() - replies.len()..].to_vec();
+                commands::response(&operation.key, &Action::All(pending), reply)
             }
             (action, reply) => commands::response(&operation.key, action, reply),
         };
@@ -394,24 +406,25 @@ impl Clients {
 
     /// Checks that a key lived for its TTL, in true time. It may live longer if there was a leader
     /// change or a fault in the meantime.
-    fn looked(&mut self, time_us: u64, key: &str, invoked_us: u64, reply: &Reply) {
+    fn check_ttl(&mut self, time_us: u64, key: &str, invoked_us: u64, reply: &Reply) {
         let Deadline { ttl_ms, set_us: (set_from_us, set_until_us) } = self.deadlines[key];
         let error_us = ttl_ms * 10 * self.ttl_error_percent + ROUNDING_US;
         if *reply == Reply::Nil {
             self.coverage.count(Rare::Expired);
-            let held_us = time_us - set_from_us;
-            if invoked_us >= set_until_us && held_us + error_us < ttl_ms * 1_000 {
-                self.violation =
-                    Some(format!("{key} had a TTL of {ttl_ms} ms but expired within {held_us} µs"));
+            let lived_us = time_us - set_from_us;
+            if invoked_us >= set_until_us && lived_us + error_us < ttl_ms * 1_000 {
+                self.violation = Some(format!(
+                    "{key} had a TTL of {ttl_ms} ms but expired within {lived_us} µs"
+                ));
             }
             return;
         }
         self.coverage.count(Rare::NotYetExpired);
-        let held_us = invoked_us.saturating_sub(set_until_us);
+        let lived_us = invoked_us.saturating_sub(set_until_us);
         let is_steady = self.steady_since_us <= set_from_us;
-        if is_steady && held_us > ttl_ms * 1_000 + error_us {
+        if is_steady && lived_us > ttl_ms * 1_000 + error_us {
             self.violation = Some(format!(
-                "{key} had a TTL of {ttl_ms} ms but still existed after {held_us} µs"
+                "{key} had a TTL of {ttl_ms} ms but still existed after {lived_us} µs"
             ));
         }
     }
@@ -421,27 +434,28 @@ impl Clients {
     pub fn lose_connection(&mut self, index: usize) -> Vec<Vec<Vec<u8>>> {
         self.forget_connection(index);
         let client = &mut self.all[index];
-        if !client.asked.is_empty() {
+        if !client.pending.is_empty() {
             self.coverage.count(Rare::ClosedWithPendingRequests);
         }
         let mut unknown = Vec::new();
-        for asked in std::mem::take(&mut client.asked) {
-            let (What::Recorded(place) | What::LookWatched(place) | What::Exec { place, .. }) =
-                asked.what
+        for pending in std::mem::take(&mut client.pending) {
+            let (RequestKind::Recorded(history_index)
+            | RequestKind::ReadWatched(history_index)
+            | RequestKind::Exec { history_index, .. }) = pending.kind
             else {
                 continue;
             };
             // A read without a reply has no result and changes nothing, so the checker can ignore
             // it.
-            if self.history[place].action == Action::Get {
-                self.history[place].outcome = Outcome::Failed;
+            if self.history[history_index].action == Action::Get {
+                self.history[history_index].outcome = Outcome::Failed;
                 continue;
             }
-            let (key, _) = self.history[place].steps()[0];
-            let of = object(key);
+            let (key, _) = self.history[history_index].steps()[0];
+            let of = key_group(key);
             *self.unknown.entry(of).or_default() += 1;
-            if let What::Recorded(_) = asked.what {
-                unknown.push(asked.argv);
+            if let RequestKind::Recorded(_) = pending.kind {
+                unknown.push(pending.argv);
             }
         }
         unknown
@@ -461,41 +475,43 @@ impl Clients {
     /// Returns false if the key's group has too many writes with an unknown outcome. Each such
     /// write doubles the work of the linearizability checker.
     pub(super) fn may_write(&self, key: &Bytes) -> bool {
-        self.unknown.get(&object(key)).is_none_or(|unknown| *unknown < UNKNOWN_MAX)
+        self.unknown.get(&key_group(key)).is_none_or(|unknown| *unknown < UNKNOWN_MAX)
     }
 
     /// Whether the client's oldest request is a long script that may get an unknown outcome. Half
     /// of [`UNKNOWN_MAX`] is reserved for faults.
-    pub fn may_leave_long_script(&self, index: usize) -> bool {
-        let Some(Asked { what: What::Recorded(place), .. }) = self.all[index].asked.front() else {
+    pub fn may_abandon_long_script(&self, index: usize) -> bool {
+        let Some(PendingRequest { kind: RequestKind::Recorded(history_index), .. }) =
+            self.all[index].pending.front()
+        else {
             return false;
         };
-        let Operation { key, action, .. } = &self.history[*place];
+        let Operation { key, action, .. } = &self.history[*history_index];
         *action == Action::Incr
             && key.ends_with(encodings::LONG.as_bytes())
-            && self.unknown.get(&object(key)).is_none_or(|unknown| *unknown < UNKNOWN_MAX / 2)
+            && self.unknown.get(&key_group(key)).is_none_or(|unknown| *unknown < UNKNOWN_MAX / 2)
     }
 
     pub fn waits(&self, index: usize) -> bool {
-        !self.all[index].asked.is_empty()
+        !self.all[index].pending.is_empty()
     }
 
     /// Returns the arguments of the oldest request without a reply.
-    pub fn first_asked(&self, index: usize) -> Option<&[Vec<u8>]> {
-        self.all[index].asked.front().map(|asked| &asked.argv[..])
+    pub fn first_pending(&self, index: usize) -> Option<&[Vec<u8>]> {
+        self.all[index].pending.front().map(|pending| &pending.argv[..])
     }
 }
 
 /// Returns a violation message if `reply` is an error that a gateway's client must never see.
 pub fn forbidden_error(reply: &Reply) -> Option<String> {
     let Reply::Error(text) = reply else { return None };
-    let is_rejection = matches!(reply.error_word(), Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN"));
+    let is_rejection = matches!(reply.error_code(), Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN"));
     is_rejection.then(|| format!("a gateway client got an error: {text}"))
 }
 
 /// Returns the name of the key's group. Each group is checked separately. Keys with the same number
 /// form one group, because transactions use them together. Each `text` key is a group of its own.
-pub(super) fn object(key: &Bytes) -> String {
+pub(super) fn key_group(key: &Bytes) -> String {
     let key = String::from_utf8_lossy(key);
     match key.starts_with("text") {
         true => key.into_owned(),

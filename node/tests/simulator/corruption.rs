@@ -11,12 +11,12 @@ use node::snapshot::{Files, SnapshotTask};
 use paxos::{Configuration, NodeId, Slot};
 
 use super::MS;
-use super::calm::CALM_US_MAX;
 use super::coverage::Rare;
 use super::machine::{Machine, Process};
+use super::recovery::RECOVERY_US_MAX;
 use super::simulation::{Event, Simulation};
 
-const SCRUB_EVERY_US: u64 = 200 * MS;
+const SCRUB_INTERVAL_US: u64 = 200 * MS;
 /// The size of a segment header.
 pub(super) const HEADER_BYTES: u64 = 4096;
 /// The offset of the owner field in a segment header.
@@ -27,15 +27,15 @@ const SECTOR_BYTES: u64 = 4096;
 pub(super) struct Corruption {
     pub(super) file: String,
     pub(super) offset: u64,
-    pub(super) harm: Harm,
+    pub(super) kind: CorruptionKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Harm {
+pub(super) enum CorruptionKind {
     FlippedBit,
     /// 512 bytes are zeroed, as if the disk had lost a write.
     Zeroed,
-    Cut,
+    Truncated,
     Removed,
     Unreadable,
 }
@@ -56,14 +56,14 @@ impl Corruption {
     /// Whether no later group records that the corrupt bytes were fsynced (`journal/src/frame.rs`).
     /// At startup, such corruption is indistinguishable from a torn write after a crash. Only the
     /// peers can detect it.
-    fn looks_unfinished(&self, journal: &FaultyDisk) -> bool {
+    fn looks_like_torn_write(&self, journal: &FaultyDisk) -> bool {
         let is_in_newest = files(journal).last() == Some(&self.file);
-        if !is_in_newest || self.harm == Harm::Cut || self.offset < HEADER_BYTES {
+        if !is_in_newest || self.kind == CorruptionKind::Truncated || self.offset < HEADER_BYTES {
             return false;
         }
         let bytes = journal.contents(&self.file);
         // The next write to a bad sector zeroes the whole sector.
-        let last = if self.harm == Harm::Unreadable {
+        let last = if self.kind == CorruptionKind::Unreadable {
             self.offset | (SECTOR_BYTES - 1)
         } else {
             self.offset
@@ -77,16 +77,16 @@ impl Corruption {
 
     pub(super) fn apply(&self, machine: &Machine) {
         let disk = if self.is_in_journal() { &machine.journal } else { &machine.snapshots };
-        let Corruption { file, offset, harm } = self;
-        match harm {
-            Harm::FlippedBit => disk.flip(file, *offset, 1 << (offset % 8)),
-            Harm::Zeroed => {
+        let Corruption { file, offset, kind } = self;
+        match kind {
+            CorruptionKind::FlippedBit => disk.flip(file, *offset, 1 << (offset % 8)),
+            CorruptionKind::Zeroed => {
                 let rest = disk.contents(file).len() - *offset as usize;
                 disk.overwrite(file, *offset, &vec![0; rest.min(512)]);
             }
-            Harm::Cut => disk.truncate(file, *offset),
-            Harm::Removed => disk.lose(file),
-            Harm::Unreadable => disk.fail_reads_at(file, *offset),
+            CorruptionKind::Truncated => disk.truncate(file, *offset),
+            CorruptionKind::Removed => disk.lose(file),
+            CorruptionKind::Unreadable => disk.fail_reads_at(file, *offset),
         }
     }
 }
@@ -143,21 +143,22 @@ impl Simulation {
         // If earlier corruption hit that record, removing the segment amounts to losing the newest
         // records, which only peers can detect (`fencing.rs`).
         let is_newest = files(&copy.journal).last() == Some(&corruption.file);
-        if corruption.harm == Harm::Removed && is_newest && self.corrupted.contains(&node) {
+        if corruption.kind == CorruptionKind::Removed && is_newest && self.corrupted.contains(&node)
+        {
             return;
         }
         corruption.apply(&copy);
-        if !corruption.looks_unfinished(&copy.journal) && self.can_bear(node, copy) {
+        if !corruption.looks_like_torn_write(&copy.journal) && self.can_tolerate(node, copy) {
             self.trace(|| format!("{node}: {corruption:?}"));
-            self.inflict(node, &corruption);
+            self.inject_corruption(node, &corruption);
         }
     }
 
     /// Whether the run can continue if `node` gets the disks of `copy`.
-    fn can_bear(&mut self, node: NodeId, copy: Machine) -> bool {
+    fn can_tolerate(&mut self, node: NodeId, copy: Machine) -> bool {
         match self.forecast(copy) {
-            Forecast::RefusesToStart if self.can_be_spoiled(node) => {
-                self.spoiled.insert(node);
+            Forecast::RefusesToStart if self.may_lose_data(node) => {
+                self.lost_data.insert(node);
                 true
             }
             Forecast::RefusesToStart => false,
@@ -195,7 +196,7 @@ impl Simulation {
         };
         let copy = self.machines[&node].after_power_cut();
         put(&copy);
-        if self.can_bear(node, copy) {
+        if self.can_tolerate(node, copy) {
             self.trace(|| format!("{node} gets a foreign {name}"));
             self.coverage.count(if is_segment {
                 Rare::ForeignSegment
@@ -217,9 +218,10 @@ impl Simulation {
         disk
     }
 
-    pub(super) fn inflict(&mut self, node: NodeId, corruption: &Corruption) {
+    pub(super) fn inject_corruption(&mut self, node: NodeId, corruption: &Corruption) {
         corruption.apply(&self.machines[&node]);
-        self.coverage.add(Rare::SectorUnreadable, u64::from(corruption.harm == Harm::Unreadable));
+        self.coverage
+            .add(Rare::SectorUnreadable, u64::from(corruption.kind == CorruptionKind::Unreadable));
         self.corrupted.insert(node);
         let configuration = self.checker.configuration();
         let count = configuration.voters().filter(|id| self.corrupted.contains(id)).count();
@@ -248,18 +250,18 @@ impl Simulation {
         if used.is_empty() {
             return None;
         }
-        let harms = [
-            Harm::FlippedBit,
-            Harm::FlippedBit,
-            Harm::Zeroed,
-            Harm::Cut,
-            Harm::Removed,
-            Harm::Unreadable,
+        let kinds = [
+            CorruptionKind::FlippedBit,
+            CorruptionKind::FlippedBit,
+            CorruptionKind::Zeroed,
+            CorruptionKind::Truncated,
+            CorruptionKind::Removed,
+            CorruptionKind::Unreadable,
         ];
         Some(Corruption {
             file,
             offset: *self.chance.pick(&used) as u64,
-            harm: *self.chance.pick(&harms),
+            kind: *self.chance.pick(&kinds),
         })
     }
 
@@ -298,7 +300,7 @@ impl Simulation {
         } else {
             Rare::StartedWithCorruption
         });
-        if !self.calm && self.chance.one_in(2) {
+        if !self.is_recovering && self.chance.one_in(2) {
             self.coverage.count(Rare::RepairInterrupted);
             let delay_us = self.chance.below(400 * MS);
             self.after(delay_us, Event::CutInWrite { node, nonce });
@@ -316,12 +318,12 @@ impl Simulation {
 
     /// Waits until the nodes have fetched their lost slots. Returns false if they legitimately
     /// cannot, because too few voters are intact and none of those knows that the slots are chosen.
-    pub(super) fn lost_slots_come_back(&mut self) -> bool {
+    pub(super) fn await_lost_slots(&mut self) -> bool {
         let first_missing = |simulation: &Simulation| {
             let replicas = simulation.members_up().map(|(_, process)| &process.node.replica);
             replicas.filter(|it| it.needs_trimmed_slots()).map(|it| it.first_unchosen()).min()
         };
-        let end_us = self.time_us + CALM_US_MAX;
+        let end_us = self.time_us + RECOVERY_US_MAX;
         self.run_while(|simulation| {
             simulation.time_us < end_us && first_missing(simulation).is_some()
         });
@@ -331,9 +333,9 @@ impl Simulation {
             self.intact_members().filter(|(id, _)| configuration.is_voter(*id)).count();
         let is_known =
             self.intact_members().any(|(_, it)| it.node.replica.first_unchosen() > first_lost);
-        let has_cause = !self.corrupted.is_empty() || !self.spoiled_files.is_empty();
+        let has_cause = !self.corrupted.is_empty() || !self.corrupt_snapshots.is_empty();
         if !has_cause || is_known || voter_count >= configuration.quorum_size() {
-            self.fail_with_stand("a node did not recover its lost slots");
+            self.fail_with_state("a node did not recover its lost slots");
         }
         self.coverage.count(Rare::SlotsOnNoNode);
         false
@@ -341,16 +343,16 @@ impl Simulation {
 
     /// Scrubs the members with corruption until all their files are intact.
     pub(super) fn expect_repairs(&mut self) {
-        let end_us = self.time_us + CALM_US_MAX;
+        let end_us = self.time_us + RECOVERY_US_MAX;
         for node in self.corrupted.clone() {
-            while !self.is_broken()
+            while !self.has_violation()
                 && self.checker.configuration().contains(node)
                 && !self.scrub(node)
             {
                 if self.time_us > end_us {
-                    return self.fail_with_stand(&format!("{node} did not repair its files"));
+                    return self.fail_with_state(&format!("{node} did not repair its files"));
                 }
-                self.pass(SCRUB_EVERY_US);
+                self.run_for(SCRUB_INTERVAL_US);
             }
         }
     }

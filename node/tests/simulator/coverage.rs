@@ -41,10 +41,10 @@ rare! {
     ScrubFoundCorruption: "a running node had files to repair",
     SlotsOnNoNode: "the cluster stopped because no node could supply lost slots",
     DiskLost: "a disk was lost",
-    FormattedAgain: "a node was reformatted",
+    Reformatted: "a node was reformatted",
     ForeignDisk: "a node got a copy of another node's disk",
     IdentityRefused: "a node refused to start on a disk that is not its own",
-    OlderCopy: "a disk lost its newest records",
+    StaleDisk: "a disk lost its newest records",
     Fenced: "a node was fenced",
     NoWitness: "a node with a stale disk reached no witness",
     OnlyWitnessOfThree: "the only witness among three voters fenced a node",
@@ -54,7 +54,7 @@ rare! {
     DiskFull: "a disk was full",
     FullDiskRejected: "a write was rejected because of a full disk",
     SyncFailed: "a node stopped after a failed fsync",
-    GreyNode: "a node could not accept entries because of a slow disk",
+    CannotAccept: "a node could not accept entries because of a slow disk",
     SlowDisk: "an fsync was slow because of a slow disk",
     SlowSync: "a single fsync was slow",
     SlowLeaderLeft: "a leader with a slow disk stepped down",
@@ -69,12 +69,12 @@ rare! {
     Chained: "the nodes formed a chain in which only neighbors were connected",
     Moved: "a client was redirected",
     Overdue: "a request timed out or was rejected with `BUSY`",
-    DataThreadHeld: "a node's data thread stalled",
+    DataThreadStalled: "a node's data thread stalled",
     BatchResent: "a node resent one of its batches",
     BatchVoid: "a batch in the log was void",
     EntryVoid: "an entry from an earlier leader was void",
     ClosedForSnapshot: "a connection was closed because a snapshot covered its write",
-    HandedOver: "a leader transferred its leadership",
+    TransferredLeadership: "a leader transferred its leadership",
     TransferTimedOut: "a leadership transfer timed out",
     TransferRejected: "a leadership transfer was rejected",
     Leased: "a leader got a lease",
@@ -94,7 +94,7 @@ rare! {
     WokenXreadgroup: "a push woke an `XREADGROUP`",
     WokenFromOtherNode: "a push woke a waiter on another node",
     LostRace: "a waiter lost an element to a waiter on another node",
-    SleptAgain: "a woken pop got nothing and blocked again",
+    BlockedAgain: "a woken pop got nothing and blocked again",
     PopTimedOut: "a blocked pop timed out",
     WaiterSurvivedElection: "a waiter stayed blocked through an election and then got an element",
     WaiterSurvivedSnapshot: "a waiter stayed blocked through a snapshot install and then got an element",
@@ -152,13 +152,13 @@ rare! {
     ExperimentChained: "experiment: a node with a quorum became leader in a chain of nodes",
     ExperimentMuteLeader: "experiment: another node became leader when no node received the leader's messages",
     ExperimentDeafLeader: "experiment: another node became leader when the leader received no messages",
-    ExperimentOlderCopy: "experiment: the peers rejected a stale disk",
+    ExperimentStaleDisk: "experiment: the peers rejected a stale disk",
     ExperimentLostDisk: "experiment: a node that lost its disk was replaced by a new node",
     ExperimentCorruptMajority: "experiment: the cluster recovered after all nodes crashed and all but one had corrupt \
          files",
     ClosedWithPendingRequests: "a connection closed with requests pending",
     LongScriptWithShortTimeout: "a client with a short timeout sent a long script",
-    ClientGaveUp: "a client timed out",
+    ClientTimedOut: "a client timed out",
     Expired: "a key with a TTL had expired",
     NotYetExpired: "a key with a TTL still existed",
 }
@@ -170,17 +170,18 @@ pub type Coverage = Counters<Rare>;
 pub const LEFT_TO_PROTOCOL: &[Rare] = &[Rare::StaleTally];
 
 /// Blocked-client and subscriber events. Even a quick run must cover them.
-pub const OF_ACTORS: RangeInclusive<Rare> = Rare::WokenBlpop..=Rare::SubscriberClosedForSnapshot;
+pub const ACTOR_EVENTS: RangeInclusive<Rare> = Rare::WokenBlpop..=Rare::SubscriberClosedForSnapshot;
 
 /// Disk corruption events that a few runs must cover.
 pub const CORRUPTION_EVENTS: RangeInclusive<Rare> =
     Rare::RefusedCorruptJournal..=Rare::ScrubFoundCorruption;
 
 /// Stale-disk and fencing events that a few runs must cover.
-pub const OF_FENCING: RangeInclusive<Rare> = Rare::OlderCopy..=Rare::OnlyWitnessOfFive;
+pub const FENCING_EVENTS: RangeInclusive<Rare> = Rare::StaleDisk..=Rare::OnlyWitnessOfFive;
 
 /// Gateway events that a few single-fault runs must cover.
-pub const OF_GATEWAYS: RangeInclusive<Rare> = Rare::SingleFaultHidden..=Rare::MissedMessageResumed;
+pub const GATEWAY_EVENTS: RangeInclusive<Rare> =
+    Rare::SingleFaultHidden..=Rare::MissedMessageResumed;
 
 impl Coverage {
     pub fn refused(&mut self, rejection: &Rejection) {
@@ -199,7 +200,7 @@ impl Coverage {
             Note::ConfigurationAdopted { .. } => self.count(Rare::ConfigurationAdopted),
             Note::TallyVoided { .. } => self.count(Rare::StaleTally),
             Note::UnknownConfiguration { .. } => self.count(Rare::UnknownConfiguration),
-            Note::Released { .. } => self.count(Rare::HandedOver),
+            Note::Released { .. } => self.count(Rare::TransferredLeadership),
             Note::TransferTimedOut { .. } => self.count(Rare::TransferTimedOut),
             Note::Leased { .. } => self.count(Rare::Leased),
             Note::Queued { .. } => self.count(Rare::Queued),

@@ -20,7 +20,7 @@ impl Simulation {
         if process.state.is_full() {
             self.coverage.count(Rare::DiskFull);
         } else if !process.state.can_write(now.mono_us) {
-            self.coverage.count(Rare::GreyNode);
+            self.coverage.count(Rare::CannotAccept);
         }
         if process.writing || time_us < process.last_write_us + IDLE_US {
             return;
@@ -42,9 +42,9 @@ impl Simulation {
         process.state.begin(now.mono_us);
         match process.appender.append_waiting() {
             Ok(()) if process.appender.needs_sync() => {
-                let (low, high) = if self.calm { (80, 200) } else { self.plan.sync_us };
+                let (low, high) = if self.is_recovering { (80, 200) } else { self.plan.sync_us };
                 let mut delay_us = self.chance.between(low, high);
-                if !self.calm && self.chance.ppm(self.plan.stall_ppm) {
+                if !self.is_recovering && self.chance.ppm(self.plan.stall_ppm) {
                     delay_us += self.chance.below(2 * SECOND);
                 }
                 delay_us += self.slowness_us(node);
@@ -92,8 +92,8 @@ impl Simulation {
             Ok(settled) => settled,
             Err(error) => return self.disk_failed(node, &error),
         };
-        let let_go = segments.saturating_sub(process.appender.journal.stats().segments);
-        self.coverage.add(Rare::JournalTrimmed, let_go);
+        let trimmed_count = segments.saturating_sub(process.appender.journal.stats().segments);
+        self.coverage.add(Rare::JournalTrimmed, trimmed_count);
         let waiting = process.appender.waiting_count() > 0;
         process.state.publish(&process.appender);
         process.state.settle(&settled, waiting, now.mono_us);
@@ -114,7 +114,8 @@ impl Simulation {
             self.coverage.count(Rare::CutInWrite);
             return self.power_cut(node);
         }
-        if !machine.sync_fails && !self.spoiled.contains(&node) && !self.corrupted.contains(&node) {
+        if !machine.sync_fails && !self.lost_data.contains(&node) && !self.corrupted.contains(&node)
+        {
             return self
                 .checker
                 .fail(format!("a disk of {node} failed without an injected fault: {error}"));
@@ -134,7 +135,7 @@ impl Simulation {
     pub(super) fn read_journal(&mut self, node: NodeId) {
         let machine = &self.machines[&node];
         let Some(process) = &machine.process else { return };
-        for (read, is_ok) in process.reads.work_off() {
+        for (read, is_ok) in process.reads.run_pending() {
             self.coverage.add(Rare::SentFromJournal, u64::from(is_ok && read.node != node));
             if !is_ok
                 && !machine.doomed
@@ -147,18 +148,18 @@ impl Simulation {
         self.at(node, |_, _| {});
     }
 
-    pub(super) fn file(&mut self, node: NodeId, nonce: u64) {
+    pub(super) fn run_file_task(&mut self, node: NodeId, nonce: u64) {
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return };
-        process.filing = false;
-        if process.is_checking() && self.rot_next_checked && !self.calm {
-            self.rot_in_check(node);
+        process.is_file_task_running = false;
+        if process.is_checking() && self.corrupt_next_checked && !self.is_recovering {
+            self.corrupt_before_check(node);
         }
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return };
-        if let Some(done) = process.file_work() {
+        if let Some(done) = process.run_file_task() {
             let delay_us = self.chance.between(50, 2 * MS);
-            self.after(delay_us, Event::Filed { node, nonce, done });
+            self.after(delay_us, Event::FileTaskDone { node, nonce, done });
         }
         self.at(node, |_, _| {});
     }
@@ -166,8 +167,8 @@ impl Simulation {
     pub(super) fn count_done(&mut self, node: NodeId, done: &Done) {
         let (rare, text) = match done {
             Done::Written { below, .. } => (Rare::SnapshotWritten, format!("written {below}")),
-            Done::RestoredState { file, .. } => {
-                (Rare::SnapshotInstalled, format!("installed {}", file.below))
+            Done::RestoredState { file: run_file_task, .. } => {
+                (Rare::SnapshotInstalled, format!("installed {}", run_file_task.below))
             }
             Done::WriteFailed { error, .. }
             | Done::ReceiveFailed { error, .. }
@@ -189,13 +190,13 @@ impl Simulation {
         self.trace(|| format!("{node} snapshot {text}"));
     }
 
-    pub(super) fn space_again(&mut self, node: NodeId) {
+    pub(super) fn restore_space(&mut self, node: NodeId) {
         let machine = &self.machines[&node];
         machine.journal.set_capacity(None);
         machine.snapshots.set_capacity(None);
         self.trace(|| format!("{node} has free space again"));
     }
-    pub(super) fn fast_again(&mut self, node: NodeId) {
+    pub(super) fn restore_speed(&mut self, node: NodeId) {
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         (machine.slow_until_us, machine.slow_sync_us) = (0, None);
     }

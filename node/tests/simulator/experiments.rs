@@ -18,7 +18,7 @@ use proof::history::{Action, Outcome};
 
 use super::chance::Chance;
 use super::changes::join;
-use super::corruption::{HEADER_BYTES, Harm, files};
+use super::corruption::{CorruptionKind, HEADER_BYTES, files};
 use super::coverage::Rare;
 use super::plan::Fault;
 use super::simulation::Simulation;
@@ -45,7 +45,7 @@ enum Experiment {
     MuteLeader,
     DeafLeader,
     /// A follower's disks are replaced by a stale copy.
-    OlderCopy,
+    StaleDisk,
     /// A follower loses its disk, and a new node replaces it.
     LostDisk,
     /// Old records are corrupted on all voters but one, and then all nodes lose power.
@@ -62,14 +62,14 @@ const EXPERIMENTS: [Experiment; 12] = [
     Experiment::Chained,
     Experiment::MuteLeader,
     Experiment::DeafLeader,
-    Experiment::OlderCopy,
+    Experiment::StaleDisk,
     Experiment::LostDisk,
     Experiment::CorruptMajority,
 ];
 
 /// Time to wait before an experiment, so that heartbeats tell every node that the others have
 /// caught up.
-const BEFORE_US: u64 = 100 * MS;
+const WARM_UP_US: u64 = 100 * MS;
 /// Maximum time until a node that reaches a quorum becomes the leader. A leader that still reaches a
 /// quorum waits 3 s before it transfers its leadership to a better connected node.
 const LEADER_WITHIN_US: u64 = 8 * SECOND;
@@ -86,12 +86,12 @@ const CLIENT_TIMEOUT_US: u64 = 300 * MS;
 const SETTLED_WITHIN_US: u64 = 1_500 * MS;
 const STEADY_US: u64 = 500 * MS;
 /// Maximum time until a node has told its peers what is durable on its disk.
-const TOLD_WITHIN_US: u64 = 1_200 * MS;
+const REPORTED_WITHIN_US: u64 = 1_200 * MS;
 /// Maximum time until a configuration change is chosen. The experiment repeats its request to the
 /// leader until the change is chosen or this time has elapsed. On a slow link, a new member needs
 /// most of it, because the simulator's small chunks carry only a few slots per round trip.
 const CHANGED_WITHIN_US: u64 = 30 * SECOND;
-const ASKED_EVERY_US: u64 = 50 * MS;
+const RETRY_INTERVAL_US: u64 = 50 * MS;
 /// Maximum time until a leader that was told to stop has stopped.
 const STOPPED_WITHIN_US: u64 = 3 * SECOND;
 
@@ -103,7 +103,7 @@ impl Simulation {
         let voters: Vec<NodeId> = newest.voters().collect();
         let all_up = voters.iter().all(|voter| self.process(*voter).is_some());
         let leads_by_ballot = self.plan.behaviour.election == Election::Ballot;
-        if self.is_broken() || self.less.leaves_out("experiment") || !leads_by_ballot {
+        if self.has_violation() || self.less.omits("experiment") || !leads_by_ballot {
             return;
         }
         // Skip the experiment if there is not exactly one leader, or if a voter is down. Also skip it
@@ -115,11 +115,11 @@ impl Simulation {
         let others: Vec<NodeId> = voters.iter().copied().filter(|node| *node != leader).collect();
         let hub = *self.chance.pick(&others);
         self.trace(|| format!("---- experiment: {experiment:?}, leader {leader}, hub {hub}"));
-        self.clients_work = true;
+        self.clients_enabled = true;
         for client in 0..self.clients.all.len() {
             self.act(client);
         }
-        self.pass(BEFORE_US);
+        self.run_for(WARM_UP_US);
         self.begin(experiment, leader, hub);
         match experiment {
             Experiment::FullLeader if !self.becomes_full(leader) => {}
@@ -128,7 +128,7 @@ impl Simulation {
             }
             Experiment::FullDisks => self.expect_deletion(&voters),
             Experiment::StopLeader => self.expect_stop(leader, &others),
-            Experiment::OlderCopy => self.expect_rejection(hub),
+            Experiment::StaleDisk => self.expect_rejection(hub),
             Experiment::LostDisk => self.expect_replacement(hub),
             Experiment::CorruptMajority => self.expect_other_leader(experiment, &voters),
             Experiment::QuorumLoss
@@ -149,7 +149,7 @@ impl Simulation {
         self.end(experiment);
     }
 
-    pub(super) fn pass(&mut self, us: u64) {
+    pub(super) fn run_for(&mut self, us: u64) {
         let end_us = self.time_us + us;
         self.run_while(|simulation| simulation.time_us < end_us);
     }
@@ -175,24 +175,24 @@ impl Simulation {
                 let machine = self.machines.get_mut(&leader).expect("the machine exists");
                 machine.slow_until_us = u64::MAX;
             }
-            Experiment::FullLeader => self.take_space(leader),
-            Experiment::FullDisks => voters.iter().for_each(|voter| self.take_space(*voter)),
+            Experiment::FullLeader => self.fill_disk(leader),
+            Experiment::FullDisks => voters.iter().for_each(|voter| self.fill_disk(*voter)),
             Experiment::StopLeader => self.stop(leader),
-            Experiment::OlderCopy => self.back_up(hub),
+            Experiment::StaleDisk => self.back_up(hub),
             Experiment::LostDisk => self.lose_disk(hub),
             Experiment::CorruptMajority => self.corrupt_all_but(hub, &voters),
             Experiment::QuorumLoss => self.cut_links(Fault::QuorumLoss, hub),
             Experiment::ConstrainedElection => {
                 self.cut.extend([(hub, leader), (leader, hub)]);
-                self.pass(BEFORE_US);
+                self.run_for(WARM_UP_US);
                 self.cut_links(Fault::QuorumLoss, hub);
                 // Reconnect `hub` to all nodes, including the old leader.
                 self.cut.retain(|(a, b)| *a != hub && *b != hub);
             }
             Experiment::Chained => {
-                let place = |node: NodeId| voters.iter().position(|voter| *voter == node);
+                let position = |node: NodeId| voters.iter().position(|voter| *voter == node);
                 let is_far = |(a, b): &(NodeId, NodeId)| {
-                    place(*a).zip(place(*b)).is_none_or(|(a, b)| a.abs_diff(b) > 1)
+                    position(*a).zip(position(*b)).is_none_or(|(a, b)| a.abs_diff(b) > 1)
                 };
                 self.cut.extend(links.filter(is_far));
             }
@@ -205,7 +205,7 @@ impl Simulation {
     fn corrupt_all_but(&mut self, intact: NodeId, voters: &[NodeId]) {
         let victims = voters.iter().filter(|voter| **voter != intact);
         let older = Vec::from_iter(victims.map(|id| self.machines[id].after_power_cut()));
-        self.pass(2 * MARKER_WITHIN_US);
+        self.run_for(2 * MARKER_WITHIN_US);
         for node in voters {
             self.power_cut(*node);
         }
@@ -214,15 +214,15 @@ impl Simulation {
             let is_in_newest =
                 files(&self.machines[&copy.id].journal).last() == Some(&corruption.file);
             let is_in_group =
-                corruption.harm == Harm::FlippedBit && corruption.offset >= HEADER_BYTES;
+                corruption.kind == CorruptionKind::FlippedBit && corruption.offset >= HEADER_BYTES;
             if !is_in_newest || is_in_group {
-                self.inflict(copy.id, &corruption);
+                self.inject_corruption(copy.id, &corruption);
             }
         }
     }
 
     /// Limits the journal's disk to the space that it uses now.
-    fn take_space(&self, node: NodeId) {
+    fn fill_disk(&self, node: NodeId) {
         let disk = &self.machines[&node].journal;
         disk.set_capacity(Some(disk.used_bytes()));
     }
@@ -266,14 +266,14 @@ impl Simulation {
         // A node without a link to the leader may keep its clients waiting for longer than the
         // experiment lasts, so the clients try other nodes.
         let end_us = self.time_us + REPLY_TIMEOUT_US;
-        while !self.is_broken() && !has_reply(self) {
+        while !self.has_violation() && !has_reply(self) {
             if self.time_us > end_us {
-                return self.fail_with_stand(&format!("{experiment:?}: no client got a reply"));
+                return self.fail_with_state(&format!("{experiment:?}: no client got a reply"));
             }
             let try_us = self.time_us + CLIENT_TIMEOUT_US;
             self.run_while(|simulation| simulation.time_us < try_us && !has_reply(simulation));
             if !has_reply(self) {
-                (0..self.clients.all.len()).for_each(|client| self.give_up(client));
+                (0..self.clients.all.len()).for_each(|client| self.abandon_requests(client));
             }
         }
     }
@@ -301,12 +301,12 @@ impl Simulation {
                 operation.action == Action::Del && matches!(operation.outcome, Outcome::Ok(_))
             })
         };
-        self.clients_work = false;
+        self.clients_enabled = false;
         // A node with a full disk that has missed a write may keep its client waiting for longer
         // than the experiment.
-        self.give_up(0);
+        self.abandon_requests(0);
         let end_us = self.time_us + REPLY_TIMEOUT_US;
-        while !self.is_broken() && !is_done(self) {
+        while !self.has_violation() && !is_done(self) {
             if self.time_us > end_us {
                 return self
                     .checker
@@ -315,20 +315,20 @@ impl Simulation {
             if !self.clients.waits(0) {
                 self.ask_leader(&key, Action::Del);
             }
-            self.pass(ASKED_EVERY_US);
+            self.run_for(RETRY_INTERVAL_US);
         }
         self.coverage.count(Rare::ExperimentFullDisks);
     }
 
     /// Expects the leader not to change.
     fn expect_steady(&mut self, experiment: Experiment) {
-        self.pass(SETTLED_WITHIN_US);
+        self.run_for(SETTLED_WITHIN_US);
         let before = self.leaders();
-        self.pass(STEADY_US);
+        self.run_for(STEADY_US);
         let later = self.leaders();
         let highest =
             |leaders: &[(NodeId, paxos::Ballot)]| leaders.iter().map(|(_, ballot)| *ballot).max();
-        if !self.is_broken() && highest(&before) != highest(&later) {
+        if !self.has_violation() && highest(&before) != highest(&later) {
             self.checker.fail(format!(
                 "{experiment:?}: the leader keeps changing: {before:?}, now {later:?}"
             ));
@@ -338,12 +338,12 @@ impl Simulation {
     /// Makes the node lose its newest records while it can reach all its peers. `fencing.rs` checks
     /// the result.
     fn expect_rejection(&mut self, node: NodeId) {
-        self.pass(TOLD_WITHIN_US);
+        self.run_for(REPORTED_WITHIN_US);
         let before = self.coverage.of(Rare::Fenced);
-        self.forget(node);
+        self.make_stale(node);
         self.start(node);
         self.await_starts();
-        self.coverage.add(Rare::ExperimentOlderCopy, self.coverage.of(Rare::Fenced) - before);
+        self.coverage.add(Rare::ExperimentStaleDisk, self.coverage.of(Rare::Fenced) - before);
         // The node's up-to-date data directory may have been restored.
         self.start(node);
     }
@@ -352,10 +352,10 @@ impl Simulation {
     fn expect_replacement(&mut self, lost: NodeId) {
         // Skip the check if the node's disk still exists. The fault does not delete it if too many
         // other nodes have lost data.
-        if !self.spoiled.contains(&lost) || self.process(lost).is_some() {
+        if !self.lost_data.contains(&lost) || self.process(lost).is_some() {
             return;
         }
-        let new = self.install();
+        let new = self.add_machine();
         self.expect_change(&join(new, Some(lost)), |members| members.contains(new));
         let replace = Change::Replace { old: lost, new };
         self.expect_change(&replace, |members| members.is_voter(new) && !members.contains(lost));
@@ -369,14 +369,14 @@ impl Simulation {
         is_done: impl Fn(&Configuration) -> bool,
     ) {
         let end_us = self.time_us + CHANGED_WITHIN_US;
-        while !self.is_broken() && !is_done(self.checker.configuration()) {
+        while !self.has_violation() && !is_done(self.checker.configuration()) {
             if self.time_us > end_us {
                 return self.checker.fail(format!("no leader accepted {change:?}"));
             }
             if let Some((leader, _)) = self.leaders().last().copied() {
-                self.ask_leader_for(leader, change);
+                self.request_change(leader, change);
             }
-            self.pass(ASKED_EVERY_US);
+            self.run_for(RETRY_INTERVAL_US);
         }
     }
 
@@ -388,7 +388,7 @@ impl Simulation {
         self.run_while(|simulation| {
             simulation.time_us < end_us && simulation.machines[&leader].nonce() == nonce
         });
-        if self.is_broken() {
+        if self.has_violation() {
             return;
         }
         if self.machines[&leader].nonce() == nonce {
@@ -409,15 +409,15 @@ impl Simulation {
 
     /// Heals the fault and expects the cluster to recover.
     fn end(&mut self, experiment: Experiment) {
-        if self.is_broken() {
+        if self.has_violation() {
             return;
         }
         self.cut.clear();
         for id in self.ids() {
-            self.space_again(id);
-            self.fast_again(id);
+            self.restore_space(id);
+            self.restore_speed(id);
         }
-        self.clients_work = false;
+        self.clients_enabled = false;
         let text = format!("{experiment:?}: the cluster has not recovered");
         self.expect(&text, Simulation::is_settled);
     }
@@ -435,7 +435,7 @@ impl Experiment {
             Experiment::Chained => Rare::ExperimentChained,
             Experiment::MuteLeader => Rare::ExperimentMuteLeader,
             Experiment::DeafLeader => Rare::ExperimentDeafLeader,
-            Experiment::OlderCopy => Rare::ExperimentOlderCopy,
+            Experiment::StaleDisk => Rare::ExperimentStaleDisk,
             Experiment::LostDisk => Rare::ExperimentLostDisk,
             Experiment::CorruptMajority => Rare::ExperimentCorruptMajority,
         }

@@ -8,22 +8,22 @@ use paxos::NodeId;
 
 use super::coverage::Rare;
 use super::plan::Fault;
-use super::seeds::Strike;
+use super::seeds::InjectedFault;
 use super::setup::{WILD, draw_wild_offset_ms};
 use super::simulation::{Event, Simulation};
 use super::{MS, SECOND};
 
 impl Simulation {
-    pub(super) fn suffer_faults(&mut self) {
+    pub(super) fn run_with_faults(&mut self) {
         self.after(self.plan.fault_every_us, Event::Fault);
         if self.plan.change_every_us > 0 {
             self.after(self.plan.change_every_us, Event::Change);
         }
-        self.pass(self.plan.faults_us);
+        self.run_for(self.plan.faults_us);
     }
 
     pub(super) fn fault(&mut self) {
-        if self.calm {
+        if self.is_recovering {
             return;
         }
         let delay_us = self.chance.between(1, 2 * self.plan.fault_every_us);
@@ -37,11 +37,11 @@ impl Simulation {
         let leader = self.leaders().last().map_or(victim, |(id, _)| *id);
         self.faults_drawn += 1;
         let (number, kind) = (self.faults_drawn, format!("{fault:?}"));
-        if !self.less.lets_strike(number, &kind) {
+        if !self.less.allows_fault(number, &kind) {
             return;
         }
         self.trace(|| format!("---- {kind} {victim}, leader {leader}"));
-        self.strikes.push(Strike { number, at_us: self.time_us, kind });
+        self.strikes.push(InjectedFault { number, at_us: self.time_us, kind });
         match fault {
             Fault::Kill => self.kill(victim),
             Fault::PowerCut => self.power_cut(victim),
@@ -81,17 +81,17 @@ impl Simulation {
             }
             Fault::FailSync => self.fail_sync(victim),
             Fault::Corruption => self.corrupt_disks(victim),
-            Fault::RotSnapshot => self.rot_snapshot(victim),
+            Fault::CorruptSnapshot => self.corrupt_snapshot(victim),
             Fault::LoseDisk => self.lose_disk(victim),
-            Fault::FormatAgain => self.format_again(victim),
+            Fault::Reformat => self.reformat(victim),
             Fault::ForeignDisk => self.put_foreign_disk(victim, leader),
-            Fault::OlderCopy => {
+            Fault::StaleDisk => {
                 let delay_us = self.chance.between(100 * MS, 2 * SECOND);
                 self.back_up(victim);
-                self.after(delay_us, Event::Forget { node: victim });
+                self.after(delay_us, Event::MakeStale { node: victim });
             }
             Fault::BreakWires => _ = self.make_wires_fragile(),
-            Fault::CutOffGateways => _ = self.cut_gateways(leader),
+            Fault::PartitionGateways => _ = self.cut_gateways(leader),
             Fault::ForgetReplies => self.forget_replies(),
             Fault::CrashGateway => self.crash_gateway(),
             Fault::Transfer => {
@@ -117,8 +117,8 @@ impl Simulation {
         let connections = machine.kill();
         self.coverage.count(Rare::Killed);
         self.trace(|| format!("{node} is killed"));
-        let back_in_us = self.back_in_us();
-        self.ended(node, connections, back_in_us);
+        let draw_downtime_us = self.draw_downtime_us();
+        self.on_exit(node, connections, draw_downtime_us);
     }
 
     pub(super) fn power_cut(&mut self, node: NodeId) {
@@ -131,8 +131,8 @@ impl Simulation {
         let connections = machine.crash(seed);
         self.coverage.count(Rare::PowerCut);
         self.trace(|| format!("{node} loses power"));
-        let back_in_us = self.back_in_us();
-        self.ended(node, connections, back_in_us);
+        let draw_downtime_us = self.draw_downtime_us();
+        self.on_exit(node, connections, draw_downtime_us);
     }
 
     fn count_interrupted(&mut self, node: NodeId) {
@@ -142,7 +142,7 @@ impl Simulation {
         self.coverage.add(Rare::StorelessEnded, u64::from(storeless));
     }
 
-    fn back_in_us(&mut self) -> u64 {
+    fn draw_downtime_us(&mut self) -> u64 {
         let longest_us = *self.chance.pick(&[10 * MS, 100 * MS, 1_500 * MS, 4 * SECOND]);
         self.chance.between(5 * MS, longest_us)
     }
@@ -150,11 +150,11 @@ impl Simulation {
     /// Makes one of the disks stop after a few more writes, followed by a power failure.
     pub(super) fn cut_in_write(&mut self, node: NodeId) {
         let count = self.chance.below(8);
-        let of_journal = self.chance.below(4) > 0;
+        let hits_journal = self.chance.below(4) > 0;
         let delay_us = self.chance.between(MS, 200 * MS);
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(nonce) = machine.nonce() else { return };
-        match of_journal {
+        match hits_journal {
             true => machine.journal.stop_after(count),
             false => machine.snapshots.stop_after(count),
         }
@@ -251,7 +251,7 @@ impl Simulation {
     }
 
     pub(super) fn constrained(&mut self, hub: NodeId) {
-        if !self.calm {
+        if !self.is_recovering {
             self.coverage.count(Rare::ConstrainedElection);
             self.heal_links();
             self.cut_links(Fault::QuorumLoss, hub);
@@ -277,7 +277,7 @@ impl Simulation {
         if self.chance.one_in(2) {
             machine.snapshots.set_capacity(Some(machine.snapshots.used_bytes() + left / 16));
         }
-        self.after(delay_us, Event::SpaceAgain { node });
+        self.after(delay_us, Event::RestoreSpace { node });
     }
 
     fn slow_down(&mut self, node: NodeId) {
@@ -288,44 +288,44 @@ impl Simulation {
     fn fail_sync(&mut self, node: NodeId) {
         // Choose which upcoming fsync fails. For snapshots, choose an earlier one, because they are
         // fsynced less often than the journal.
-        let of_journal = self.chance.below(3) > 0;
-        let count = self.chance.below(if of_journal { 20 } else { 4 });
+        let hits_journal = self.chance.below(3) > 0;
+        let count = self.chance.below(if hits_journal { 20 } else { 4 });
         let manner = match self.chance.one_in(2) {
             true => FailedSync::KeepsDirty,
             false => FailedSync::DropsDirty,
         };
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         if machine.process.is_some() {
-            let disk = if of_journal { &machine.journal } else { &machine.snapshots };
+            let disk = if hits_journal { &machine.journal } else { &machine.snapshots };
             disk.fail_sync_after(count, manner);
             machine.sync_fails = true;
         }
     }
 
     /// Flips a bit in the newest snapshot, if the previous snapshot is intact.
-    fn rot_snapshot(&mut self, node: NodeId) {
-        if !self.can_be_spoiled(node) || self.process(node).is_none() {
+    fn corrupt_snapshot(&mut self, node: NodeId) {
+        if !self.may_lose_data(node) || self.process(node).is_none() {
             return;
         }
         // Half of the time, defer the corruption until the node checks the snapshot before sending
         // it to a peer.
         if self.chance.one_in(2) {
-            self.rot_next_checked = true;
+            self.corrupt_next_checked = true;
             return;
         }
         self.power_cut(node);
-        self.rot_newest_snapshot(node);
+        self.corrupt_newest_snapshot(node);
     }
 
     /// Corrupts the newest snapshot of a node that is about to check it before sending it.
-    pub(super) fn rot_in_check(&mut self, node: NodeId) {
-        if self.can_be_spoiled(node) {
-            self.rot_next_checked = false;
-            self.rot_newest_snapshot(node);
+    pub(super) fn corrupt_before_check(&mut self, node: NodeId) {
+        if self.may_lose_data(node) {
+            self.corrupt_next_checked = false;
+            self.corrupt_newest_snapshot(node);
         }
     }
 
-    fn rot_newest_snapshot(&mut self, node: NodeId) {
+    fn corrupt_newest_snapshot(&mut self, node: NodeId) {
         let disk = self.machines[&node].snapshots.clone();
         let names = disk.list().expect("the disk is readable");
         let mut files: Vec<String> = names
@@ -334,14 +334,14 @@ impl Simulation {
             .collect();
         files.sort_unstable();
         let Some([before, newest]) = files.last_chunk::<2>() else { return };
-        let is_spoiled = |name: &String| self.spoiled_files.contains(&(node, name.clone()));
-        if is_spoiled(before) || is_spoiled(newest) || disk.contents(newest).is_empty() {
+        let is_corrupt = |name: &String| self.corrupt_snapshots.contains(&(node, name.clone()));
+        if is_corrupt(before) || is_corrupt(newest) || disk.contents(newest).is_empty() {
             return;
         }
         let offset = self.chance.below(disk.contents(newest).len() as u64);
         disk.flip(newest, offset, 1 << self.chance.below(8));
-        self.spoiled.insert(node);
-        self.spoiled_files.insert((node, newest.clone()));
+        self.lost_data.insert(node);
+        self.corrupt_snapshots.insert((node, newest.clone()));
         self.trace(|| format!("{node}: bit flipped in {newest} at byte {offset}"));
     }
 }

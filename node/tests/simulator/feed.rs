@@ -13,10 +13,10 @@ use redis_client::resp;
 use store::resp::Command;
 
 use super::MS;
-use super::calm::CALM_US_MAX;
 use super::clients::forbidden_error;
-use super::gateways::Way;
+use super::gateways::Direction;
 use super::machine::Connection;
+use super::recovery::RECOVERY_US_MAX;
 use super::simulation::{Event, Simulation};
 use roles::{COUNT_KEY, Role, Written, last_number};
 
@@ -51,10 +51,10 @@ impl Feed {
 
 impl Simulation {
     /// Replaces the clients that were closed, and lets each client send its next commands.
-    pub(super) fn turn_feed(&mut self) {
+    pub(super) fn step_feed(&mut self) {
         for role in Role::all() {
             let is_same = |client: &Client| discriminant(&client.role) == discriminant(&role);
-            if !self.calm && !self.feed.clients.values().any(is_same) {
+            if !self.is_recovering && !self.feed.clients.values().any(is_same) {
                 let gateway = self.chance.below(self.plan.gateways as u64) as usize;
                 let connection = self.dial_gateway(gateway);
                 let client = Client { role, unread: BytesMut::new(), awaited_count: 0 };
@@ -74,15 +74,15 @@ impl Simulation {
         if client.awaited_count > 0 {
             return;
         }
-        if self.calm && matches!(client.role, Role::Writer) {
+        if self.is_recovering && matches!(client.role, Role::Writer) {
             return self.disconnect_from_feed(connection);
         }
-        let lines = client.role.ask(&mut self.feed.written);
+        let lines = client.role.next_commands(&mut self.feed.written);
         client.awaited_count = lines.len();
         for line in lines {
             let mut out = BytesMut::new();
             resp::encode(&mut out, &Vec::from_iter(line.split(' ')));
-            self.write_wire(connection, Way::ToGateway, &out);
+            self.write_wire(connection, Direction::ToGateway, &out);
         }
     }
 
@@ -93,7 +93,7 @@ impl Simulation {
             if let Some(text) = forbidden_error(&reply) {
                 return self.checker.fail(text);
             }
-            let result = match reply.error_word() {
+            let result = match reply.error_code() {
                 Some("OOM") => return self.disconnect_from_feed(connection),
                 Some(_) => Err("impossible reply"),
                 None => client.role.receive(&reply, &mut self.feed.written),
@@ -107,19 +107,19 @@ impl Simulation {
 
     pub(super) fn disconnect_from_feed(&mut self, connection: Connection) {
         if self.feed.clients.remove(&connection).is_some() {
-            self.desert_wire(connection);
+            self.close_wire_remotely(connection);
         }
     }
 
     /// Expects the clients to catch up once the cluster has recovered, then disconnects them.
-    pub(super) fn judge_feed(&mut self) {
-        let end_us = self.time_us + CALM_US_MAX;
-        while !self.is_broken() && !self.feed.clients.is_empty() {
+    pub(super) fn check_feed(&mut self) {
+        let end_us = self.time_us + RECOVERY_US_MAX;
+        while !self.has_violation() && !self.feed.clients.is_empty() {
             let reply = self.read_newest_store(&[b"GET", COUNT_KEY.as_bytes()]);
             let newest = last_number(&reply);
             match self.feed.clients.values().find(|client| !client.role.is_current(newest)) {
                 None => break,
-                Some(_) if self.time_us < end_us => self.pass(INTERVAL_US),
+                Some(_) if self.time_us < end_us => self.run_for(INTERVAL_US),
                 Some(it) => {
                     self.checker.fail(format!("a feed client did not catch up: {it:?} at {newest}"))
                 }

@@ -10,47 +10,47 @@ use super::corruption::{HEADER_BYTES, files};
 use super::coverage::Rare;
 use super::simulation::{Event, Simulation};
 
-const ASK_EVERY_US: u64 = 5 * MS;
+const HANDSHAKE_INTERVAL_US: u64 = 5 * MS;
 
 /// The ways in which a disk can become stale.
 #[derive(Clone, Copy, Debug)]
 enum Loss {
     StaleDirectory,
-    OlderJournal,
-    OlderStarts,
+    StaleJournal,
+    StaleStartCount,
     ErasedEnd,
 }
 
 const LOSSES: [Loss; 4] =
-    [Loss::StaleDirectory, Loss::OlderJournal, Loss::OlderStarts, Loss::ErasedEnd];
+    [Loss::StaleDirectory, Loss::StaleJournal, Loss::StaleStartCount, Loss::ErasedEnd];
 
 impl Simulation {
     /// Performs a new process's handshakes with the members that it can reach. The process then
     /// keeps waiting, starts running or is fenced.
-    pub(super) fn ask_witnesses(&mut self, node: NodeId, nonce: u64) {
-        let asking = self.machines[&node].asking.as_ref();
+    pub(super) fn query_witnesses(&mut self, node: NodeId, nonce: u64) {
+        let asking = self.machines[&node].handshaking.as_ref();
         let Some(process) = asking.filter(|it| it.nonce == nonce) else { return };
-        for peer in Vec::from_iter(process.connections.fence.silent()) {
+        for peer in Vec::from_iter(process.connections.fence.pending_witnesses()) {
             let is_late =
                 self.replies_from_us.get(&(node, peer)).is_some_and(|at| *at > self.time_us);
             if self.can_shake_hands(node, peer) && !is_late {
-                let _ = self.introduce_each_other(node, peer);
+                let _ = self.handshake(node, peer);
             }
         }
         let fence = &self.machines[&node]
-            .asking
+            .handshaking
             .as_ref()
             .expect("the process is still handshaking")
             .connections
             .fence;
         if fence.wait_us(self.now(node).mono_us).is_some() {
-            return self.after(ASK_EVERY_US, Event::Ask { node, nonce });
+            return self.after(HANDSHAKE_INTERVAL_US, Event::Handshake { node, nonce });
         }
         if self.current_dirs.contains_key(&node) {
-            return self.judge_forgetful(node, fence.reason().is_some());
+            return self.check_stale_node(node, fence.reason().is_some());
         }
         let machine = self.machines.get_mut(&node).expect("the machine exists");
-        machine.process = machine.asking.take();
+        machine.process = machine.handshaking.take();
         self.after_start(node, nonce);
     }
 
@@ -73,9 +73,9 @@ impl Simulation {
     /// Checks a stale node once it has finished waiting for witnesses. Without a witness it could
     /// lose writes, as the guide documents, so its up-to-date data directory is restored before it
     /// votes. Half of the fenced nodes get theirs back too.
-    fn judge_forgetful(&mut self, node: NodeId, is_fenced: bool) {
+    fn check_stale_node(&mut self, node: NodeId, is_fenced: bool) {
         let connections = &self.machines[&node]
-            .asking
+            .handshaking
             .as_ref()
             .expect("the process is still handshaking")
             .connections;
@@ -84,7 +84,7 @@ impl Simulation {
             connections.reaches(*peer)
                 && self.can_shake_hands(node, *peer)
                 && process
-                    .is_some_and(|it| it.connections.remembers_more(&connections.hello(*peer)))
+                    .is_some_and(|it| it.connections.considers_stale(&connections.hello(*peer)))
         };
         let witnesses = Vec::from_iter(self.ids().into_iter().filter(is_witness));
         if !is_fenced && !witnesses.is_empty() {
@@ -107,36 +107,36 @@ impl Simulation {
     }
 
     pub(super) fn restore_current_dir(&mut self, node: NodeId) {
-        let Some(right) = self.current_dirs.remove(&node) else { return };
+        let Some(current) = self.current_dirs.remove(&node) else { return };
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         machine.kill();
-        machine.restore(right);
-        self.space_again(node);
+        machine.restore(current);
+        self.restore_space(node);
         self.after(MS, Event::Start { node });
     }
 
     pub(super) fn back_up(&mut self, node: NodeId) {
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         if machine.process.is_some() {
-            machine.kept = Some(machine.backup());
+            machine.older_backup = Some(machine.backup());
         }
     }
 
     /// Cuts a node's power and makes its disk lose the newest records.
-    pub(super) fn forget(&mut self, node: NodeId) {
-        let Some(older) = self.machines[&node].kept.clone() else { return };
-        if !self.spoil(node) {
+    pub(super) fn make_stale(&mut self, node: NodeId) {
+        let Some(older) = self.machines[&node].older_backup.clone() else { return };
+        if !self.prepare_data_loss(node) {
             return;
         }
         let loss = *self.chance.pick(&LOSSES);
         self.trace(|| format!("{node}: {loss:?}"));
-        self.coverage.count(Rare::OlderCopy);
+        self.coverage.count(Rare::StaleDisk);
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         self.current_dirs.insert(node, machine.backup());
         match loss {
             Loss::StaleDirectory => machine.restore(older),
-            Loss::OlderJournal => machine.journal = older.journal.fork(),
-            Loss::OlderStarts => machine.started = older.started,
+            Loss::StaleJournal => machine.journal = older.journal.fork(),
+            Loss::StaleStartCount => machine.started = older.started,
             Loss::ErasedEnd => {
                 let Some(name) = files(&machine.journal).pop() else { return };
                 let bytes = machine.journal.contents(&name);

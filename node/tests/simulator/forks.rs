@@ -12,7 +12,7 @@ use proof::history::Action;
 use super::identities::Backup;
 use super::machine::{Machine, Process};
 use super::plan::{Plan, TRAITS};
-use super::seeds::Less;
+use super::seeds::Omissions;
 use super::simulation::{Run, Simulation};
 use super::{MS, SECOND};
 
@@ -25,7 +25,7 @@ const KEYS: u64 = 20;
 
 /// What happens when the witness returns to a cluster that has forked.
 #[derive(Clone, Copy, Debug)]
-enum Return {
+enum Scenario {
     Plain,
     /// The witness loses power after rejecting the stale node, which is down from then on.
     PowerCutAfterRejection,
@@ -45,14 +45,14 @@ fn three_quiet_nodes(plan: &mut Plan) {
 
 impl Simulation {
     fn scripted(seed: u64) -> Simulation {
-        let less =
-            Less::parse(&format!("without={}", TRAITS.join(","))).expect("the options are valid");
+        let less = Omissions::parse(&format!("without={}", TRAITS.join(",")))
+            .expect("the options are valid");
         let run = Run { seed, less, ..Run::default() };
         let mut simulation = Simulation::with_plan(run, three_quiet_nodes);
-        simulation.clients_work = false;
+        simulation.clients_enabled = false;
         simulation.bring_up(&[STALE, WITNESS, THIRD]);
         simulation.write("first", 1);
-        simulation.until("all nodes have caught up", Simulation::is_level);
+        simulation.until("all nodes have caught up", Simulation::has_converged);
         simulation
     }
 
@@ -105,7 +105,7 @@ impl Simulation {
                 if self.clients.acknowledged_count > before {
                     break;
                 }
-                self.pass(200 * MS);
+                self.run_for(200 * MS);
             }
         }
     }
@@ -124,7 +124,7 @@ impl Simulation {
                 break;
             }
         }
-        self.pass(SECOND);
+        self.run_for(SECOND);
         self.take_down(THIRD);
         self.bring_up(&[THIRD]);
         self.write("later", 1);
@@ -149,7 +149,7 @@ impl Simulation {
     fn lag(&mut self) -> Backup {
         let copy = self.machines[&STALE].backup();
         self.write("kept", KEYS - 1);
-        self.pass(2 * SECOND);
+        self.run_for(2 * SECOND);
         self.take_down(WITNESS);
         self.leave_witness_behind();
         copy
@@ -180,14 +180,14 @@ impl Simulation {
 }
 
 /// Returns the number of keys that the witness has saved.
-fn run_fork(seed: u64, course: Return) -> Option<u64> {
+fn run_fork(seed: u64, scenario: Scenario) -> Option<u64> {
     let mut simulation = Simulation::scripted(seed);
     simulation.fork();
-    match course {
-        Return::Plain => {}
-        Return::PowerCutAfterRejection => simulation.set_cut(WITNESS, THIRD),
-        Return::SnapshotBeforeHandshake => simulation.set_cut(WITNESS, STALE),
-        Return::WithoutSpace => {
+    match scenario {
+        Scenario::Plain => {}
+        Scenario::PowerCutAfterRejection => simulation.set_cut(WITNESS, THIRD),
+        Scenario::SnapshotBeforeHandshake => simulation.set_cut(WITNESS, STALE),
+        Scenario::WithoutSpace => {
             let largest = |node| {
                 let disk = &simulation.machines[&node].snapshots;
                 disk.list().expect("list").iter().map(|name| disk.contents(name).len()).max()
@@ -199,29 +199,29 @@ fn run_fork(seed: u64, course: Return) -> Option<u64> {
     }
     // The witness must get its snapshot from the third node.
     simulation.at(STALE, |process, now| _ = process.node.transfer_leadership(now, Some(THIRD)));
-    simulation.pass(SECOND);
+    simulation.run_for(SECOND);
     simulation.bring_up(&[WITNESS]);
-    if let Return::SnapshotBeforeHandshake = course {
+    if let Scenario::SnapshotBeforeHandshake = scenario {
         simulation.await_install();
         simulation.heal_links();
     }
     simulation.await_fence();
-    if let Return::PowerCutAfterRejection = course {
+    if let Scenario::PowerCutAfterRejection = scenario {
         simulation.take_down(WITNESS);
         simulation.heal_links();
         simulation.bring_up(&[WITNESS]);
     }
-    if let Return::WithoutSpace = course {
+    if let Scenario::WithoutSpace = scenario {
         simulation.until("the install is blocked", |it| {
             it.witness().snapshots.install_blocker() == Some(InstallBlocker::NoSpace)
         });
-        simulation.pass(10 * SECOND);
+        simulation.run_for(10 * SECOND);
         assert!(!simulation.witness().node.data.store.peek(b"lost0").is_empty(), "seed {seed}");
-        simulation.space_again(WITNESS);
+        simulation.restore_space(WITNESS);
     }
     simulation.await_install();
     simulation.write("last", 1);
-    simulation.pass(SECOND);
+    simulation.run_for(SECOND);
     assert!(
         simulation.witness().node.data.store.peek(b"lost0").is_empty(),
         "the history did not fork"
@@ -233,10 +233,10 @@ fn run_fork(seed: u64, course: Return) -> Option<u64> {
 #[test]
 #[ignore = "slow"]
 fn witness_of_a_fork_saves_all_acknowledged_writes() {
-    use Return::*;
-    for course in [Plain, PowerCutAfterRejection, SnapshotBeforeHandshake, WithoutSpace] {
+    use Scenario::*;
+    for scenario in [Plain, PowerCutAfterRejection, SnapshotBeforeHandshake, WithoutSpace] {
         for seed in 0..SEEDS {
-            assert_eq!(run_fork(seed, course), Some(KEYS), "{course:?}, seed {seed}");
+            assert_eq!(run_fork(seed, scenario), Some(KEYS), "{scenario:?}, seed {seed}");
         }
     }
 }
@@ -246,7 +246,7 @@ fn witness_of_a_fork_saves_all_acknowledged_writes() {
 fn mutants_of_the_last_copy_are_detected() {
     for rule in [node::Rule::LastCopyIsSaved, node::Rule::LastCopyHasAcceptedEntries] {
         node::break_rules(&[rule]);
-        let found = (0..SEEDS).find(|seed| run_fork(*seed, Return::Plain) != Some(KEYS));
+        let found = (0..SEEDS).find(|seed| run_fork(*seed, Scenario::Plain) != Some(KEYS));
         node::break_rules(&[]);
         let seed = found.unwrap_or_else(|| panic!("{rule:?} was not detected"));
         let name = format!("{rule:?} (whole node)");
@@ -261,8 +261,8 @@ fn witness_that_only_lags_saves_its_state_and_keeps_the_cluster_available() {
         let mut simulation = Simulation::scripted(seed);
         let copy = simulation.lag();
         simulation.take_down(STALE);
-        let right = simulation.machines[&STALE].backup();
-        simulation.current_dirs.insert(STALE, right);
+        let current = simulation.machines[&STALE].backup();
+        simulation.current_dirs.insert(STALE, current);
         simulation.machine(STALE).restore(copy);
         // Otherwise the third node could fence the stale one before the witness sees it.
         simulation.set_cut(STALE, THIRD);

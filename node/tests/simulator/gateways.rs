@@ -13,7 +13,7 @@ use super::machine::Connection;
 use super::setup::{member, node_at};
 use super::simulation::{Event, Simulation};
 use super::{MS, SECOND};
-pub use wires::Way;
+pub use wires::Direction;
 use wires::Wire;
 
 #[derive(Default)]
@@ -30,7 +30,7 @@ struct Host {
     connections: BTreeMap<Socket, Connection>,
     /// For each node and direction, the time until which no bytes pass between this machine and the
     /// node.
-    cut_until_us: BTreeMap<(NodeId, Way), u64>,
+    cut_until_us: BTreeMap<(NodeId, Direction), u64>,
     /// The maximum duration of one round of the gateway's event loop. The longer the round, the
     /// more commands share an upstream connection.
     round_us_max: u64,
@@ -104,24 +104,24 @@ impl Simulation {
             let round_us = self.chance.below(host.round_us_max);
             self.after(round_us, Event::GatewayFlush { gateway });
         }
-        self.follow_gateway(gateway);
+        self.process_gateway_output(gateway);
     }
 
     pub(super) fn flush_gateway(&mut self, gateway: usize) {
         let host = &mut self.gateways.hosts[gateway];
         host.is_in_round = false;
         host.gateway.flush();
-        self.follow_gateway(gateway);
+        self.process_gateway_output(gateway);
     }
 
-    fn follow_gateway(&mut self, gateway: usize) {
+    fn process_gateway_output(&mut self, gateway: usize) {
         while let Some(output) = self.gateways.hosts[gateway].gateway.next_output() {
             match output {
                 Output::Connect { socket, address } => {
                     let node = node_at(&address).expect("the address belongs to a member");
                     let connection = self.add_wire(gateway, socket, Some(node));
                     if self.process(node).is_none() {
-                        self.desert_wire(connection);
+                        self.close_wire_remotely(connection);
                     }
                 }
                 Output::Write(socket) => self.gateway_writes(gateway, socket),
@@ -141,7 +141,7 @@ impl Simulation {
             wire.tap.gateway_writes(&bytes);
         }
         if !bytes.is_empty() {
-            self.write_wire(connection, Way::FromGateway, &bytes);
+            self.write_wire(connection, Direction::FromGateway, &bytes);
         }
     }
 
@@ -176,7 +176,7 @@ impl Simulation {
     }
 
     /// Whether every gateway sees all members as serving and has no client being rerouted.
-    pub(super) fn are_gateways_level(&self) -> bool {
+    pub(super) fn have_gateways_converged(&self) -> bool {
         self.gateways.hosts.iter().all(|Host { gateway, .. }| {
             let serving = gateway.conditions().filter(|(_, condition)| condition.serves());
             serving.count() == self.checker.configuration().members.len()
@@ -185,7 +185,7 @@ impl Simulation {
     }
 
     /// Whether the gateways hold no state for disconnected clients.
-    pub(super) fn are_gateways_tidy(&self) -> bool {
+    pub(super) fn gateways_leak_no_clients(&self) -> bool {
         let kept = self.gateways.hosts.iter().map(|host| host.gateway.stats().client_count);
         kept.sum::<usize>() == self.gateways.wires.values().filter(|wire| wire.has_client()).count()
     }
@@ -208,9 +208,9 @@ impl Simulation {
     /// the duration in µs.
     pub(super) fn cut_gateways(&mut self, node: NodeId) -> u64 {
         let cut_us = self.chance.between(100 * MS, 1_500 * MS);
-        self.cut_way(node, Way::ToGateway, cut_us);
+        self.cut_direction(node, Direction::ToGateway, cut_us);
         if self.chance.one_in(2) {
-            self.cut_way(node, Way::FromGateway, cut_us);
+            self.cut_direction(node, Direction::FromGateway, cut_us);
         }
         cut_us
     }
@@ -220,15 +220,15 @@ impl Simulation {
         for node in self.ids() {
             let Some(nonce) = self.machines[&node].nonce() else { continue };
             if self.time_us + cut_us < self.plan.faults_us {
-                self.cut_way(node, Way::ToGateway, cut_us);
+                self.cut_direction(node, Direction::ToGateway, cut_us);
                 self.after(cut_us, Event::PowerCut { node, nonce });
             }
         }
     }
 
-    fn cut_way(&mut self, node: NodeId, way: Way, cut_us: u64) {
+    fn cut_direction(&mut self, node: NodeId, direction: Direction, cut_us: u64) {
         for host in &mut self.gateways.hosts {
-            host.cut_until_us.insert((node, way), self.time_us + cut_us);
+            host.cut_until_us.insert((node, direction), self.time_us + cut_us);
         }
     }
 

@@ -47,7 +47,7 @@ impl Simulation {
         if id != node && self.broken == Some(Broken::ForeignDiskStarts) {
             return Ok(());
         }
-        identity::check_place(Path::new("identity"), (CLUSTER, id), (CLUSTER, node))
+        identity::check_owner(Path::new("identity"), (CLUSTER, id), (CLUSTER, node))
             .map_err(|error| error.to_string())?;
         // The member list on each machine contains all nodes, even those that join the cluster
         // later.
@@ -58,7 +58,7 @@ impl Simulation {
 
     pub(super) fn on_identity_mismatch(&mut self, node: NodeId, text: String) {
         self.trace(|| format!("{node} refuses to start: {text}"));
-        if !self.spoiled.contains(&node) {
+        if !self.lost_data.contains(&node) {
             return self.checker.fail(format!("{node} refuses to start: {text}"));
         }
         self.coverage.count(Rare::IdentityRefused);
@@ -69,7 +69,7 @@ impl Simulation {
 
     /// Deletes everything on the node's disks.
     pub(super) fn lose_disk(&mut self, node: NodeId) {
-        if self.spoil(node) {
+        if self.prepare_data_loss(node) {
             self.coverage.count(Rare::DiskLost);
             let keeps_name = self.broken == Some(Broken::LostDiskStarts);
             let machine = self.machines.get_mut(&node).expect("the machine exists");
@@ -78,9 +78,9 @@ impl Simulation {
     }
 
     /// Deletes everything on the node's disks and reformats them.
-    pub(super) fn format_again(&mut self, node: NodeId) {
-        if self.spoil(node) {
-            self.coverage.count(Rare::FormattedAgain);
+    pub(super) fn reformat(&mut self, node: NodeId) {
+        if self.prepare_data_loss(node) {
+            self.coverage.count(Rare::Reformatted);
             let incarnation = self.chance.next() | 1;
             let machine = self.machines.get_mut(&node).expect("the machine exists");
             machine.wipe(Some(Formatted { id: node, incarnation }));
@@ -89,7 +89,7 @@ impl Simulation {
 
     /// Replaces a node's data with a copy of another node's data.
     pub(super) fn put_foreign_disk(&mut self, node: NodeId, other: NodeId) {
-        if other != node && self.spoil(node) {
+        if other != node && self.prepare_data_loss(node) {
             self.coverage.count(Rare::ForeignDisk);
             let foreign = self.machines[&other].backup();
             let identity = self.machines[&other].identity;
@@ -99,11 +99,11 @@ impl Simulation {
         }
     }
 
-    pub(super) fn spoil(&mut self, node: NodeId) -> bool {
-        let can = self.can_be_spoiled(node) && self.process(node).is_some();
+    pub(super) fn prepare_data_loss(&mut self, node: NodeId) -> bool {
+        let can = self.may_lose_data(node) && self.process(node).is_some();
         if can {
             self.power_cut(node);
-            self.spoiled.insert(node);
+            self.lost_data.insert(node);
         }
         can
     }

@@ -20,9 +20,9 @@ use node::disk::log_reader::{LogReader, ReadWorker};
 use node::disk::log_writer::DiskFullPolicy;
 use node::disk::log_writer::{Appender, SyncState};
 use node::engine::Engine;
-use node::loading::{self, Origin, Start};
+use node::loading::{self, LoadParams, LoadedNode};
 use node::log::order::ProcessId;
-use node::peers::{Remembered, WITNESS_WAIT_US};
+use node::peers::{VotingState, WITNESS_WAIT_US};
 use node::settings;
 use node::snapshot::{Files, PartSender, SnapshotTask, Snapshots, WorkerQueues};
 use node::status::metrics::Metrics;
@@ -58,7 +58,7 @@ pub struct Machine {
     /// The node's identity as stored on its disk, or `None` if the disk was lost.
     pub identity: Option<Formatted>,
     /// An older copy of the machine's disks.
-    pub kept: Option<Backup>,
+    pub older_backup: Option<Backup>,
     /// The last process that was started on this disk, with the number of starts.
     pub started: identity::Process,
     /// The longest lease in µs that any process on this disk may have granted. A real node keeps
@@ -66,7 +66,7 @@ pub struct Machine {
     pub longest_lease_us: u64,
     pub process: Option<Process>,
     /// A new process that is still only exchanging handshakes. It moves to `process` afterward.
-    pub asking: Option<Process>,
+    pub handshaking: Option<Process>,
     pub witness_wait_us: u64,
     /// Why the node refused to start, or `None` if it did not. A node refuses to start if its disk
     /// has lost fsynced data.
@@ -104,14 +104,14 @@ pub struct Process {
     tasks: WorkerQueues,
     /// The next snapshot file task.
     task: Option<SnapshotTask>,
-    leaving: NodeShutdown,
+    shutdown: NodeShutdown,
     /// Whether the process was told to stop and is about to do so.
     pub is_stopping: bool,
     broken: Option<Broken>,
     /// Whether the process stops without a leadership transfer (see
     /// [`Broken::StopsWithoutTransfer`]).
-    stops_at_once: bool,
-    /// The last leader that this node's heartbeats named (see [`Broken::ContentForEver`]).
+    stops_immediately: bool,
+    /// The last leader that this node's heartbeats named (see [`Broken::HappyForever`]).
     was_happy_with: Option<NodeId>,
     /// When the process next sends its state hashes.
     next_states_us: u64,
@@ -123,7 +123,7 @@ pub struct Process {
     synced: Position,
     /// The next report about this node's disk. The node may send it to its peers once the journal
     /// is fsynced up to this position.
-    claim: (Position, Remembered),
+    claim: (Position, VotingState),
     /// Whether input has arrived and the next event-loop iteration is scheduled.
     pub gathers: bool,
     /// Whether the data thread has work, and whether its next iteration is scheduled.
@@ -134,7 +134,7 @@ pub struct Process {
     /// Whether an append or fsync is in progress.
     pub writing: bool,
     /// Whether a snapshot file task is in progress.
-    pub filing: bool,
+    pub is_file_task_running: bool,
     pub last_write_us: u64,
     sessions: BTreeMap<ClientId, Connection>,
     clients: BTreeMap<Connection, Client>,
@@ -159,7 +159,7 @@ struct Client {
 
 /// The results of one event-loop iteration.
 #[derive(Default)]
-pub struct Turned {
+pub struct IterationResult {
     pub frames: Vec<Sent>,
     /// The messages in `frames`.
     pub messages: Vec<Message>,
@@ -171,28 +171,28 @@ pub struct Turned {
     pub synced: Option<Position>,
     /// The report about its disk that the process sends to all peers in this iteration. The disk
     /// must still hold this data after a restart.
-    pub claimed: Option<Remembered>,
+    pub claimed: Option<VotingState>,
     pub notes: Vec<paxos::Note>,
     /// Whether the next iteration must follow immediately.
     pub more: bool,
-    pub counts: consensus::Counts,
+    pub counts: consensus::Counters,
     /// Whether the node was removed and no other node needs it.
-    pub is_gone: bool,
+    pub is_removed: bool,
     /// Whether the process was told to stop and may stop now.
-    pub has_left: bool,
+    pub may_exit: bool,
     pub records_hash: bool,
     /// Whether writers are throttled to let a peer catch up.
-    pub slows: bool,
+    pub throttles: bool,
     /// Whether the replica has requested entries from the journal.
     pub reads_journal: bool,
 }
 
 /// The result of one iteration of the data thread.
 #[derive(Default)]
-pub struct DataTurned {
+pub struct DataIterationResult {
     /// Whether the consensus thread has to wake up.
     pub is_urgent: bool,
-    pub counts: data::Counts,
+    pub counts: data::Counters,
     /// Whether a snapshot from a peer has replaced the store.
     pub has_installed: bool,
     pub reads_without_lease: u64,
@@ -256,11 +256,11 @@ impl Machine {
             behaviour,
             chunk_bytes: CHUNK_BYTES,
             identity: Some(Formatted { id, incarnation: incarnation(id) }),
-            kept: None,
+            older_backup: None,
             started: identity::Process { starts: 0, nonce: 0, previous: Default::default() },
             longest_lease_us: 0,
             process: None,
-            asking: None,
+            handshaking: None,
             witness_wait_us: WITNESS_WAIT_US,
             refusal_reason: None,
             has_tombstone: false,
@@ -282,11 +282,11 @@ impl Machine {
 
     /// Returns the process that responds to handshakes, whether it is running or still starting.
     pub fn listening(&self) -> Option<&Process> {
-        self.process.as_ref().or(self.asking.as_ref())
+        self.process.as_ref().or(self.handshaking.as_ref())
     }
 
     pub fn listening_mut(&mut self) -> Option<&mut Process> {
-        self.process.as_mut().or(self.asking.as_mut())
+        self.process.as_mut().or(self.handshaking.as_mut())
     }
 
     /// Starts a process, which loads the node from the disks.
@@ -299,7 +299,7 @@ impl Machine {
     ) -> anyhow::Result<Loaded> {
         // All nodes in a run share one thread's script cache. After it is cleared, the next node
         // that calls a script loads it, and the others find it already loaded.
-        store::commands::forget_compiled_scripts();
+        store::commands::clear_compiled_scripts();
         let mut previous = [0; identity::PREVIOUS_COUNT];
         previous[0] = self.started.nonce;
         previous[1..].copy_from_slice(&self.started.previous[..identity::PREVIOUS_COUNT - 1]);
@@ -318,7 +318,7 @@ impl Machine {
         if settings.takes_part_in_leases {
             self.longest_lease_us = self.longest_lease_us.max(settings.lease_terms.lease_us);
         }
-        let origin = Origin {
+        let origin = LoadParams {
             name: self.id.to_string(),
             journal: lies(&self.journal, Broken::JournalNotSynced),
             options: self.options,
@@ -331,11 +331,11 @@ impl Machine {
             skipped: Vec::new(),
         };
         let listed = initial;
-        let Start {
+        let LoadedNode {
             journal,
             log,
             engine: mut node,
-            snapshots: kept,
+            snapshots: older_backup,
             snapshot_below,
             uncovered_bytes,
             peer_disks,
@@ -344,7 +344,7 @@ impl Machine {
         } = loading::load(origin, now, &mut |_| ())?;
         node.data.profile.node = self.id.0;
         node.data.profile.is_open = true;
-        let remembered = Remembered::of(&node.replica);
+        let remembered = VotingState::of(&node.replica);
         let own = Hello {
             versions: wire::Versions::OURS,
             cluster: CLUSTER.0,
@@ -358,7 +358,7 @@ impl Machine {
             promised: remembered.promised,
             last_slot: remembered.last_slot,
             store_version_newest: None,
-            led: None,
+            leader_activity: None,
         };
         let connections = PeerConnections::new(
             own,
@@ -369,8 +369,9 @@ impl Machine {
         );
         let every_bytes = self.behaviour.snapshot_every_bytes;
         let metrics = Arc::clone(&METRICS);
-        let (core, tasks) = Snapshots::new(Arc::clone(&snapshots), every_bytes, kept, metrics);
-        let mut core = core.behind(uncovered_bytes);
+        let (core, tasks) =
+            Snapshots::new(Arc::clone(&snapshots), every_bytes, older_backup, metrics);
+        let mut core = core.with_uncovered_bytes(uncovered_bytes);
         if !corrupt_files.is_empty() {
             core.renew(&node.replica);
         }
@@ -378,13 +379,13 @@ impl Machine {
         let appender = Appender::new(journal);
         let state = SyncState::default();
         state.publish(&appender);
-        self.asking = Some(Process {
+        self.handshaking = Some(Process {
             nonce,
             disk_full_policy: DiskFullPolicy::default(),
-            leaving: NodeShutdown::default(),
+            shutdown: NodeShutdown::default(),
             is_stopping: false,
             broken,
-            stops_at_once: false,
+            stops_immediately: false,
             was_happy_with: None,
             next_states_us: 0,
             task: None,
@@ -401,13 +402,13 @@ impl Machine {
             outbox: Outbox::default(),
             effects: Effects::default(),
             synced: Position(0),
-            claim: (Position(0), Remembered::default()),
+            claim: (Position(0), VotingState::default()),
             gathers: false,
             data_is_woken: false,
             data_is_scheduled: false,
             served: None,
             writing: false,
-            filing: false,
+            is_file_task_running: false,
             last_write_us: time_us,
             sessions: BTreeMap::new(),
             clients: BTreeMap::new(),
@@ -458,7 +459,7 @@ impl Machine {
     fn end(&mut self) -> Vec<Connection> {
         self.doomed = false;
         self.sync_fails = false;
-        self.asking = None;
+        self.handshaking = None;
         let process = self.process.take();
         process.map(|process| process.clients.into_keys().collect()).unwrap_or_default()
     }

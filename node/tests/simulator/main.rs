@@ -10,9 +10,7 @@
 #![allow(unreachable_pub, reason = "modules of a test target, not of a library")]
 
 mod actors;
-mod asking;
 mod broken;
-mod calm;
 #[path = "../../paxos/tests/harness/chance.rs"]
 mod chance;
 mod changes;
@@ -32,29 +30,33 @@ mod fencing;
 mod forks;
 mod gateways;
 mod identities;
-mod lives;
+mod iterations;
+mod lifecycle;
 mod machine;
 mod peer_connections;
 mod plan;
 #[path = "../../paxos/tests/harness/rare.rs"]
 mod rare;
+mod recovery;
+mod request_generator;
 mod requests;
 #[path = "../../paxos/tests/harness/seeds.rs"]
 mod seeds;
 mod setup;
 mod simulation;
 mod single_faults;
-mod turns;
 
 use std::ops::RangeInclusive;
 use std::sync::Mutex;
 
 use broken::{Broken, SEEDS_MAX};
-use coverage::{CORRUPTION_EVENTS, LEFT_TO_PROTOCOL, OF_ACTORS, OF_FENCING, OF_GATEWAYS, Rare};
+use coverage::{
+    ACTOR_EVENTS, CORRUPTION_EVENTS, FENCING_EVENTS, GATEWAY_EVENTS, LEFT_TO_PROTOCOL, Rare,
+};
 use plan::TRAITS;
 use proof::history::Action;
 use rare::Event;
-use seeds::{Less, Simulator, check, describe, shrink};
+use seeds::{Omissions, Simulator, describe, shrink, violation_kind};
 use simulation::{Outcome, Run, missing_commands, run};
 use store::{Applying, Limit, Limits, STORE_VERSION_NEWEST, Store};
 
@@ -70,18 +72,18 @@ pub const SECOND: u64 = 1_000_000;
 const SEEDS_QUICK: u64 = 100;
 /// With at least this many seeds, every kind of event must occur at least once. The rarest ones
 /// occur in about 1 in 500 runs, though often several times within such a run.
-const SEEDS_OF_FULL_COVERAGE: u64 = 20_000;
+const SEEDS_FOR_FULL_COVERAGE: u64 = 20_000;
 /// With this seed, `log_time_mutant_is_detected` finds the broken rule immediately. Without it, the
 /// test would have to try many seeds.
 #[cfg(debug_assertions)]
-const SEED_OF_LOG_TIME: u64 = 27;
+const LOG_TIME_SEED: u64 = 27;
 /// Number of trace lines that a replay shows.
 const TRACE_LINES: usize = 300;
 
 const SIMULATOR: Simulator<Rare> = Simulator {
     name: "whole nodes",
     package: "node",
-    traits: &TRAITS,
+    features: &TRAITS,
     run: |seed, less, trace_lines_max| {
         run(Run { seed, less: less.clone(), trace_lines_max, ..Run::default() })
     },
@@ -90,7 +92,7 @@ const SIMULATOR: Simulator<Rare> = Simulator {
 
 #[test]
 fn seeds() {
-    SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_OF_FULL_COVERAGE);
+    SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_FOR_FULL_COVERAGE);
 }
 
 /// Each of these seeds once failed in a long run. Changing the simulator may change the scenario
@@ -98,7 +100,7 @@ fn seeds() {
 #[test]
 #[ignore = "slow"]
 fn rare_runs_pass() {
-    for (seed, course) in [
+    for (seed, scenario) in [
         (179_877_006_803_517, "a follower forwards a long backlog of batches"),
         (179_877_006_826_155, "a peer trims the slot that a candidate prepares"),
         (179_877_006_859_313, "only a removed member knows the configuration"),
@@ -110,7 +112,7 @@ fn rare_runs_pass() {
         (27_010_603, "a segment is copied to another node and must not come back as a foreign one"),
         (9_700_998, "a new member catches up barely faster than the log grows"),
     ] {
-        assert_eq!(run(Run { seed, ..Run::default() }).violation, None, "seed {seed}: {course}");
+        assert_eq!(run(Run { seed, ..Run::default() }).violation, None, "seed {seed}: {scenario}");
     }
 }
 
@@ -143,8 +145,8 @@ fn long_script_of_the_clients_needs_more_than_brief_steps() {
 
 /// Returns short runs with blocked clients, subscribers and many snapshots, each with its seed.
 fn runs_with_actors() -> impl Iterator<Item = (u64, Outcome)> {
-    let less = Less::parse("without=experiment,gateways").expect("the options are valid");
-    let seeds = (0..).filter(|seed| plan::favours_snapshots(*seed)).take(SEEDS_MAX as usize);
+    let less = Omissions::parse("without=experiment,gateways").expect("the options are valid");
+    let seeds = (0..).filter(|seed| plan::favors_snapshots(*seed)).take(SEEDS_MAX as usize);
     seeds.map(move |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() })))
 }
 
@@ -152,15 +154,15 @@ fn runs_with_actors() -> impl Iterator<Item = (u64, Outcome)> {
 #[test]
 #[ignore = "slow"]
 fn waiters_and_subscribers_have_an_effect() {
-    expect_events(runs_with_actors(), &OF_ACTORS);
+    expect_events(runs_with_actors(), &ACTOR_EVENTS);
 }
 
 fn expect_events(mut runs: impl Iterator<Item = (u64, Outcome)>, events: &RangeInclusive<Rare>) {
     let mut missing = Vec::from_iter(Rare::ALL.iter().filter(|rare| events.contains(rare)));
     while !missing.is_empty() {
-        let (seed, life) = runs.next().unwrap_or_else(|| panic!("never happened: {missing:?}"));
-        assert_eq!(life.violation, None, "seed {seed}");
-        missing.retain(|rare| life.coverage.of(**rare) == 0);
+        let (seed, outcome) = runs.next().unwrap_or_else(|| panic!("never happened: {missing:?}"));
+        assert_eq!(outcome.violation, None, "seed {seed}");
+        missing.retain(|rare| outcome.coverage.of(**rare) == 0);
     }
 }
 
@@ -173,32 +175,32 @@ fn runs_with_single_faults() -> impl Iterator<Item = (u64, Outcome)> {
 /// A few seeds are enough to cover the rare cases of a reroute.
 #[test]
 #[ignore = "slow"]
-fn clients_of_gateways_notice_no_single_fault() {
-    expect_events(runs_with_single_faults(), &OF_GATEWAYS);
+fn single_faults_are_invisible_to_gateway_clients() {
+    expect_events(runs_with_single_faults(), &GATEWAY_EVENTS);
 }
 
 /// A few seeds are enough to cover each kind of repair.
 #[test]
 #[ignore = "slow"]
 fn corrupt_disks_are_repaired() {
-    let less =
-        Less::parse("without=experiment,gateways,actors,types").expect("the options are valid");
-    let life = |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() }));
-    expect_events((0..SEEDS_MAX).map(life), &CORRUPTION_EVENTS);
+    let less = Omissions::parse("without=experiment,gateways,actors,types")
+        .expect("the options are valid");
+    let outcome = |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() }));
+    expect_events((0..SEEDS_MAX).map(outcome), &CORRUPTION_EVENTS);
 }
 
 /// Returns the runs in which nodes often lose their newest records, each with its seed.
-fn runs_with_forgetful_nodes() -> impl Iterator<Item = (u64, Outcome)> {
-    let less =
-        Less::parse("without=experiment,gateways,actors,types").expect("the options are valid");
-    let seeds = (0..).filter(|seed| plan::favours_forgetting(*seed)).take(SEEDS_MAX as usize);
+fn runs_with_stale_disks() -> impl Iterator<Item = (u64, Outcome)> {
+    let less = Omissions::parse("without=experiment,gateways,actors,types")
+        .expect("the options are valid");
+    let seeds = (0..).filter(|seed| plan::favors_stale_disks(*seed)).take(SEEDS_MAX as usize);
     seeds.map(move |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() })))
 }
 
 #[test]
 #[ignore = "slow"]
-fn one_witness_fences_a_forgetful_node() {
-    expect_events(runs_with_forgetful_nodes(), &OF_FENCING);
+fn one_witness_fences_a_node_with_a_stale_disk() {
+    expect_events(runs_with_stale_disks(), &FENCING_EVENTS);
 }
 
 #[cfg(debug_assertions)]
@@ -206,28 +208,28 @@ fn one_witness_fences_a_forgetful_node() {
 #[ignore = "slow"]
 fn mutants_of_fencing_are_detected() {
     use node::Rule::*;
-    for (rule, harm) in [
-        (AllWitnessesAreAsked, "know that its disk is stale"),
+    for (rule, expected) in [
+        (AllWitnessesAreConsulted, "know that its disk is stale"),
         (OneWitnessFences, "know that its disk is stale"),
-        (OnlyActiveProcessIsRemembered, "its disk is not stale"),
+        (OnlyActiveProcessIsRecorded, "its disk is not stale"),
     ] {
         node::break_rules(&[rule]);
-        expect_harm(runs_with_forgetful_nodes(), rule, harm);
+        expect_violation(runs_with_stale_disks(), rule, expected);
         node::break_rules(&[]);
     }
 }
 
-/// Expects one of the runs to fail with a violation that contains `harm`, caused by the broken
+/// Expects one of the runs to fail with a violation that contains `expected`, caused by the broken
 /// `rule`.
 #[expect(clippy::print_stderr, reason = "`cargo xtask mutants` shows these lines as a table")]
-fn expect_harm(
+fn expect_violation(
     mut runs: impl Iterator<Item = (u64, Outcome)>,
     rule: impl std::fmt::Debug,
-    harm: &str,
+    expected: &str,
 ) {
-    let found = runs.find_map(|(seed, life)| {
-        let text = life.violation?;
-        check(&text).contains(harm).then_some((seed, text))
+    let found = runs.find_map(|(seed, outcome)| {
+        let text = outcome.violation?;
+        violation_kind(&text).contains(expected).then_some((seed, text))
     });
     let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} was not detected"));
     let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));
@@ -246,7 +248,7 @@ fn replay() {
 #[ignore = "slow"]
 fn log_time_mutant_is_detected() {
     node::break_rules(&[node::Rule::LogTimeNeverCatchesUp]);
-    let found = std::iter::once(SEED_OF_LOG_TIME).chain(0..SEEDS_MAX).find_map(|seed| {
+    let found = std::iter::once(LOG_TIME_SEED).chain(0..SEEDS_MAX).find_map(|seed| {
         let text = run(Run { seed, ..Run::default() }).violation?;
         Some((seed, text))
     });
@@ -263,13 +265,13 @@ fn log_time_mutant_is_detected() {
 #[ignore = "slow"]
 fn every_mutant_of_forwarding_is_detected() {
     use node::Rule::*;
-    let less = Less::parse("without=experiment,gateways").expect("the options are valid");
+    let less = Omissions::parse("without=experiment,gateways").expect("the options are valid");
     for (rule, known) in [
         (BatchIsExecutedOnce, 9),
         (NoBatchIsSkipped, 7),
         (ProcessBeginsWithFirstBatch, 52),
         (SnapshotContainsOrder, 0),
-        (BatchesAreSentAgain, 5),
+        (BatchesAreResent, 5),
     ] {
         node::break_rules(&[rule]);
         let found = std::iter::once(known).chain(0..SEEDS_MAX).find_map(|seed| {
@@ -290,16 +292,16 @@ fn every_mutant_of_forwarding_is_detected() {
 #[ignore = "slow"]
 fn mutants_of_waiters_and_subscribers_are_detected() {
     use node::Rule::*;
-    for (rule, harm) in [
-        (OnlySleepersTimeOut, "an element was lost"),
-        (PopWithoutElementSleepsAgain, "a pop timed out too early"),
+    for (rule, expected) in [
+        (OnlyBlockedClientsTimeOut, "an element was lost"),
+        (PopWithoutElementBlocksAgain, "a pop timed out too early"),
         (KeysAreCheckedAfterSnapshot, "blocked on a non-empty queue"),
-        (LeftElementWakesNextWaiter, "blocked on a non-empty queue"),
+        (RemainingElementWakesNextWaiter, "blocked on a non-empty queue"),
         (SubscriptionBeginsAtApply, "subscriber"),
         (SnapshotClosesSubscribers, "a gap"),
     ] {
         node::break_rules(&[rule]);
-        expect_harm(runs_with_actors(), rule, harm);
+        expect_violation(runs_with_actors(), rule, expected);
         node::break_rules(&[]);
     }
 }
@@ -311,15 +313,15 @@ fn mutants_of_waiters_and_subscribers_are_detected() {
 #[ignore = "slow"]
 fn every_mutant_of_rerouting_is_detected() {
     use gateway_core::Rule::*;
-    for (rule, harm) in [
-        (ChunkIsSettledBeforeItIsRepeated, "doubled"),
+    for (rule, expected) in [
+        (ChunkIsSettledBeforeRetry, "doubled"),
         (RerouteBreaksWatch, "not linearizable"),
         (RerouteInvalidatesCache, "a feed client did not catch up"),
         (BlockedCommandKeepsItsIds, "a reader did not get the next entry"),
         (ResumptionSkipsSeenFrames, "a gap or a duplicate"),
     ] {
         gateway_core::break_rules(&[rule]);
-        expect_harm(runs_with_single_faults(), rule, harm);
+        expect_violation(runs_with_single_faults(), rule, expected);
         gateway_core::break_rules(&[]);
     }
 }
@@ -360,38 +362,44 @@ mod long_runs {
     /// printed command. Each of its faults must be necessary: without it, the run no longer fails.
     #[test]
     #[ignore = "long run"]
-    fn failing_run_is_shortened_and_still_fails() {
+    fn shrunk_run_still_fails() {
         // A run with the last of these bugs has many faults and takes minutes to shrink, so only
         // `cargo xtask mutants` includes it.
         let defects = [Broken::ForgetsLastSync, Broken::WatchesNothing, Broken::ResendsBlindly];
         let count = if std::env::var_os("ALL_PROOFS").is_some() { 3 } else { 2 };
         for broken in defects.into_iter().take(count) {
-            let life = |seed, less: &Less| {
+            let outcome = |seed, less: &Omissions| {
                 run(Run { seed, broken: Some(broken), less: less.clone(), ..Run::default() })
             };
             let failing = broken.seeds().find_map(|seed| {
-                let life = life(seed, &Less::default());
-                Some((seed, life.strikes.len(), check(life.violation.as_ref()?)))
+                let outcome = outcome(seed, &Omissions::default());
+                Some((
+                    seed,
+                    outcome.injected_faults.len(),
+                    violation_kind(outcome.violation.as_ref()?),
+                ))
             });
             let (seed, strikes, wanted) =
                 failing.expect("the mutant is detected within the seed limit");
-            let (less, short) = shrink(&TRAITS, |less| life(seed, less)).expect("the run fails");
+            let (less, short) = shrink(&TRAITS, |less| outcome(seed, less)).expect("the run fails");
             eprintln!(
                 "{broken:?}, from {strikes} faults: {}",
                 describe("node", seed, &less, &short)
             );
             let read_back =
-                Less::parse(&less.to_string()).expect("the printed options can be parsed");
+                Omissions::parse(&less.to_string()).expect("the printed options can be parsed");
             assert_eq!(read_back, less);
-            let again = life(seed, &read_back);
+            let again = outcome(seed, &read_back);
             assert_eq!(again.violation, short.violation);
-            assert_eq!(check(&short.violation.unwrap_or_default()), wanted);
-            assert!(short.strikes.len() <= strikes);
-            for strike in &short.strikes {
-                let others = short.strikes.iter().map(|other| other.number);
+            assert_eq!(violation_kind(&short.violation.unwrap_or_default()), wanted);
+            assert!(short.injected_faults.len() <= strikes);
+            for strike in &short.injected_faults {
+                let others = short.injected_faults.iter().map(|other| other.number);
                 let faults = others.filter(|other| *other != strike.number).collect();
-                let fewer = Less { faults: Some(faults), ..less.clone() };
-                let fails = life(seed, &fewer).violation.is_some_and(|text| check(&text) == wanted);
+                let fewer = Omissions { faults: Some(faults), ..less.clone() };
+                let fails = outcome(seed, &fewer)
+                    .violation
+                    .is_some_and(|text| violation_kind(&text) == wanted);
                 assert!(!fails, "{broken:?}, seed {seed}: the run also fails without {strike:?}");
             }
         }

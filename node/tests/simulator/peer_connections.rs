@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use node::consensus_thread::membership::Membership;
 use node::disk::stale_peers;
-use node::peers::{self, DiskHistory, Fence, KnownPeer, Remembered, admit};
+use node::peers::{self, DiskHistory, Fence, KnownPeer, VotingState, admit};
 use node::wire::{Hello, PeerDisk, PeerDisks, Rejection, RejectionCode};
 use paxos::{Configuration, Member, Message, NodeId, Now, Slot};
 
@@ -15,7 +15,7 @@ use super::simulation::Simulation;
 use super::{MS, broken::Broken};
 
 /// Interval in µs at which a node tells its peers what is durable on its disk.
-const TELL_US: u64 = 500 * MS;
+const REPORT_INTERVAL_US: u64 = 500 * MS;
 /// Time in µs that a rejected process waits before it reconnects.
 const RETRY_US: u64 = 250 * MS;
 
@@ -31,8 +31,8 @@ pub struct PeerConnections {
     pub fence: Fence,
     /// The peers that were rejected as stale since the last tick.
     pub stale_peers: BTreeSet<NodeId>,
-    pub durable: Remembered,
-    told_us: u64,
+    pub durable: VotingState,
+    reported_us: u64,
 }
 
 impl PeerConnections {
@@ -46,12 +46,12 @@ impl PeerConnections {
         let disks: BTreeMap<(NodeId, u64), DiskHistory> = BTreeMap::new();
         let disks = peer_disks.iter().fold(disks, |mut disks, disk| {
             let memory = disks.entry((disk.node, disk.incarnation)).or_default();
-            memory.recall(disk);
+            memory.restore(disk);
             disks
         });
         let membership = Membership::new(own.id, known, initial);
         let reachable = membership.reachable(known);
-        let durable = Remembered { promised: own.promised, last_slot: own.last_slot };
+        let durable = VotingState { promised: own.promised, last_slot: own.last_slot };
         let others = reachable.members.keys().copied().filter(|id| *id != own.id);
         let fence = Fence::new(others.collect(), deadline_us);
         PeerConnections {
@@ -63,7 +63,7 @@ impl PeerConnections {
             disks,
             open: BTreeMap::new(),
             durable,
-            told_us: 0,
+            reported_us: 0,
         }
     }
 
@@ -123,7 +123,7 @@ impl PeerConnections {
 
     /// Returns true if this node would reject the sender of `hello` because its disk appears to be
     /// stale.
-    pub fn remembers_more(&self, hello: &Hello) -> bool {
+    pub fn considers_stale(&self, hello: &Hello) -> bool {
         let disk =
             self.disks.get(&(hello.id, hello.incarnation)).filter(|_| self.reaches(hello.id));
         disk.is_some_and(|disk| disk.check(hello, "its address").is_err())
@@ -134,19 +134,19 @@ impl PeerConnections {
         if let Some(hello) = self.open.get(&from).cloned()
             && let Some((_, disk)) = self.disk(from)
         {
-            disk.met(&hello);
+            disk.record_process(&hello);
         }
     }
 
     pub fn heard(&mut self, from: NodeId, message: &Message) {
         if let Some((_, disk)) = self.disk(from) {
-            disk.heard(message);
+            disk.record_message(message);
         }
     }
 
-    pub fn stated(&mut self, from: NodeId, remembered: Remembered) {
+    pub fn stated(&mut self, from: NodeId, remembered: VotingState) {
         if let Some((_, disk)) = self.disk(from) {
-            disk.stated(remembered.promised, remembered.last_slot);
+            disk.record_durable(remembered.promised, remembered.last_slot);
         }
     }
 
@@ -158,10 +158,12 @@ impl PeerConnections {
 
     /// Returns the peers that must now be told what is durable on this node's disk.
     pub fn due(&mut self, now: Now) -> Vec<NodeId> {
-        if now.mono_us < self.told_us + TELL_US || self.durable.last_slot == Slot::ZERO {
+        if now.mono_us < self.reported_us + REPORT_INTERVAL_US
+            || self.durable.last_slot == Slot::ZERO
+        {
             return Vec::new();
         }
-        self.told_us = now.mono_us;
+        self.reported_us = now.mono_us;
         self.reachable.members.keys().copied().filter(|id| *id != self.own.id).collect()
     }
 }
@@ -169,7 +171,7 @@ impl PeerConnections {
 impl Simulation {
     /// Returns true if the node `to` accepts frames from the process `nonce` of the node `from`.
     /// Before the first frame, the two processes exchange handshake messages.
-    pub(super) fn is_let_in(&mut self, from: NodeId, nonce: u64, to: NodeId) -> bool {
+    pub(super) fn is_admitted(&mut self, from: NodeId, nonce: u64, to: NodeId) -> bool {
         let open = |process: &super::machine::Process| {
             process.connections.open.get(&from).map(|hello| hello.process)
         };
@@ -183,7 +185,7 @@ impl Simulation {
         {
             return false;
         }
-        match self.introduce_each_other(from, to) {
+        match self.handshake(from, to) {
             Ok(()) => true,
             Err(rejection) => {
                 self.rejected_until_us.insert((from, to), self.time_us + RETRY_US);
@@ -195,30 +197,26 @@ impl Simulation {
     }
 
     /// Performs the handshake for a connection opened by `from`.
-    pub(super) fn introduce_each_other(
-        &mut self,
-        from: NodeId,
-        to: NodeId,
-    ) -> Result<(), Rejection> {
+    pub(super) fn handshake(&mut self, from: NodeId, to: NodeId) -> Result<(), Rejection> {
         if self.broken != Some(Broken::CopiesAdmitted) {
-            self.judge_hello(from, to)?;
-            self.judge_hello(to, from)?;
+            self.check_hello(from, to)?;
+            self.check_hello(to, from)?;
         }
         for (node, peer) in [(from, to), (to, from)] {
             let hello = self.listening(peer).connections.hello(node);
             let process = self.listening(node);
             process.connections.open.insert(peer, hello);
             process.connections.fence.on_welcome(peer);
-            process.node.replica.introduced(peer, Some(STORE_VERSION_NEWEST));
+            process.node.replica.set_peer_store_version(peer, Some(STORE_VERSION_NEWEST));
         }
         self.coverage.count(Rare::Introduced);
         Ok(())
     }
 
-    fn judge_hello(&mut self, from: NodeId, to: NodeId) -> Result<(), Rejection> {
+    fn check_hello(&mut self, from: NodeId, to: NodeId) -> Result<(), Rejection> {
         let hello = self.listening(from).connections.hello(to);
         let Err(rejection) = self.listening(to).connections.admits(&hello) else { return Ok(()) };
-        if rejection.code == RejectionCode::OlderCopy {
+        if rejection.code == RejectionCode::StaleDisk {
             self.listening(to).connections.stale_peers.insert(from);
             // A real node only logs this error.
             let _ = stale_peers::record(&self.machines[&to].snapshots, from);

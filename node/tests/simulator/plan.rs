@@ -6,7 +6,7 @@ use journal::Options;
 
 use super::broken::Broken;
 use super::chance::Chance;
-use super::seeds::Less;
+use super::seeds::Omissions;
 use super::{MS, SECOND};
 
 #[derive(Clone, Debug)]
@@ -110,19 +110,19 @@ pub enum Fault {
     /// Files on one or more nodes are modified, truncated, removed, made unreadable or replaced
     /// with foreign ones (`corruption.rs`).
     Corruption,
-    RotSnapshot,
-    /// Everything on the node's disks is lost. With `FormatAgain`, the disks are then reformatted.
+    CorruptSnapshot,
+    /// Everything on the node's disks is lost. With `Reformat`, the disks are then reformatted.
     /// With `ForeignDisk`, they hold the data of another node.
     LoseDisk,
-    FormatAgain,
+    Reformat,
     ForeignDisk,
     /// The node's disks are copied, and later lose their newest records (`fencing.rs`).
-    OlderCopy,
+    StaleDisk,
     Transfer,
     /// For a while, connections between gateways and nodes break at any byte.
     BreakWires,
     /// For a while, no bytes pass between the gateways and the leader.
-    CutOffGateways,
+    PartitionGateways,
     /// For a while, the gateways receive nothing from any node. All nodes then restart, losing the
     /// replies and Pub/Sub messages that their snapshots cover.
     ForgetReplies,
@@ -159,11 +159,11 @@ const FAULTS: [Fault; 35] = [
     Fault::SlowSync,
     Fault::FailSync,
     Fault::Corruption,
-    Fault::RotSnapshot,
+    Fault::CorruptSnapshot,
     Fault::LoseDisk,
-    Fault::FormatAgain,
+    Fault::Reformat,
     Fault::ForeignDisk,
-    Fault::OlderCopy,
+    Fault::StaleDisk,
     Fault::Transfer,
 ];
 
@@ -192,7 +192,7 @@ pub const TRAITS: [&str; 16] = [
 ];
 
 impl Plan {
-    pub fn of(seed: u64, broken: Option<Broken>, less: &Less, chance: &mut Chance) -> Plan {
+    pub fn of(seed: u64, broken: Option<Broken>, less: &Omissions, chance: &mut Chance) -> Plan {
         let mut plan = Plan::draw(chance);
         // These values do not come from `chance`, because an extra draw would change the run for
         // every seed.
@@ -203,27 +203,31 @@ impl Plan {
         }
         plan.types = types_of(seed);
         plan.has_actors = has_actors(seed) && broken.is_none();
-        if plan.has_actors && favours_snapshots(seed) {
-            plan.favour_snapshots();
+        if plan.has_actors && favors_snapshots(seed) {
+            plan.favor_snapshots();
         }
-        if favours_forgetting(seed) {
-            plan.favour_forgetting(seed);
+        if favors_stale_disks(seed) {
+            plan.favor_stale_disks(seed);
         }
-        if broken.is_none() && !less.leaves_out("gateways") {
+        if broken.is_none() && !less.omits("gateways") {
             plan.gateways = gateways_of(seed);
             if has_single_faults(seed) {
                 plan.keep_faults_single();
             }
         }
-        plan.leave_out(less);
+        plan.disable_traits(less);
         if plan.gateways > 0 {
-            plan.add_faults_of_gateways();
+            plan.add_gateway_faults();
         }
         // These three bugs can only be simulated with one pending request per client, so clients
         // must wait for each reply instead of pipelining.
         if matches!(
             broken,
-            Some(Broken::RepliesBeforeApply | Broken::ReadsWithoutRound | Broken::StaleTakenForNew)
+            Some(
+                Broken::RepliesBeforeApply
+                    | Broken::ReadsWithoutRound
+                    | Broken::FollowerServesStaleReads
+            )
         ) {
             plan.pipeline = 1;
             plan.transactions = false;
@@ -232,7 +236,7 @@ impl Plan {
         plan
     }
 
-    fn leave_out(&mut self, less: &Less) {
+    fn disable_traits(&mut self, less: &Omissions) {
         for name in &less.without {
             match name.as_str() {
                 "loss" => self.loss_ppm = 0,
@@ -258,7 +262,7 @@ impl Plan {
     /// Adjusts the plan so that running nodes often fall behind and receive a snapshot while they
     /// have waiters and subscribers. This is rare in other runs, because a restart closes all
     /// connections.
-    fn favour_snapshots(&mut self) {
+    fn favor_snapshots(&mut self) {
         self.nodes = self.nodes.max(3);
         self.faults = vec![Fault::Isolate, Fault::OneWay, Fault::HealLinks, Fault::HealLinks];
         self.fault_every_us = 500 * MS;
@@ -273,9 +277,9 @@ impl Plan {
 
     /// Adjusts the plan so that nodes often lose their newest records when only a few peers have
     /// seen them.
-    fn favour_forgetting(&mut self, seed: u64) {
+    fn favor_stale_disks(&mut self, seed: u64) {
         self.nodes = [3, 5][seed as usize % 2];
-        self.faults = vec![Fault::OlderCopy; 3];
+        self.faults = vec![Fault::StaleDisk; 3];
         self.faults.extend([Fault::Kill, Fault::PowerCut, Fault::RandomLinks, Fault::HealLinks]);
         self.fault_every_us = 300 * MS;
         self.faults_us = 6 * SECOND;
@@ -303,11 +307,11 @@ impl Plan {
     }
 
     /// Makes about a quarter of the faults target the gateways.
-    fn add_faults_of_gateways(&mut self) {
+    fn add_gateway_faults(&mut self) {
         let kinds = [
             Fault::ForgetReplies,
             Fault::BreakWires,
-            Fault::CutOffGateways,
+            Fault::PartitionGateways,
             Fault::BreakWires,
             Fault::CrashGateway,
         ];
@@ -397,14 +401,14 @@ fn has_actors(seed: u64) -> bool {
     matches!(seed % 5, 1 | 2)
 }
 
-/// Whether a seed uses [`Plan::favour_snapshots`]. All these seeds have actors.
-pub fn favours_snapshots(seed: u64) -> bool {
+/// Whether a seed uses [`Plan::favor_snapshots`]. All these seeds have actors.
+pub fn favors_snapshots(seed: u64) -> bool {
     seed % 15 == 7
 }
 
-/// Whether a seed uses [`Plan::favour_forgetting`].
-pub fn favours_forgetting(seed: u64) -> bool {
-    seed % 17 == 4 && !favours_snapshots(seed) && !has_single_faults(seed)
+/// Whether a seed uses [`Plan::favor_stale_disks`].
+pub fn favors_stale_disks(seed: u64) -> bool {
+    seed % 17 == 4 && !favors_snapshots(seed) && !has_single_faults(seed)
 }
 
 /// Returns [`Plan::gateways`] for a seed.
@@ -414,7 +418,7 @@ fn gateways_of(seed: u64) -> usize {
 
 /// Whether a seed uses [`Plan::keep_faults_single`].
 pub fn has_single_faults(seed: u64) -> bool {
-    matches!(seed % 13, 3 | 8) && !favours_snapshots(seed)
+    matches!(seed % 13, 3 | 8) && !favors_snapshots(seed)
 }
 
 /// Chooses about half of the fault kinds at random. The result contains frequent kinds several

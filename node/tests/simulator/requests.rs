@@ -6,12 +6,12 @@ use proof::history::Action;
 use store::Reading;
 use store::resp::Protocol;
 
-use super::asking::encode;
 use super::broken::Broken;
 use super::clients::{Client, Next, Server};
 use super::coverage::Rare;
-use super::gateways::Way;
+use super::gateways::Direction;
 use super::machine::Connection;
+use super::request_generator::encode;
 use super::simulation::{Event, Simulation};
 use super::{MS, SECOND};
 
@@ -22,11 +22,12 @@ pub const HANG_UP_US: u64 = 500;
 impl Simulation {
     pub(super) fn act(&mut self, client: usize) {
         self.resend();
-        if self.clients_work && !self.clients.waits(client) {
+        if self.clients_enabled && !self.clients.waits(client) {
             if !self.is_up(self.clients.all[client].server) {
-                return self.turn_to(client, None);
+                return self.switch_to(client, None);
             }
-            let bytes = self.clients.ask(client, self.time_us, &self.plan, &mut self.chance);
+            let bytes =
+                self.clients.next_requests(client, self.time_us, &self.plan, &mut self.chance);
             self.send(client, bytes);
             self.shorten_timeout(client);
         }
@@ -36,7 +37,7 @@ impl Simulation {
     /// script.
     fn shorten_timeout(&mut self, client: usize) {
         let allows_faults = !self.plan.has_single_faults && self.time_us < self.plan.faults_us;
-        if !allows_faults || !self.clients.may_leave_long_script(client) {
+        if !allows_faults || !self.clients.may_abandon_long_script(client) {
             return;
         }
         let Client { server, replies, .. } = self.clients.all[client];
@@ -56,7 +57,7 @@ impl Simulation {
         if let Some((leader, _)) = self.leaders().first().copied() {
             self.set_server(0, Server::Node(leader));
         }
-        let bytes = self.clients.ask_for(0, self.time_us, key, action);
+        let bytes = self.clients.request_for(0, self.time_us, key, action);
         self.send(0, bytes);
     }
 
@@ -64,11 +65,11 @@ impl Simulation {
         let Client { server, connection, .. } = self.clients.all[client];
         if !self.is_up(server) {
             self.lose(client);
-            return self.turn_to(client, None);
+            return self.switch_to(client, None);
         }
         let connection = connection.unwrap_or_else(|| self.dial(server));
         self.clients.all[client].connection = Some(connection);
-        self.clients.all[client].asked_us = self.time_us;
+        self.clients.all[client].sent_us = self.time_us;
         self.transmit(self.process_at(server), connection, bytes);
         let replies = self.clients.all[client].replies;
         self.after(self.plan.client_timeout_us, Event::ClientTimeout { client, replies });
@@ -106,7 +107,7 @@ impl Simulation {
         bytes: Bytes,
     ) {
         let Some((node, nonce)) = to else {
-            return self.write_wire(connection, Way::ToGateway, &bytes);
+            return self.write_wire(connection, Direction::ToGateway, &bytes);
         };
         let delay_us = self.chance.between(20, 400);
         self.after(delay_us, Event::Request { node, nonce, connection, bytes });
@@ -118,7 +119,7 @@ impl Simulation {
             Some((node, nonce)) => {
                 self.after(HANG_UP_US, Event::HangUp { node, nonce, connection })
             }
-            None => self.desert_wire(connection),
+            None => self.close_wire_remotely(connection),
         }
     }
 
@@ -138,7 +139,7 @@ impl Simulation {
     }
 
     pub(super) fn request(&mut self, node: NodeId, connection: Connection, bytes: &Bytes) {
-        if self.lies_to(node, connection) {
+        if self.fake_reply(node, connection) {
             return;
         }
         self.at(node, |process, now| process.request(now, connection, bytes));
@@ -155,7 +156,7 @@ impl Simulation {
         match self.clients.receive(client, self.time_us, bytes) {
             Next::Wait => {}
             Next::Think => self.think(client),
-            Next::TurnTo(node) => self.turn_to(client, node),
+            Next::SwitchTo(node) => self.switch_to(client, node),
         }
     }
 
@@ -164,7 +165,7 @@ impl Simulation {
         self.disconnect_from_feed(connection);
         if let Some(client) = self.client_of(connection) {
             self.lose(client);
-            self.turn_to(client, None);
+            self.switch_to(client, None);
         }
     }
 
@@ -174,10 +175,10 @@ impl Simulation {
         let Some(client) = self.client_of(connection) else {
             return self.check_closed_actor(connection);
         };
-        let asked_us = self.clients.all[client].asked_us;
+        let sent_us = self.clients.all[client].sent_us;
         if has_installed {
             self.coverage.count(Rare::ClosedForSnapshot);
-        } else if !self.clients.has_waited(asked_us, self.time_us, 10 * SECOND) {
+        } else if !self.clients.has_waited(sent_us, self.time_us, 10 * SECOND) {
             self.checker.fail(format!("client {client} was left in doubt before its timeout"));
         }
     }
@@ -185,24 +186,24 @@ impl Simulation {
     /// A client that has waited too long closes its connection.
     pub(super) fn on_timeout(&mut self, client: usize, replies: u64) {
         if self.clients.all[client].replies == replies {
-            self.give_up(client);
+            self.abandon_requests(client);
         }
     }
 
     /// If the client is waiting for a reply, closes its connection and switches to a random node.
-    pub(super) fn give_up(&mut self, client: usize) {
+    pub(super) fn abandon_requests(&mut self, client: usize) {
         if !self.clients.waits(client) {
             return;
         }
         let server = self.clients.all[client].server;
         self.trace(|| format!("client {client} times out on {server:?}"));
-        self.coverage.count(Rare::ClientGaveUp);
+        self.coverage.count(Rare::ClientTimedOut);
         if self.plan.has_single_faults {
             self.checker.fail(format!("a gateway client is stuck: client {client}"));
         }
         self.client_hangs_up(client);
         self.lose(client);
-        self.turn_to(client, None);
+        self.switch_to(client, None);
     }
 
     /// Closes every connection that its node no longer has, for example after a restart, so that
@@ -234,7 +235,7 @@ impl Simulation {
 
     /// Connects the client to the given node, or to any server if there is none. After a short
     /// delay, the client sends its next requests there.
-    fn turn_to(&mut self, client: usize, node: Option<NodeId>) {
+    fn switch_to(&mut self, client: usize, node: Option<NodeId>) {
         let server = node.map_or_else(|| self.draw_server(), Server::Node);
         self.set_server(client, server);
         // Back off briefly. Otherwise the client would retry in a tight loop while there is no
@@ -273,14 +274,14 @@ impl Simulation {
     }
 
     /// Simulates the leader bugs `RepliesBeforeApply` and `ReadsWithoutRound`, and the follower bug
-    /// `StaleTakenForNew`. Returns true if this function sent the only reply, in which case the
-    /// node must not receive the request.
-    fn lies_to(&mut self, node: NodeId, connection: Connection) -> bool {
+    /// `FollowerServesStaleReads`. Returns true if this function sent the only reply, in which case
+    /// the node must not receive the request.
+    fn fake_reply(&mut self, node: NodeId, connection: Connection) -> bool {
         let Some(process) = self.process(node) else { return false };
         let Some(client) = self.client_of(connection) else { return false };
-        let Some(argv) = self.clients.first_asked(client) else { return false };
+        let Some(argv) = self.clients.first_pending(client) else { return false };
         if process.node.replica.leading().is_none()
-            != (self.broken == Some(Broken::StaleTakenForNew))
+            != (self.broken == Some(Broken::FollowerServesStaleReads))
         {
             return false;
         }
@@ -292,7 +293,9 @@ impl Simulation {
                 self.after(100, Event::Reply { connection, bytes: Bytes::from_static(b"+OK\r\n") });
                 false
             }
-            Some(Broken::ReadsWithoutRound | Broken::StaleTakenForNew) if argv[0] == b"GET" => {
+            Some(Broken::ReadsWithoutRound | Broken::FollowerServesStaleReads)
+                if argv[0] == b"GET" =>
+            {
                 let words: Vec<&[u8]> = argv.iter().map(|word| &word[..]).collect();
                 let store = &process.node.data.store;
                 let reading = Reading { clock_ms: store.time_ms(), seed: 0 };

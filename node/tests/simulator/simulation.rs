@@ -21,13 +21,13 @@ use super::checker::Checker;
 use super::clients::Clients;
 use super::coverage::{Coverage, Rare};
 use super::feed::Feed;
-use super::gateways::{Gateways, Way};
+use super::gateways::{Direction, Gateways};
 use super::identities::Backup;
+use super::iterations::describe;
 use super::machine::{Connection, Machine, Process};
 use super::plan::Plan;
-use super::seeds::{Less, Life, Strike, panic_of};
+use super::seeds::{InjectedFault, Omissions, RunResult, catch_panic};
 use super::setup::{configuration, formatted};
-use super::turns::describe;
 
 pub enum Event {
     Deliver {
@@ -39,12 +39,12 @@ pub enum Event {
     },
     /// Runs an iteration of the consensus thread. It handles the collected input, or work that the
     /// last iteration could not finish.
-    Turn {
+    Iteration {
         node: NodeId,
         nonce: u64,
     },
     /// Runs an iteration of the data thread.
-    DataTurn {
+    DataIteration {
         node: NodeId,
         nonce: u64,
     },
@@ -66,11 +66,11 @@ pub enum Event {
         node: NodeId,
         nonce: u64,
     },
-    File {
+    FileTask {
         node: NodeId,
         nonce: u64,
     },
-    Filed {
+    FileTaskDone {
         node: NodeId,
         nonce: u64,
         done: Done,
@@ -128,7 +128,7 @@ pub enum Event {
     /// Bytes arrive on one of a gateway's connections.
     Flow {
         connection: Connection,
-        way: Way,
+        direction: Direction,
     },
     /// A signal tells the process to stop.
     Stop {
@@ -161,16 +161,16 @@ pub enum Event {
     Start {
         node: NodeId,
     },
-    SpaceAgain {
+    RestoreSpace {
         node: NodeId,
     },
     /// A new process retries its handshakes.
-    Ask {
+    Handshake {
         node: NodeId,
         nonce: u64,
     },
     /// The node's disks lose their newest records.
-    Forget {
+    MakeStale {
         node: NodeId,
     },
 }
@@ -180,21 +180,21 @@ pub enum Event {
 pub struct Run {
     pub seed: u64,
     pub broken: Option<Broken>,
-    pub less: Less,
+    pub less: Omissions,
     pub trace_lines_max: Option<usize>,
 }
 
 /// The result of a run.
-pub type Outcome = Life<Coverage>;
+pub type Outcome = RunResult<Coverage>;
 
 pub struct Simulation {
     pub(super) seed: u64,
     pub(super) plan: Plan,
     pub(super) broken: Option<Broken>,
-    pub(super) less: Less,
+    pub(super) less: Omissions,
     /// Number of faults drawn so far. `strikes` holds the faults that were actually injected.
     pub(super) faults_drawn: u64,
-    pub(super) strikes: Vec<Strike>,
+    pub(super) strikes: Vec<InjectedFault>,
     pub(super) chance: Chance,
     pub(super) machines: BTreeMap<NodeId, Machine>,
     pub(super) clients: Clients,
@@ -213,12 +213,12 @@ pub struct Simulation {
     /// The paused nodes that also lose the messages sent to them.
     pub(super) suspended: BTreeSet<NodeId>,
     /// Nodes that have lost fsynced data. The remaining voters always form a quorum without them.
-    pub(super) spoiled: BTreeSet<NodeId>,
+    pub(super) lost_data: BTreeSet<NodeId>,
     /// Nodes whose files were corrupted at some point. They may be a majority.
     pub(super) corrupted: BTreeSet<NodeId>,
     /// Configuration changes that were requested from leaders. Each item has the new configuration,
     /// and the coverage event to count if it is chosen.
-    pub(super) asked: Vec<(Configuration, Option<Rare>)>,
+    pub(super) requested_changes: Vec<(Configuration, Option<Rare>)>,
     /// The nodes whose disks have lost their newest records, each with its disks from before the loss.
     pub(super) current_dirs: BTreeMap<NodeId, Backup>,
     /// For each pair of nodes: when the second starts replying to handshakes from the first node's
@@ -232,11 +232,11 @@ pub struct Simulation {
     /// Whether the next node that has dropped its store to install a snapshot loses power.
     pub(super) cut_next_storeless: bool,
     /// Whether to corrupt the next snapshot file that a node checks before sending it to a peer.
-    pub(super) rot_next_checked: bool,
-    pub(super) spoiled_files: BTreeSet<(NodeId, String)>,
-    pub(super) calm: bool,
-    pub(super) clients_work: bool,
-    pub(super) calm_us: u64,
+    pub(super) corrupt_next_checked: bool,
+    pub(super) corrupt_snapshots: BTreeSet<(NodeId, String)>,
+    pub(super) is_recovering: bool,
+    pub(super) clients_enabled: bool,
+    pub(super) recovery_us: u64,
     pub(super) configuration: Configuration,
     sequence: u64,
     steps: u64,
@@ -260,7 +260,7 @@ pub(super) const FULL_PAUSE_US: u64 = 50 * MS;
 
 pub fn run(run: Run) -> Outcome {
     let mut simulation = Simulation::new(run);
-    let panicked = panic_of(|| simulation.live());
+    let panicked = catch_panic(|| simulation.simulate());
     let mut coverage = simulation.coverage;
     coverage.merge(&simulation.clients.coverage);
     Outcome {
@@ -268,12 +268,12 @@ pub fn run(run: Run) -> Outcome {
         coverage,
         trace: simulation.trace.into(),
         plan: format!("{:?}", simulation.plan),
-        strikes: simulation.strikes,
+        injected_faults: simulation.strikes,
         clients: simulation.plan.clients,
         steps: simulation.steps,
         acknowledged: simulation.clients.acknowledged_count as u64,
         virtual_us: simulation.time_us,
-        calm_us: simulation.calm_us,
+        recovery_us: simulation.recovery_us,
     }
 }
 
@@ -281,7 +281,7 @@ pub fn run(run: Run) -> Outcome {
 /// run.
 pub fn missing_commands(seed: u64) -> BTreeSet<String> {
     let mut simulation = Simulation::new(Run { seed, ..Run::default() });
-    simulation.live();
+    simulation.simulate();
     let mut missing = BTreeSet::from_iter(simulation.clients.variety.missing());
     missing.extend(encodings::all().map(|encoding| encoding.suffix.to_owned()));
     for operation in &simulation.clients.history {
@@ -334,19 +334,19 @@ impl Simulation {
             bulk_free_us: BTreeMap::new(),
             paused_until_us: BTreeMap::new(),
             suspended: BTreeSet::new(),
-            spoiled: BTreeSet::new(),
+            lost_data: BTreeSet::new(),
             corrupted: BTreeSet::new(),
-            asked: Vec::new(),
+            requested_changes: Vec::new(),
             current_dirs: BTreeMap::new(),
             replies_from_us: BTreeMap::new(),
             rejected_until_us: BTreeMap::new(),
             cut_next_install: false,
             cut_next_storeless: false,
-            rot_next_checked: false,
-            spoiled_files: BTreeSet::new(),
-            calm: false,
-            clients_work: true,
-            calm_us: 0,
+            corrupt_next_checked: false,
+            corrupt_snapshots: BTreeSet::new(),
+            is_recovering: false,
+            clients_enabled: true,
+            recovery_us: 0,
             configuration,
             sequence: 0,
             steps: 0,
@@ -359,7 +359,7 @@ impl Simulation {
         }
     }
 
-    fn live(&mut self) {
+    fn simulate(&mut self) {
         for id in self.ids() {
             self.start(id);
         }
@@ -376,19 +376,19 @@ impl Simulation {
             self.after(0, Event::Feed);
         }
         match self.plan.has_single_faults {
-            true => self.suffer_single_faults(),
-            false => self.suffer_faults(),
+            true => self.run_with_single_faults(),
+            false => self.run_with_faults(),
         }
-        if !self.is_broken() {
-            self.come_to_rest();
+        if !self.has_violation() {
+            self.run_recovery_phase();
         }
-        self.count_what_was_chosen();
+        self.count_chosen_changes();
         // The history is checked even if the run ended early, because even a short history can
         // reveal a violation.
-        self.judge_history();
+        self.check_history();
     }
 
-    fn judge_history(&mut self) {
+    fn check_history(&mut self) {
         let operations = std::mem::take(&mut self.clients.history);
         let history = History { operations };
         // A seed's result must not depend on machine load, so the search is bounded by the number
@@ -400,7 +400,7 @@ impl Simulation {
             Verdict::Violated(text) => self.checker.fail(format!("not linearizable: {text}")),
             // The linearizability check was inconclusive. That is an error only after the recovery
             // phase, because by then enough operations have succeeded to reach a verdict.
-            Verdict::Unknown(text) if self.calm => {
+            Verdict::Unknown(text) if self.is_recovering => {
                 self.checker.fail(format!("inconclusive: {text}"))
             }
             Verdict::Unknown(_) => {}
@@ -408,7 +408,7 @@ impl Simulation {
         self.clients.history = history.operations;
     }
 
-    pub(super) fn is_broken(&self) -> bool {
+    pub(super) fn has_violation(&self) -> bool {
         self.checker.violation.is_some()
     }
 
@@ -441,16 +441,16 @@ impl Simulation {
         self.queue.insert((self.time_us + delay_us, self.sequence), event);
     }
 
-    /// Runs the simulation until `go_on` returns false or a check fails.
-    pub(super) fn run_while(&mut self, mut go_on: impl FnMut(&Simulation) -> bool) {
-        while !self.is_broken() && go_on(self) {
+    /// Runs the simulation until `should_continue` returns false or a check fails.
+    pub(super) fn run_while(&mut self, mut should_continue: impl FnMut(&Simulation) -> bool) {
+        while !self.has_violation() && should_continue(self) {
             let Some(((at_us, _), event)) = self.queue.pop_first() else { return };
             self.time_us = self.time_us.max(at_us);
             self.steps += 1;
-            let node = event.needs_awake();
+            let node = event.target_node();
             let changes_data = matches!(
                 event,
-                Event::DataTurn { .. } | Event::Request { .. } | Event::HangUp { .. }
+                Event::DataIteration { .. } | Event::Request { .. } | Event::HangUp { .. }
             );
             self.handle(event);
             // An injected bug must be caught by its observable effect, not by an internal
@@ -481,7 +481,7 @@ impl Simulation {
     }
 
     fn handle(&mut self, event: Event) {
-        if let Some(node) = event.needs_awake()
+        if let Some(node) = event.target_node()
             && let Some(&until_us) = self.paused_until_us.get(&node)
         {
             if until_us > self.time_us {
@@ -492,14 +492,14 @@ impl Simulation {
             }
             self.wake(node);
         }
-        if let Some((node, nonce)) = event.life()
+        if let Some((node, nonce)) = event.target_process()
             && self.machines[&node].nonce() != Some(nonce)
         {
             return;
         }
         match event {
             Event::Deliver { from, nonce, to, frame } => {
-                if !self.cut.contains(&(from, to)) && self.is_let_in(from, nonce, to) {
+                if !self.cut.contains(&(from, to)) && self.is_admitted(from, nonce, to) {
                     self.trace(|| describe(from, to, &frame));
                     self.at(to, |process, now| process.receive(now, to, from, &frame));
                 }
@@ -508,23 +508,23 @@ impl Simulation {
                 self.tick(node);
                 self.after(self.tick_pause_us(node), Event::Tick { node, nonce });
             }
-            Event::Turn { node, .. } => self.turn(node),
-            Event::DataTurn { node, .. } => self.turn_data(node),
+            Event::Iteration { node, .. } => self.run_iteration(node),
+            Event::DataIteration { node, .. } => self.run_data_iteration(node),
             Event::Append { node, nonce } => self.append(node, nonce),
             Event::Sync { node, nonce } => self.sync(node, nonce),
             Event::ReadJournal { node, .. } => self.read_journal(node),
-            Event::File { node, nonce } => self.file(node, nonce),
-            Event::Filed { node, done, .. } => {
+            Event::FileTask { node, nonce } => self.run_file_task(node, nonce),
+            Event::FileTaskDone { node, done, .. } => {
                 self.count_done(node, &done);
-                self.at(node, |process, _| process.filed(done));
+                self.at(node, |process, _| process.finish_file_task(done));
             }
             Event::Connected { node, peer } => {
                 let nonce =
                     self.machines[&peer].nonce().filter(|_| !self.cut.contains(&(peer, node)));
-                if nonce.is_some_and(|nonce| self.is_let_in(peer, nonce, node)) {
-                    let told = self.told_time(peer, node);
+                if nonce.is_some_and(|nonce| self.is_admitted(peer, nonce, node)) {
+                    let peer_time = self.reported_time(peer, node);
                     self.at(node, |process, now| {
-                        process.node.told_time(told);
+                        process.node.adopt_peer_time(peer_time);
                         process.node.connected(now, peer);
                     });
                 }
@@ -545,24 +545,26 @@ impl Simulation {
             Event::Round => self.begin_round(),
             Event::ActorSends { connection } => self.actor_sends(connection),
             Event::ActorLeaves { connection } => self.actor_leaves(connection),
-            Event::Feed => self.turn_feed(),
+            Event::Feed => self.step_feed(),
             Event::GatewayFlush { gateway } => self.flush_gateway(gateway),
             Event::GatewayTick { gateway } => self.tick_gateway(gateway),
-            Event::Flow { connection, way } => self.flow(connection, way),
-            Event::Stop { node, .. } => self.at(node, |process, now| process.leave(now)),
+            Event::Flow { connection, direction } => self.flow(connection, direction),
+            Event::Stop { node, .. } => self.at(node, |process, now| process.begin_shutdown(now)),
             Event::Fault => self.fault(),
             Event::Constrain { hub } => self.constrained(hub),
             Event::Change => self.change(),
             Event::Introduce => self.introduce(),
             Event::PowerCut { node, .. } => self.power_cut(node),
-            Event::CutInWrite { .. } if self.calm => {}
+            Event::CutInWrite { .. } if self.is_recovering => {}
             Event::CutInWrite { node, .. } => self.cut_in_write(node),
             Event::Scrub { node, .. } => _ = self.scrub(node),
             Event::Start { node } => self.start(node),
-            Event::SpaceAgain { node } => self.space_again(node),
-            Event::Forget { node } if self.calm => self.trace(|| format!("{node} keeps its disk")),
-            Event::Forget { node } => self.forget(node),
-            Event::Ask { node, nonce } => self.ask_witnesses(node, nonce),
+            Event::RestoreSpace { node } => self.restore_space(node),
+            Event::MakeStale { node } if self.is_recovering => {
+                self.trace(|| format!("{node} keeps its disk"))
+            }
+            Event::MakeStale { node } => self.make_stale(node),
+            Event::Handshake { node, nonce } => self.query_witnesses(node, nonce),
         }
     }
 }
@@ -570,17 +572,17 @@ impl Simulation {
 impl Event {
     /// Returns the node that handles this event. If this node is paused, the event waits or is
     /// lost.
-    pub(super) fn needs_awake(&self) -> Option<NodeId> {
+    pub(super) fn target_node(&self) -> Option<NodeId> {
         match self {
             Event::Deliver { to, .. } => Some(*to),
             Event::Tick { node, .. }
-            | Event::Turn { node, .. }
-            | Event::DataTurn { node, .. }
+            | Event::Iteration { node, .. }
+            | Event::DataIteration { node, .. }
             | Event::Append { node, .. }
             | Event::Sync { node, .. }
             | Event::ReadJournal { node, .. }
-            | Event::File { node, .. }
-            | Event::Filed { node, .. }
+            | Event::FileTask { node, .. }
+            | Event::FileTaskDone { node, .. }
             | Event::Connected { node, .. }
             | Event::Disconnected { node, .. }
             | Event::Request { node, .. }
@@ -592,16 +594,16 @@ impl Event {
 
     /// Returns the node and the process (`nonce`) that handle this event. If the process has
     /// exited, the event is ignored.
-    fn life(&self) -> Option<(NodeId, u64)> {
+    fn target_process(&self) -> Option<(NodeId, u64)> {
         match self {
             Event::Tick { node, nonce }
-            | Event::Turn { node, nonce }
-            | Event::DataTurn { node, nonce }
+            | Event::Iteration { node, nonce }
+            | Event::DataIteration { node, nonce }
             | Event::Append { node, nonce }
             | Event::Sync { node, nonce }
             | Event::ReadJournal { node, nonce }
-            | Event::File { node, nonce }
-            | Event::Filed { node, nonce, .. }
+            | Event::FileTask { node, nonce }
+            | Event::FileTaskDone { node, nonce, .. }
             | Event::Request { node, nonce, .. }
             | Event::HangUp { node, nonce, .. }
             | Event::Stop { node, nonce }

@@ -8,7 +8,7 @@ use test_support::wait::blocking::until;
 
 #[test]
 #[ignore = "slow"]
-fn monitor_at_a_follower_shows_all_writes_and_its_own_reads_but_no_password() {
+fn monitor_on_a_follower_shows_all_writes_and_local_reads_but_no_password() {
     let cluster = Cluster::start(Site::format());
     let follower = cluster.client_address(cluster.follower());
     assert!(text(follower, "GET first").starts_with("$-1"));
@@ -88,7 +88,7 @@ fn read_whose_reply_exceeds_the_memory_for_all_clients_gets_an_error() {
 
 #[test]
 #[ignore = "slow"]
-fn client_reply_leaves_out_replies_and_client_kill_closes_connections() {
+fn client_reply_suppresses_replies_and_client_kill_closes_connections() {
     let cluster = Cluster::start(Site::format());
     let follower = cluster.client_address(cluster.follower());
     let requests = "CLIENT REPLY OFF\r\nINCR n\r\nGET n\r\nNOSUCH\r\nCLIENT REPLY ON\r\n\
@@ -128,7 +128,7 @@ fn client_list_shows_watched_keys_and_maxage_closes_only_old_connections() {
 
 #[test]
 #[ignore = "slow"]
-fn all_nodes_name_the_same_shard() {
+fn all_nodes_report_the_same_shard() {
     let cluster = Cluster::start(Site::format());
     let shard = text(cluster.leader_address(), "CLUSTER MYSHARDID");
     assert!(shard.starts_with("$40\r\n"), "{shard}");

@@ -68,7 +68,7 @@ fn too_many_clients_are_rejected_and_the_others_are_served() {
 /// could use up the descriptors needed for connections to many learners.
 #[test]
 #[ignore = "slow"]
-fn each_further_member_takes_places_from_the_clients() {
+fn each_additional_member_lowers_the_client_limit() {
     let cluster = Cluster::start_with(Site::format(), |site, id| site.start_with_files(id, FILES));
     for id in 4..=11 {
         let [peer, client, http] = [1, 2, 3].map(|port| format!("127.0.0.{id}:{port}"));
@@ -77,7 +77,7 @@ fn each_further_member_takes_places_from_the_clients() {
         );
         until("a new learner", || {
             let leader = wait_for_leader(&cluster.site);
-            let output = cluster.site.ask(leader, &Vec::from_iter(add.split(' ')));
+            let output = cluster.site.run_command(leader, &Vec::from_iter(add.split(' ')));
             let error = String::from_utf8_lossy(&output.stderr);
             let is_added = output.status.success() || error.contains("already a member");
             assert!(

@@ -15,7 +15,7 @@ fn text(bytes: &[u8]) -> String {
 
 #[test]
 #[ignore = "needs Redis"]
-fn half_closed_client_gets_the_replies_of_redis() {
+fn half_closed_client_gets_the_same_replies_as_from_redis() {
     let cluster = Cluster::start(Site::format());
     for count in 1..=50 {
         assert_eq!(text(&cluster.half_closed(b"INCR single\r\n")), format!(":{count}\r\n"));

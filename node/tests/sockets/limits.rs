@@ -28,8 +28,8 @@ mod alone_on_machine {
     #[ignore = "needs an idle machine"]
     fn error_names_the_exceeded_limit_and_its_setting() {
         let cluster = Cluster::start(Site::format());
-        let most = cluster.site.configs[0].behaviour.command_bytes_max as usize;
-        let setting = format!("longer than {most} bytes (command_bytes_max in node.toml)");
+        let limit = cluster.site.configs[0].behaviour.command_bytes_max as usize;
+        let setting = format!("longer than {limit} bytes (command_bytes_max in node.toml)");
         let long = |bytes: usize| vec![b'v'; bytes];
         let command = |words: &[&[u8]]| {
             let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
@@ -40,9 +40,9 @@ mod alone_on_machine {
             }
             bytes
         };
-        let (half, too_long) = (long(most / 2 + most / 16), long(most + 1));
+        let (half, too_long) = (long(limit / 2 + limit / 16), long(limit + 1));
         assert_eq!(cluster.half_closed(&command(&[b"SET", b"k", &half])), b"+OK\r\n");
-        let beyond = most.to_string();
+        let beyond = limit.to_string();
         let transaction = [
             command(&[b"MULTI"]),
             command(&[b"SET", b"a", &half]),
@@ -51,7 +51,7 @@ mod alone_on_machine {
         ];
         let cases = [
             ("SET", command(&[b"SET", b"k", &too_long])),
-            ("three times the limit", command(&[b"SET", b"k", &long(3 * most)])),
+            ("three times the limit", command(&[b"SET", b"k", &long(3 * limit)])),
             ("MSET", command(&[b"MSET", b"a", &half, b"b", &half])),
             ("APPEND", command(&[b"APPEND", b"k", &half])),
             ("SETRANGE", command(&[b"SETRANGE", b"k", beyond.as_bytes(), b"v"])),
@@ -62,6 +62,9 @@ mod alone_on_machine {
             let reply = String::from_utf8(cluster.half_closed(&bytes)).unwrap();
             assert!(reply.contains(&setting), "{what}: {reply}");
         }
-        assert_eq!(cluster.half_closed(&command(&[b"SET", &long(1_000), &long(most)])), b"+OK\r\n");
+        assert_eq!(
+            cluster.half_closed(&command(&[b"SET", &long(1_000), &long(limit)])),
+            b"+OK\r\n"
+        );
     }
 }

@@ -11,7 +11,7 @@ use test_support::wait::blocking::until;
 
 #[test]
 #[ignore = "slow"]
-fn port_in_use_stops_the_start_before_the_disk_is_read() {
+fn port_in_use_fails_startup_before_the_disk_is_read() {
     let site = Site::format();
     hold_loading(&site.configs[0]);
     let listen = site.configs[0].listen.clone();
@@ -19,7 +19,7 @@ fn port_in_use_stops_the_start_before_the_disk_is_read() {
         [(listen.client, "client"), (listen.peer, "peer"), (listen.http, "http")]
     {
         let taken = TcpListener::bind(address).unwrap();
-        let (status, output) = site.start(1, &[]).ended();
+        let (status, output) = site.start(1, &[]).wait_for_exit();
         assert_eq!(status, Some(1), "{output}");
         let named = format!("{address} (listen.{setting} in node.toml");
         assert!(output.contains(&named) && output.contains("in use"), "{output}");
@@ -33,12 +33,12 @@ fn loading_node_refuses_connections_and_its_health_checks_say_why() {
     let pipe = hold_loading(&site.configs[0]);
     let address = site.configs[0].listen.client;
     let nodes = [1, 2, 3].map(|id| site.start(id, &[]));
-    let admin = || String::from_utf8(site.ask(1, &["admin", "status"]).stderr).unwrap();
+    let admin = || String::from_utf8(site.run_command(1, &["admin", "status"]).stderr).unwrap();
     until("the node to start loading", || admin().contains("this node is loading for "));
 
     assert_eq!(TcpStream::connect(address).unwrap_err().kind(), ErrorKind::ConnectionRefused);
     let endpoint = |endpoint: &str| {
-        let output = site.ask(1, &["get", endpoint]);
+        let output = site.run_command(1, &["get", endpoint]);
         (output.status.success(), String::from_utf8(output.stdout).unwrap())
     };
     let (is_healthy, healthz) = endpoint("/healthz");

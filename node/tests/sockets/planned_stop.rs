@@ -40,7 +40,7 @@ fn stop_under_load(mut cluster: Cluster, id: u32) {
         }
         until("busy clients", || replies.load(Relaxed) > 20 * CLIENTS);
         node.signal("TERM");
-        let (code, output) = node.ended();
+        let (code, output) = node.wait_for_exit();
         assert_eq!(code, Some(0), "{output}");
         clients.into_iter().map(|client| client.join().unwrap()).collect()
     });

@@ -18,7 +18,7 @@ fn free_addresses() -> Option<Vec<SocketAddr>> {
 /// taking a lock.
 #[test]
 #[ignore = "slow"]
-fn script_is_known_at_every_node_after_the_loss_of_the_leader_and_wait_finds_a_replica() {
+fn script_survives_a_failover_and_wait_finds_a_replica() {
     let mut cluster = Cluster::start(Site::format());
     let loaded = text(cluster.leader_address(), "SCRIPT LOAD \"return redis.call('incr', 'n')\"");
     let sha = loaded.lines().nth(1).unwrap().to_owned();
@@ -64,12 +64,12 @@ fn node_with_new_ports_logs_a_warning_until_it_is_moved() {
     ];
     let words = ["admin", "member", "move", &id, &peer, &client, &http];
     until("the change in the log", || {
-        cluster.site.ask(wait_for_leader(&cluster.site), &words).status.success()
+        cluster.site.run_command(wait_for_leader(&cluster.site), &words).status.success()
     });
     until("the moved node as leader", || {
         let leader = wait_for_leader(&cluster.site);
         leader == moved || {
-            cluster.site.ask(leader, &["admin", "transfer", &id]);
+            cluster.site.run_command(leader, &["admin", "transfer", &id]);
             false
         }
     });
@@ -87,7 +87,7 @@ mod alone_on_machine {
     /// leader to cluster clients and Sentinel clients.
     #[test]
     #[ignore = "needs an idle machine"]
-    fn follower_serves_plain_cluster_and_sentinel_clients_at_one_port() {
+    fn follower_serves_plain_cluster_and_sentinel_clients_on_one_port() {
         let mut cluster = Cluster::start(Site::format());
         let (leader, follower) =
             (cluster.leader_address(), cluster.client_address(cluster.follower()));

@@ -69,7 +69,7 @@ fn pipeline_gets_earlier_replies_at_once_and_continues_after_its_pop() {
 
 #[test]
 #[ignore = "slow"]
-fn no_element_is_taken_for_a_client_that_has_left() {
+fn no_element_is_popped_for_a_disconnected_client() {
     let cluster = Cluster::start(Site::format());
     let follower = cluster.client_address(cluster.follower());
     let mut worker = connect(follower);
@@ -177,7 +177,7 @@ fn subscriber_can_ping_and_resp3_has_pushes_and_maps() {
 /// Spring Data reads the flags, sets them if they are empty, and then waits for expired keys.
 #[test]
 #[ignore = "slow"]
-fn application_switches_events_on_at_a_follower_and_learns_of_an_expired_key() {
+fn application_enables_keyspace_events_on_a_follower_and_is_notified_of_an_expired_key() {
     let cluster = Cluster::start(Site::format());
     let mut client = connect(cluster.client_address(cluster.follower()));
     let (get, name) = ("CONFIG GET notify-keyspace-events", "notify-keyspace-events");
@@ -198,7 +198,7 @@ fn application_switches_events_on_at_a_follower_and_learns_of_an_expired_key() {
 /// ioredis only half-closes the connection, and then waits for the server to close it.
 #[test]
 #[ignore = "slow"]
-fn connection_of_a_blocked_client_ends_when_it_closes_its_sending_side() {
+fn blocked_client_is_disconnected_when_it_half_closes() {
     let cluster = Cluster::start(Site::format());
     let follower = cluster.client_address(cluster.follower());
     let mut worker = connect(follower);

@@ -83,7 +83,7 @@ async fn twenty_kills_lose_no_write_and_repeat_none() {
         counts.writes_ok,
         counts.failed,
         counts.unknown,
-        counts.words,
+        counts.error_codes,
         finished.stats.longest_gap(),
         verification.audit.keys_checked,
         verification.recorded,

@@ -43,9 +43,13 @@ async fn assert_no_errors(loads: [Load; 2], target: &Target) {
     for load in loads {
         let finished = load.stop().await;
         let total = finished.stats.total();
-        show(&format!("client errors: {:?}; unknown outcome {}", total.words, total.unknown));
-        assert_eq!(total.unknown, 0, "no write may have an unknown outcome: {:?}", total.words);
-        assert!(total.words.is_empty(), "{:?}", total.words);
+        show(&format!("client errors: {:?}; unknown outcome {}", total.error_codes, total.unknown));
+        assert_eq!(
+            total.unknown, 0,
+            "no write may have an unknown outcome: {:?}",
+            total.error_codes
+        );
+        assert!(total.error_codes.is_empty(), "{:?}", total.error_codes);
         assert_no_lost_writes(finished, target).await;
     }
 }

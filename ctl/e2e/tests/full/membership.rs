@@ -425,7 +425,7 @@ async fn verify(cluster: &mut TestCluster, load: Load) {
     let total = finished.stats.total();
     show(&format!(
         "  {} writes, errors: {:?}, unknown outcome {}",
-        total.writes_ok, total.words, total.unknown
+        total.writes_ok, total.error_codes, total.unknown
     ));
     cluster.wait_until_caught_up(SOON).await.unwrap();
     assert_no_lost_writes(finished, &target).await;

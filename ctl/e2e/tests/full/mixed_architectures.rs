@@ -40,7 +40,7 @@ async fn run_load_of_all_types(cluster: &mut TestCluster, leader: u32) {
     let mixed = Clients::start(&Handle::current(), &routes, leader.into());
     let actors = Actors::start(&Handle::current(), &routes, leader.into());
     until("requests of all types", async || {
-        keep_leader(cluster, leader).await && mixed.shared.varied() >= VARIED_MIN
+        keep_leader(cluster, leader).await && mixed.shared.generated() >= VARIED_MIN
     })
     .await;
 
@@ -48,12 +48,12 @@ async fn run_load_of_all_types(cluster: &mut TestCluster, leader: u32) {
     let ((shared, history), mut finished, (delivery, _)) =
         tokio::join!(mixed.stop(), load.stop(), actors.finish(SOON));
     cluster.nobody_died().unwrap();
-    assert_eq!(shared.strange(), [""; 0]);
+    assert_eq!(shared.impossible_replies(), [""; 0]);
     assert_eq!(shared.missing(), [""; 0]);
     assert_eq!(delivery, Verdict::Holds);
     finished.history = history;
     assert_no_lost_writes(finished, &target).await;
-    let (writes, varied) = (shared.writes_ok(), shared.varied());
+    let (writes, varied) = (shared.writes_ok(), shared.generated());
     show(&format!("leader n{leader}: {writes} checked writes, {varied} requests of all types"));
 }
 

@@ -158,7 +158,7 @@ impl Experiment {
         let Experiment { mut cluster, load, counts, .. } = self;
         let mut finished = load.stop().await;
         let total = finished.stats.total();
-        assert_eq!((total.failed, total.unknown), (0, 0), "{:?}", total.words);
+        assert_eq!((total.failed, total.unknown), (0, 0), "{:?}", total.error_codes);
         for id in 1..=3 {
             cluster.node(id).kill();
         }

@@ -345,7 +345,7 @@ async fn observe(
         server: server.name,
         label: "",
         x: 0.0,
-        wait: wait.map(|wait| wait.words().join(" ")),
+        wait: wait.map(|wait| wait.args().join(" ")),
         per_second: measured.per_second,
         p50_ms: percentile_ms(50.0),
         p99_ms: percentile_ms(99.0),

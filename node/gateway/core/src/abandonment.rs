@@ -61,7 +61,7 @@ impl AbandonmentDetector {
     /// The gateway cannot see a disconnect while reading is paused, so the wait restarts after such
     /// a pause.
     pub(crate) fn note_reading(&mut self, may_read: bool, now_us: u64) {
-        if rule!(PauseIsNoTimeout, self.is_paused) && self.hung_up_us.is_none() {
+        if rule!(ReadPauseIsNotATimeout, self.is_paused) && self.hung_up_us.is_none() {
             self.last_input_us = now_us;
             self.waits_since_us = now_us;
         }
@@ -86,7 +86,7 @@ impl AbandonmentDetector {
         // already gone.
         let has_waited = self.last_write_us.as_ref().is_some_and(|it| it.contains(&stall.began_us));
         if self.may_have_left_in_stall && has_waited {
-            self.report_doubt(sockets);
+            self.report_in_doubt(sockets);
         }
     }
 
@@ -100,7 +100,7 @@ impl AbandonmentDetector {
     /// application.
     pub(crate) fn has_left_while_waiting(&self) -> bool {
         self.has_timed_out()
-            || rule!(LateInputHidesNoHangUp, self.has_closed_long_after(self.waits_since_us))
+            || rule!(LateInputDoesNotHideHangUp, self.has_closed_long_after(self.waits_since_us))
     }
 
     fn has_closed_long_after(&self, time_us: u64) -> bool {
@@ -111,11 +111,11 @@ impl AbandonmentDetector {
     pub(crate) fn note_write(&mut self, now_us: u64, sockets: &mut Sockets) {
         self.last_write_us = Some(self.waits_since_us.min(self.last_input_us)..=now_us);
         if self.has_timed_out() || self.may_have_left_in_stall {
-            self.report_doubt(sockets);
+            self.report_in_doubt(sockets);
         }
     }
 
-    fn report_doubt(&mut self, sockets: &mut Sockets) {
+    fn report_in_doubt(&mut self, sockets: &mut Sockets) {
         if !self.is_reported {
             self.is_reported = true;
             sockets.report(Event::LeftInDoubt);

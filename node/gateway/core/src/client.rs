@@ -15,7 +15,7 @@ use crate::nodes::{NodeKey, Nodes};
 use crate::offers::Key;
 use crate::requests::Requests;
 use crate::search::Search;
-use crate::sent_chunk::{Delay, Receipt, SentChunk};
+use crate::sent_chunk::{Delay, ReplyStatus, SentChunk};
 use crate::sessions::Sessions;
 use crate::sockets::{Role, Socket, Sockets};
 use crate::state::{Effect, State, is_error};
@@ -26,7 +26,7 @@ use crate::upstream::{Awaited, Upstream};
 /// bytes of unread replies.
 const PAUSE_BYTES: usize = 1 << 20;
 /// Maximum command length until a node has reported the cluster's limit.
-const FIRST_COMMAND_BYTES_MAX: u64 = 512 << 20;
+const INITIAL_COMMAND_BYTES_MAX: u64 = 512 << 20;
 
 /// Gateway state that all clients share.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ pub(crate) struct Client {
     shares_from_us: u64,
     /// Whether the last blocking pop blocked. If so, the next one will probably block too, and is
     /// not offered to a shared upstream connection.
-    has_waited: bool,
+    last_pop_blocked: bool,
     /// Whether a node declined to run the oldest transaction as one chunk. Its commands are then
     /// sent and queued individually.
     is_declined: bool,
@@ -102,7 +102,7 @@ impl Client {
             further_count_max: FURTHER_COUNT_MAX,
             sharing: Sharing::No,
             shares_from_us: 0,
-            has_waited: false,
+            last_pop_blocked: false,
             is_declined: false,
             search: Search::default(),
             abandonment: AbandonmentDetector::default(),
@@ -120,7 +120,7 @@ impl Client {
             self.abandonment.begin_wait(shared.now_us);
         }
         let cluster = shared.nodes.cluster();
-        let bytes_max = cluster.map_or(FIRST_COMMAND_BYTES_MAX, |it| it.command_bytes_max);
+        let bytes_max = cluster.map_or(INITIAL_COMMAND_BYTES_MAX, |it| it.command_bytes_max);
         self.requests.parse(input, bytes_max as usize).unwrap_or_else(|error| {
             self.protocol_error = error.reply();
             self.end_input();
@@ -146,7 +146,7 @@ impl Client {
 
     pub(crate) fn tick(&mut self, shared: &mut Shared) {
         self.search.tick(shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES, &shared.nodes);
-        if self.is_left_behind(&shared.nodes) {
+        if self.must_leave_serving_node(&shared.nodes) {
             return self.on_upstream_lost(shared);
         }
         self.leave_lost_node(shared);
@@ -235,7 +235,7 @@ impl Client {
         if self.search.is_overdue(&shared.nodes) {
             // Close without an error. Libraries reconnect when Redis closes a connection, but an
             // error reply would terminate some of their workers.
-            return self.give_up(b"", Reason::NoService, shared);
+            return self.abort(b"", Reason::NoService, shared);
         }
         let avoids = |node| self.search.avoids(node);
         let Some((node, socket)) = shared.nodes.open_upstream(
@@ -247,8 +247,8 @@ impl Client {
             return;
         };
         let mut upstream = Upstream::new(socket, node, &shared.nodes);
-        for command in self.state.greeting() {
-            upstream.send(command, Awaited::Repeated { has_failed: false }, &mut shared.sockets);
+        for command in self.state.handshake() {
+            upstream.send(command, Awaited::Replayed { has_failed: false }, &mut shared.sockets);
         }
         self.upstream = Some(upstream);
     }
@@ -290,19 +290,19 @@ impl Client {
             (Some(Awaited::Chunk(_)), Frame::Blocked(command)) => {
                 rule!(BlockedCommandKeepsItsIds, self.requests.replace_first(command.to_buf()));
                 self.note_delay(Delay::Blocked);
-                self.has_waited = true;
+                self.last_pop_blocked = true;
                 self.search.end();
             }
             (Some(Awaited::Chunk(_)), Frame::Postponed) => self.note_delay(Delay::Postponed),
             (Some(Awaited::Open(session)), Frame::End) => {
                 shared.sessions.put_back(ChunkId { session, number: 0 });
             }
-            (Some(Awaited::Repeated { has_failed }), Frame::Reply(reply))
+            (Some(Awaited::Replayed { has_failed }), Frame::Reply(reply))
                 if is_error(reply) == has_failed =>
             {
                 // The new connection missed any invalidations before its `CLIENT TRACKING`, so the
                 // client must flush its cache once the state is fully restored.
-                let is_last = !matches!(upstream.awaited.front(), Some(Awaited::Repeated { .. }));
+                let is_last = !matches!(upstream.awaited.front(), Some(Awaited::Replayed { .. }));
                 if is_last && upstream.has_state {
                     shared.sockets.send(self.socket, self.state.invalidate_cache());
                 }
@@ -353,12 +353,12 @@ impl Client {
 
     fn on_executed(&mut self, reply: &[u8], shared: &mut Shared) {
         match self.chunk.as_mut().expect("a chunk is in flight").note_reply() {
-            Receipt::New => {
+            ReplyStatus::New => {
                 self.abandonment.note_write(shared.now_us, &mut shared.sockets);
                 self.forward_reply(reply, shared);
             }
-            Receipt::Needless => {}
-            Receipt::Invalid => self.close(Some(Reason::UnknownOutcome), shared),
+            ReplyStatus::Unneeded => {}
+            ReplyStatus::Invalid => self.close(Some(Reason::UnknownOutcome), shared),
         }
     }
 
@@ -387,7 +387,7 @@ impl Client {
             }
             return;
         }
-        if rule!(SettledSessionIsNotUsedAgain, chunk.is_shared()) {
+        if rule!(SettledSessionIsNotReused, chunk.is_shared()) {
             return;
         }
         shared.sessions.put_back(chunk.id);
@@ -399,7 +399,7 @@ impl Client {
         let Some(node) = self.close_upstream(shared) else { return };
         shared.sockets.report(Event::UpstreamLost);
         self.search.note_broken_upstream(node, &shared.nodes);
-        self.chunk = rule!(ChunkIsSettledBeforeItIsRepeated, self.chunk.take());
+        self.chunk = rule!(ChunkIsSettledBeforeRetry, self.chunk.take());
         shared.sockets.send(self.socket, self.state.invalidate_cache());
         if !self.state.can_reroute() && self.phase < Phase::Leaving {
             shared.sockets.report(Event::ClientClosed(Reason::CannotReroute));
@@ -414,7 +414,7 @@ impl Client {
             self.upstream.as_ref().expect("the node replied on the upstream connection").node;
         self.on_upstream_lost(shared);
         if !self.search.rule_out(node, reason, &shared.nodes) {
-            self.give_up(error, reason, shared);
+            self.abort(error, reason, shared);
         }
     }
 
@@ -430,7 +430,7 @@ impl Client {
 
     /// Closes the client, and sends `error` if a command is pending. A command in a chunk gets no
     /// error: it may have been executed, and an error reply means "not executed".
-    fn give_up(&mut self, error: &[u8], reason: Reason, shared: &mut Shared) {
+    fn abort(&mut self, error: &[u8], reason: Reason, shared: &mut Shared) {
         if self.chunk.is_none() && !self.requests.is_empty() {
             shared.sockets.send(self.socket, error);
         }
@@ -469,7 +469,7 @@ impl Client {
 
     /// Whether [`Client::tick`] has something to do.
     pub(crate) fn needs_tick(&self, nodes: &Nodes) -> bool {
-        self.has_no_serving_node(nodes) || self.is_left_behind(nodes)
+        self.has_no_serving_node(nodes) || self.must_leave_serving_node(nodes)
     }
 
     fn has_no_serving_node(&self, nodes: &Nodes) -> bool {
@@ -478,7 +478,7 @@ impl Client {
     }
 
     /// Whether this client must be rerouted even though its node is still serving.
-    fn is_left_behind(&self, nodes: &Nodes) -> bool {
+    fn must_leave_serving_node(&self, nodes: &Nodes) -> bool {
         let Some(upstream) = &self.upstream else { return false };
         // Both connections of a `CLIENT TRACKING … REDIRECT` must use the same node, and new
         // connections go to the preferred node.

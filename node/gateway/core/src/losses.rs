@@ -44,7 +44,7 @@ impl Losses {
 
     /// Reevaluates whether the path is lossy, and returns true if that changed. `best_count` is the
     /// lowest [`Losses::count`] of all paths.
-    pub(crate) fn judge(&mut self, best_count: usize, tick: u64) -> bool {
+    pub(crate) fn evaluate(&mut self, best_count: usize, tick: u64) -> bool {
         let best_count = rule!(LossOnAllPathsCausesNoReroute, best_count);
         let was_lossy = self.is_lossy;
         self.is_lossy = if was_lossy {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use resp::Command;
 use resp::gateway::{
-    Abilities, FURTHER_BYTES_MAX, Frame, InvalidFrame, Request, Status, UpstreamKind, VERSION,
+    Capabilities, FURTHER_BYTES_MAX, Frame, InvalidFrame, Request, Status, UpstreamKind, VERSION,
 };
 use rustc_hash::FxHashSet;
 
@@ -52,12 +52,12 @@ struct Node {
     is_new_seed: bool,
     /// The id of the member that last replied at this address.
     id: Option<u32>,
-    abilities: Abilities,
+    capabilities: Capabilities,
     condition: Condition,
     socket: Option<Socket>,
     connects_at_tick: u64,
     /// When the outstanding heartbeat was sent.
-    asked_at_tick: Option<u64>,
+    heartbeat_sent_at_tick: Option<u64>,
     /// Number of ticks during which this node was not serving while another node was. See
     /// [`LOST_TICKS`].
     lost_ticks: u64,
@@ -117,11 +117,11 @@ impl Nodes {
             is_seed,
             is_new_seed: is_seed && self.tick > 0,
             id: None,
-            abilities: Abilities::default(),
+            capabilities: Capabilities::default(),
             condition: Condition::Unknown,
             socket: None,
             connects_at_tick: 0,
-            asked_at_tick: None,
+            heartbeat_sent_at_tick: None,
             lost_ticks: 0,
             losses: Losses::default(),
         };
@@ -131,12 +131,12 @@ impl Nodes {
 
     pub(crate) fn tick(&mut self, sockets: &mut Sockets) {
         self.tick += 1;
-        self.follow_members(sockets);
+        self.update_members(sockets);
         for node in self.by_key.values_mut() {
-            node.beat(self.tick, sockets);
+            node.heartbeat(self.tick, sockets);
             node.losses.forget_old(self.tick);
         }
-        self.judge_paths(sockets);
+        self.evaluate_paths(sockets);
         if self.any_serves() {
             self.served_at_tick = self.tick;
             for node in self.by_key.values_mut() {
@@ -146,13 +146,13 @@ impl Nodes {
         self.forget_previous_leader();
     }
 
-    fn judge_paths(&mut self, sockets: &mut Sockets) {
+    fn evaluate_paths(&mut self, sockets: &mut Sockets) {
         let responding = self.by_key.values().filter(|node| node.condition.is_responding());
         let counts = Vec::from_iter(responding.map(|node| node.losses.count()));
         // With only one path there is nothing to compare against.
         let Some(best_count) = counts.iter().min().filter(|_| counts.len() > 1) else { return };
         for Node { address, losses, .. } in self.by_key.values_mut() {
-            if losses.judge(*best_count, self.tick) {
+            if losses.evaluate(*best_count, self.tick) {
                 let is_lossy = losses.is_lossy();
                 sockets.report(Event::PathChanged { address: address.clone(), is_lossy });
             }
@@ -165,7 +165,7 @@ impl Nodes {
         }
     }
 
-    fn follow_members(&mut self, sockets: &mut Sockets) {
+    fn update_members(&mut self, sockets: &mut Sockets) {
         let Some(Status { members, .. }) = &self.cluster else { return };
         self.by_key.retain(|_, node| {
             // Keep a serving node even if it is missing from `members`, because the list may come
@@ -206,9 +206,9 @@ impl Nodes {
             let condition = Condition::OtherCluster { name: status.cluster_name };
             return self.disconnect(socket, condition, sockets);
         }
-        node.asked_at_tick = None;
+        node.heartbeat_sent_at_tick = None;
         node.id = Some(status.node);
-        node.abilities = status.abilities;
+        node.capabilities = status.capabilities;
         if !status.repeatable.is_empty() {
             self.repeatable = status.repeatable.drain(..).map(String::into_bytes).collect();
         }
@@ -244,8 +244,9 @@ impl Nodes {
         let Some(leader) = self.leader else { return false };
         let mut has_found = false;
         for (key, node) in &mut self.by_key {
-            let owes_heartbeat = node.asked_at_tick.is_some_and(|asked| asked < self.tick);
-            if *key != leader && node.condition == Condition::Leads && owes_heartbeat {
+            let is_heartbeat_overdue =
+                node.heartbeat_sent_at_tick.is_some_and(|asked| asked < self.tick);
+            if *key != leader && node.condition == Condition::Leads && is_heartbeat_overdue {
                 node.set(Condition::Silent, sockets);
                 node.lost_ticks = URGENT_LOST_TICKS;
                 has_found = true;
@@ -378,8 +379,8 @@ impl Nodes {
     }
 
     /// Whether the node advertised these capabilities in its last status.
-    pub(crate) fn has(&self, key: NodeKey, abilities: Abilities) -> bool {
-        self.by_key.get(&key).is_some_and(|node| node.abilities >= abilities)
+    pub(crate) fn has(&self, key: NodeKey, capabilities: Capabilities) -> bool {
+        self.by_key.get(&key).is_some_and(|node| node.capabilities >= capabilities)
     }
 
     pub(crate) fn is_silent(&self, key: NodeKey) -> bool {
@@ -447,12 +448,14 @@ fn is_named(command: Command<'_>, names: &FxHashSet<Vec<u8>>) -> bool {
 
 impl Node {
     /// Sends the next heartbeat, or marks the node as unresponsive if the previous one is overdue.
-    fn beat(&mut self, tick: u64, sockets: &mut Sockets) {
-        if let (Some(socket), Some(asked_at_tick)) = (self.socket, self.asked_at_tick) {
-            if tick >= asked_at_tick + SILENT_TICKS {
+    fn heartbeat(&mut self, tick: u64, sockets: &mut Sockets) {
+        if let (Some(socket), Some(heartbeat_sent_at_tick)) =
+            (self.socket, self.heartbeat_sent_at_tick)
+        {
+            if tick >= heartbeat_sent_at_tick + SILENT_TICKS {
                 self.set(Condition::Silent, sockets);
             }
-            if tick < asked_at_tick + REPLACE_TICKS {
+            if tick < heartbeat_sent_at_tick + REPLACE_TICKS {
                 return;
             }
             sockets.close(socket);
@@ -465,7 +468,7 @@ impl Node {
         let socket = self.socket.unwrap_or_else(|| sockets.connect(Role::Heartbeat, &self.address));
         sockets.write(socket, |out| request.put(out));
         self.socket = Some(socket);
-        self.asked_at_tick = Some(tick);
+        self.heartbeat_sent_at_tick = Some(tick);
     }
 
     fn set(&mut self, condition: Condition, sockets: &mut Sockets) {

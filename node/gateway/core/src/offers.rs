@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use resp::gateway::Abilities;
+use resp::gateway::Capabilities;
 
 use crate::new_chunk::{self, Form};
 use crate::nodes::{NodeKey, Nodes};
@@ -59,7 +59,7 @@ impl Offer {
         if bytes > BYTES_MAX {
             return None;
         }
-        let has_blocks = || nodes.has(node, Abilities::BLOCKS);
+        let has_blocks = || nodes.has(node, Capabilities::BLOCKS);
         let can_share = |command| match Effect::of(command) {
             Effect::Multi | Effect::Exec => has_blocks(),
             _ => nodes.is_shareable(command),

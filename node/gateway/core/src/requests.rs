@@ -8,7 +8,7 @@ use resp::{Command, CommandBuf, ProtocolError, RequestLimits, RequestParser};
 /// Maximum memory that the parser of an idle client retains.
 const PARSER_BYTES_KEPT: usize = 1 << 10;
 /// Queue capacity, in commands, that an idle client retains.
-const PLACES_KEPT: usize = 16;
+const CAPACITY_KEPT: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
@@ -68,7 +68,7 @@ impl Requests {
         let command = self.pending.pop_front()?;
         self.pending_bytes -= command_bytes(&command);
         if self.pending.is_empty() {
-            self.pending.shrink_to(PLACES_KEPT);
+            self.pending.shrink_to(CAPACITY_KEPT);
         }
         Some(command)
     }

@@ -17,7 +17,7 @@ pub(crate) struct Search {
     broken: Vec<NodeKey>,
     /// The nodes that rejected the connection, or do not have the replies or messages that the
     /// client needs.
-    useless: Vec<NodeKey>,
+    ruled_out: Vec<NodeKey>,
     /// How many times the client has left a node that it suspected of being lost.
     suspicion_count: u32,
 }
@@ -51,7 +51,7 @@ impl Search {
     }
 
     pub(crate) fn avoids(&self, node: NodeKey) -> bool {
-        self.broken.contains(&node) || self.useless.contains(&node)
+        self.broken.contains(&node) || self.ruled_out.contains(&node)
     }
 
     pub(crate) fn note_broken_upstream(&mut self, node: NodeKey, nodes: &Nodes) {
@@ -69,14 +69,14 @@ impl Search {
     /// Records that this node cannot serve the client. Returns false if there is no other node to
     /// try.
     pub(crate) fn rule_out(&mut self, node: NodeKey, reason: Reason, nodes: &Nodes) -> bool {
-        self.useless.push(node);
-        if nodes.any_responds_except(&self.useless) {
+        self.ruled_out.push(node);
+        if nodes.any_responds_except(&self.ruled_out) {
             return true;
         }
-        let may_wait = reason != Reason::Rejected && nodes.any_may_return_except(&self.useless);
+        let may_wait = reason != Reason::Rejected && nodes.any_may_return_except(&self.ruled_out);
         if may_wait {
             // Retry this node after the next tick, and reevaluate then.
-            self.useless.pop();
+            self.ruled_out.pop();
         }
         may_wait
     }

@@ -31,11 +31,11 @@ pub(crate) enum Delay {
 
 /// What to do with a reply to the chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Receipt {
+pub(crate) enum ReplyStatus {
     /// It is the reply to the client's oldest pending command.
     New,
     /// The client already has it, or it belongs to another client.
-    Needless,
+    Unneeded,
     /// The node sent more replies than the chunk has commands.
     Invalid,
 }
@@ -75,7 +75,7 @@ impl SentChunk {
         Request::Settle(self.id)
     }
 
-    pub(crate) fn note_reply(&mut self) -> Receipt {
+    pub(crate) fn note_reply(&mut self) -> ReplyStatus {
         assert!(
             self.next_index <= self.handled_count || self.is_shared,
             "the gateway received a reply to a chunk but did not forward it to the client"
@@ -83,14 +83,14 @@ impl SentChunk {
         self.delay = None;
         self.was_executed = true;
         self.next_index += 1;
-        if rule!(SettledRepliesArePassedOnOnce, self.next_index <= self.handled_count) {
-            return Receipt::Needless;
+        if rule!(SettledRepliesAreForwardedOnce, self.next_index <= self.handled_count) {
+            return ReplyStatus::Unneeded;
         }
         if self.handled_count == self.command_count {
-            return if self.is_shared { Receipt::Needless } else { Receipt::Invalid };
+            return if self.is_shared { ReplyStatus::Unneeded } else { ReplyStatus::Invalid };
         }
         self.handled_count += 1;
-        Receipt::New
+        ReplyStatus::New
     }
 
     /// Whether the next reply belongs to another client. Nodes of release 0.2 send such replies.

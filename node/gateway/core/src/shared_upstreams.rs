@@ -59,7 +59,7 @@ struct SharedUpstream {
     key: Key,
     work: Work,
     /// The clients in the batch that are still waiting for a reply, in command order.
-    clients: VecDeque<Lender>,
+    clients: VecDeque<BatchMember>,
     /// When the connection last received input or started its current work.
     active_at_tick: u64,
     /// This connection's contribution to [`SharedUpstreams::memory_bytes`].
@@ -68,7 +68,7 @@ struct SharedUpstream {
 
 /// A client with commands in a batch.
 #[derive(Clone, Copy, Debug)]
-struct Lender {
+struct BatchMember {
     client: Socket,
     pending_count: usize,
 }
@@ -77,7 +77,7 @@ struct Lender {
 enum Work {
     /// The connection is waiting for this many replies to its handshake (authentication and
     /// settings).
-    Greeting(usize),
+    Handshake(usize),
     Idle,
     Open(SessionId),
     Reads,
@@ -168,25 +168,25 @@ impl SharedUpstreams {
         };
         let Mode { credentials, db, is_resp3 } = &*key.mode;
         let (db, protocol) = (db.to_string(), if *is_resp3 { b"3" } else { b"2" });
-        let mut greeting: Vec<Vec<&[u8]>> = Vec::new();
+        let mut handshake: Vec<Vec<&[u8]>> = Vec::new();
         if !credentials.is_empty() {
-            greeting.push(
+            handshake.push(
                 [&b"AUTH"[..]].into_iter().chain(credentials.iter().map(Vec::as_slice)).collect(),
             );
         }
-        greeting.push(vec![b"HELLO", protocol, b"SETNAME", SHARED_UPSTREAM_NAME.as_bytes()]);
+        handshake.push(vec![b"HELLO", protocol, b"SETNAME", SHARED_UPSTREAM_NAME.as_bytes()]);
         // Skip `SELECT 0`: a user without permission to run `SELECT` is always in database 0.
         if db != "0" {
-            greeting.push(vec![b"SELECT", db.as_bytes()]);
+            handshake.push(vec![b"SELECT", db.as_bytes()]);
         }
         let upstream = SharedUpstream {
             key: key.clone(),
-            work: Work::Greeting(greeting.len()),
+            work: Work::Handshake(handshake.len()),
             clients: VecDeque::new(),
             active_at_tick: nodes.current_tick(),
             bytes: 0,
         };
-        for words in greeting {
+        for words in handshake {
             sockets.write(socket, |out| put_command(out, words.into_iter()));
         }
         self.upstreams.insert(socket, upstream);
@@ -225,8 +225,8 @@ impl SharedUpstreams {
         }
         // A large reply to a write is read to the end, because it may be too large for the nodes to
         // cache. Its clients must stay on this node in the meantime.
-        for Lender { client, .. } in &upstream.clients {
-            if let Some(client) = clients.get_mut(*client).filter(|it| it.has_lent_to(socket)) {
+        for BatchMember { client, .. } in &upstream.clients {
+            if let Some(client) = clients.get_mut(*client).filter(|it| it.is_in_batch_on(socket)) {
                 client.note_upstream_input(shared);
             }
         }
@@ -267,8 +267,8 @@ impl SharedUpstreams {
             clients.change(first.client, shared, |client, shared| client.stop_sharing(shared));
         }
         let may_be_executed = rule!(ClosedSharedUpstreamIsSettled, true);
-        for Lender { client, .. } in upstream.clients {
-            clients.change(client, shared, |client, _| client.take_back(socket, may_be_executed));
+        for BatchMember { client, .. } in upstream.clients {
+            clients.change(client, shared, |client, _| client.leave_batch(socket, may_be_executed));
         }
     }
 
@@ -297,8 +297,9 @@ impl SharedUpstream {
 
     /// Whether no client is waiting for a reply on this connection.
     fn is_abandoned(&self, socket: Socket, clients: &Clients) -> bool {
-        let waits =
-            |lender: &Lender| clients.get(lender.client).is_some_and(|it| it.has_lent_to(socket));
+        let waits = |member: &BatchMember| {
+            clients.get(member.client).is_some_and(|it| it.is_in_batch_on(socket))
+        };
         !self.clients.iter().any(waits)
     }
 
@@ -341,17 +342,18 @@ impl SharedUpstream {
                 } else if count + offer.count > BATCH_COUNT_MAX || bytes + offer.bytes > bytes_max {
                     break;
                 }
-                client.lend(socket, chunk_id, count..count + offer.count, shared.now_us);
-                self.clients.push_back(Lender { client: offers[0], pending_count: offer.count });
+                client.join_batch(socket, chunk_id, count..count + offer.count, shared.now_us);
+                self.clients
+                    .push_back(BatchMember { client: offers[0], pending_count: offer.count });
                 count += offer.count;
                 bytes += offer.bytes;
             }
             offers.pop_front();
         }
         shared.shared_count += count as u64;
-        let commands = self.clients.iter().flat_map(|lender| {
-            let client = clients.get(lender.client).expect("the client just joined the batch");
-            client.pending_commands().take(lender.pending_count)
+        let commands = self.clients.iter().flat_map(|member| {
+            let client = clients.get(member.client).expect("the client just joined the batch");
+            client.pending_commands().take(member.pending_count)
         });
         let Some(id) = chunk_id else {
             self.work = Work::Reads;
@@ -376,26 +378,26 @@ impl SharedUpstream {
         shared: &mut Shared,
     ) -> bool {
         match (self.work, frame) {
-            (Work::Greeting(count), Frame::Reply(reply)) if !is_error(reply) => {
-                self.work = if count == 1 { Work::Idle } else { Work::Greeting(count - 1) };
+            (Work::Handshake(count), Frame::Reply(reply)) if !is_error(reply) => {
+                self.work = if count == 1 { Work::Idle } else { Work::Handshake(count - 1) };
             }
             (Work::Open(session), Frame::End) => {
                 shared.sessions.put_back(ChunkId { session, number: 0 });
                 self.work = Work::Idle;
             }
             (Work::Reads, Frame::Reply(reply)) => {
-                self.pass_on(socket, Some(reply), clients, shared);
+                self.forward_reply(socket, Some(reply), clients, shared);
                 if self.clients.is_empty() {
                     self.work = Work::Idle;
                 }
             }
             (Work::Chunk { .. }, Frame::Executed(reply)) if !self.clients.is_empty() => {
-                self.pass_on(socket, Some(reply), clients, shared);
+                self.forward_reply(socket, Some(reply), clients, shared);
             }
             // The node rejected or declined the first command, and ignored the others.
             (Work::Chunk { was_executed: false, form, .. }, Frame::Reply(reply)) => {
                 if form == Form::Command {
-                    self.pass_on(socket, Some(reply), clients, shared);
+                    self.forward_reply(socket, Some(reply), clients, shared);
                 }
                 self.end_chunk(socket, true, clients, shared);
             }
@@ -404,7 +406,7 @@ impl SharedUpstream {
             }
             (Work::Chunk { was_executed, .. }, Frame::End) => {
                 if let Some(next) = self.clients.front().and_then(|it| clients.get_mut(it.client)) {
-                    next.note_cut(shared);
+                    next.note_chunk_ended_early(shared);
                 }
                 // If the chunk got no replies, its session may have been evicted.
                 self.end_chunk(socket, was_executed, clients, shared);
@@ -416,25 +418,25 @@ impl SharedUpstream {
 
     /// Forwards a reply to the next client. If `reply` is `None`, that client's remaining commands
     /// were not executed and are returned to it.
-    fn pass_on(
+    fn forward_reply(
         &mut self,
         socket: Socket,
         reply: Option<&[u8]>,
         clients: &mut Clients,
         shared: &mut Shared,
     ) {
-        let lender = self.clients.front_mut().expect("each reply has a client");
-        lender.pending_count -= 1;
+        let member = self.clients.front_mut().expect("each reply has a client");
+        member.pending_count -= 1;
         let (client_socket, is_last) =
-            (lender.client, reply.is_none() || lender.pending_count == 0);
-        let client = clients.get_mut(client_socket).filter(|client| client.has_lent_to(socket));
+            (member.client, reply.is_none() || member.pending_count == 0);
+        let client = clients.get_mut(client_socket).filter(|client| client.is_in_batch_on(socket));
         if let Work::Chunk { was_executed, is_settled, .. } = &mut self.work {
             *was_executed |= reply.is_some();
-            *is_settled |= rule!(SettledSessionIsNotUsedAgain, client.is_none());
+            *is_settled |= rule!(SettledSessionIsNotReused, client.is_none());
         }
         match (client, reply) {
             (Some(client), Some(reply)) => client.on_shared_reply(socket, reply, shared),
-            (Some(client), None) => client.take_back(socket, false),
+            (Some(client), None) => client.leave_batch(socket, false),
             (None, _) => {}
         }
         if is_last {
@@ -447,7 +449,7 @@ impl SharedUpstream {
     fn postpone(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
         let first = self.clients.pop_front().expect("a chunk without a reply has a client");
         while !self.clients.is_empty() {
-            self.pass_on(socket, None, clients, shared);
+            self.forward_reply(socket, None, clients, shared);
         }
         self.clients.push_back(first);
         if let Work::Chunk { is_postponed, .. } = &mut self.work {
@@ -455,7 +457,7 @@ impl SharedUpstream {
         }
         clients.change(first.client, shared, |client, shared| {
             client.stop_sharing(shared);
-            if client.has_lent_to(socket) {
+            if client.is_in_batch_on(socket) {
                 client.note_delay(Delay::Postponed);
             }
         });
@@ -469,7 +471,7 @@ impl SharedUpstream {
         shared: &mut Shared,
     ) {
         while !self.clients.is_empty() {
-            self.pass_on(socket, None, clients, shared);
+            self.forward_reply(socket, None, clients, shared);
         }
         if keeps_session && let Work::Chunk { id, is_settled: false, .. } = self.work {
             shared.sessions.put_back(id);

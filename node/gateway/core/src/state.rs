@@ -93,21 +93,21 @@ pub(crate) struct Mode {
 
 /// A command that is replayed on a new upstream connection.
 #[derive(Debug)]
-struct Repeated {
+struct Replayed {
     command: CommandBuf,
     has_failed: bool,
 }
 
 #[derive(Debug, Default)]
 struct Commands {
-    list: Vec<Repeated>,
+    list: Vec<Replayed>,
     bytes: usize,
 }
 
 impl Commands {
     fn push(&mut self, command: CommandBuf, has_failed: bool) {
         self.bytes += command_bytes(&command);
-        self.list.push(Repeated { command, has_failed });
+        self.list.push(Replayed { command, has_failed });
     }
 }
 
@@ -121,9 +121,9 @@ pub(crate) struct State {
     tracking: Commands,
     has_redirect: bool,
     /// Whether the client must flush its cache and has not been notified yet.
-    owes_invalidation: bool,
+    has_pending_invalidation: bool,
     /// The `CLIENT CACHING` that applies to the next command.
-    caching: Option<Repeated>,
+    caching: Option<Replayed>,
     /// `MULTI` and the commands queued after it.
     transaction: Commands,
     is_watching: bool,
@@ -206,7 +206,7 @@ impl State {
             Setting::NoEvict | Setting::NoTouch => value.eq_ignore_ascii_case(b"off"),
             _ => false,
         };
-        if rule!(DefaultSettingIsNotRepeated, is_default) {
+        if rule!(DefaultSettingIsNotReplayed, is_default) {
             self.settings.remove(&setting);
         } else {
             self.settings.insert(setting, command);
@@ -232,7 +232,7 @@ impl State {
 
     fn end_transaction(&mut self, reply: &[u8]) {
         let was_executed = reply.starts_with(b"*") && !reply.starts_with(b"*-");
-        for Repeated { command, .. } in std::mem::take(&mut self.transaction).list {
+        for Replayed { command, .. } in std::mem::take(&mut self.transaction).list {
             if was_executed && selects_database(command.as_command()) {
                 self.set(Setting::Database, command);
                 self.update_mode();
@@ -275,7 +275,7 @@ impl State {
             b"no-touch" => self.set(Setting::NoTouch, command),
             b"setinfo" if is("lib-name") => self.set(Setting::LibraryName, command),
             b"setinfo" if is("lib-ver") => self.set(Setting::LibraryVersion, command),
-            b"caching" => self.caching = Some(Repeated { command, has_failed: false }),
+            b"caching" => self.caching = Some(Replayed { command, has_failed: false }),
             b"tracking" if is("on") => {
                 self.has_redirect |= args.any(|word| word.eq_ignore_ascii_case(b"redirect"));
                 self.caching = None;
@@ -286,7 +286,7 @@ impl State {
             b"tracking" => {
                 self.tracking = Commands::default();
                 self.has_redirect = false;
-                self.owes_invalidation = false;
+                self.has_pending_invalidation = false;
                 self.caching = None;
             }
             _ => {}
@@ -342,14 +342,15 @@ impl State {
     pub(crate) fn invalidate_cache(&mut self) -> &'static [u8] {
         let is_needed =
             rule!(InvalidationWaitsForResp3, self.is_tracking(), instead_of = self.has_cache());
-        self.owes_invalidation = rule!(RerouteInvalidatesCache, is_needed);
+        self.has_pending_invalidation = rule!(RerouteInvalidatesCache, is_needed);
         self.take_invalidation().unwrap_or_default()
     }
 
     /// Returns the message that invalidates all keys, if one is pending. A RESP2 client receives it
     /// after `HELLO 3`.
     pub(crate) fn take_invalidation(&mut self) -> Option<&'static [u8]> {
-        (self.has_cache() && std::mem::take(&mut self.owes_invalidation)).then_some(INVALIDATE_ALL)
+        (self.has_cache() && std::mem::take(&mut self.has_pending_invalidation))
+            .then_some(INVALIDATE_ALL)
     }
 
     fn is_subscriber(&self) -> bool {
@@ -387,7 +388,7 @@ impl State {
 
     /// Returns the first commands for a new upstream connection. `AUTH` comes last, because
     /// `CLIENT SETINFO` needs no permission before authentication.
-    pub(crate) fn greeting(&self) -> impl Iterator<Item = Command<'_>> {
+    pub(crate) fn handshake(&self) -> impl Iterator<Item = Command<'_>> {
         let order = rule!(
             LibraryInfoPrecedesAuth,
             [Setting::LibraryName, Setting::LibraryVersion, Setting::Auth],
@@ -398,7 +399,7 @@ impl State {
 
     /// Returns the commands to replay after authentication, each with a flag for whether it
     /// originally failed. If the new node produces a different outcome, the connection is not used.
-    pub(crate) fn repeated(&self) -> impl Iterator<Item = (Command<'_>, bool)> {
+    pub(crate) fn commands_to_replay(&self) -> impl Iterator<Item = (Command<'_>, bool)> {
         let settings = self.settings.range(Setting::Name..).map(|(_, it)| (it.as_command(), false));
         let queued_count = rule!(RerouteReplaysQueuedCommands, usize::MAX, instead_of = 1);
         let queued = self.transaction.list.iter().take(queued_count);

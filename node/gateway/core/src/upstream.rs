@@ -28,7 +28,7 @@ pub(crate) struct Upstream {
     pub(crate) input_tick: Option<u64>,
     /// Whether the connection will be inside `MULTI` after all commands sent so far, assuming that
     /// they succeed.
-    pub(crate) queues: bool,
+    pub(crate) is_in_multi: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(crate) enum Awaited {
     Open(SessionId),
     /// The reply to a command that was replayed to restore the [`State`]. It is not forwarded to
     /// the client.
-    Repeated {
+    Replayed {
         has_failed: bool,
     },
     Resume,
@@ -55,7 +55,7 @@ impl Upstream {
             awaited: VecDeque::new(),
             has_state: false,
             input_tick: None,
-            queues: false,
+            is_in_multi: false,
         }
     }
 
@@ -73,7 +73,7 @@ impl Upstream {
         self.awaited.push_back(awaited);
     }
 
-    pub(crate) fn ask(
+    pub(crate) fn send_request(
         &mut self,
         request: &Request,
         awaited: Option<Awaited>,
@@ -87,13 +87,13 @@ impl Upstream {
     pub(crate) fn restore(&mut self, state: &State, sockets: &mut Sockets) {
         self.has_state = true;
         if rule!(RerouteBreaksWatch, state.is_watching()) {
-            self.ask(&Request::BreakWatch, None, sockets);
+            self.send_request(&Request::BreakWatch, None, sockets);
         }
-        for (command, has_failed) in state.repeated() {
-            self.send(command, Awaited::Repeated { has_failed }, sockets);
+        for (command, has_failed) in state.commands_to_replay() {
+            self.send(command, Awaited::Replayed { has_failed }, sockets);
         }
         if let Some(resumption) = state.resumption() {
-            self.ask(&Request::Resume(resumption), Some(Awaited::Resume), sockets);
+            self.send_request(&Request::Resume(resumption), Some(Awaited::Resume), sockets);
         }
     }
 }

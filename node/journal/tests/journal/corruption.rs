@@ -5,7 +5,7 @@
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Error};
 
-use crate::support::{Replayed, append, create, everything, open, open_error};
+use crate::support::{Replayed, all_files, append, create, open, open_error};
 
 /// A disk with a journal of two segments. The first segment is full and closed, the second is
 /// active.
@@ -55,11 +55,11 @@ fn sample() -> Sample {
 /// Asserts that opening the journal fails with a `Corrupt` error that names this file, and that no
 /// file is modified. Returns the offset reported in the error.
 fn assert_rejected(disk: &FaultyDisk, name: &str, why: &str) -> u64 {
-    let before = everything(disk);
+    let before = all_files(disk);
     let error = open_error(disk, why);
     let Error::Corrupt { file, offset, .. } = &error else { panic!("{why}: {error}") };
     assert!(file.ends_with(name), "{why}: {error}");
-    assert!(before == everything(disk), "{why}: something was written after {error}");
+    assert!(before == all_files(disk), "{why}: something was written after {error}");
     *offset
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn corrupt_synced_group_is_an_error_and_corrupt_last_group_is_discard
         } else {
             let (_, replayed, summary) =
                 open(&disk).unwrap_or_else(|error| panic!("{why}: {error}"));
-            let kept = first_id + 3 + u64::from(summary.cut.is_none() && at + 8 > end);
+            let kept = first_id + 3 + u64::from(summary.truncated_at.is_none() && at + 8 > end);
             assert!([first_id + 3, kept].contains(&replayed.next_id()), "{why}: {replayed:?}");
         }
     }
@@ -94,12 +94,12 @@ pub(crate) fn corrupt_synced_group_is_an_error_and_corrupt_last_group_is_discard
 
 /// `salvage` returns all groups except the corrupt one, even though the journal cannot be opened.
 #[test]
-fn salvage_returns_all_undamaged_groups() {
+fn salvage_returns_all_intact_groups() {
     let Sample { disk, active, starts, first_id, .. } = sample();
     disk.flip(active, starts[2] + 60, 0xff);
     open_error(&disk, "a synced group is corrupt");
     let mut found = Replayed::default();
-    journal::salvage(&disk, &mut |entry| found.see(entry)).unwrap();
+    journal::salvage(&disk, &mut |entry| found.visit(entry)).unwrap();
     let intact: Vec<u64> = (1..first_id + 4).filter(|id| *id != first_id + 1).collect();
     assert_eq!(found.ids, intact);
 }
@@ -204,14 +204,14 @@ fn restarts_without_new_groups_write_nothing() {
     drop(journal);
     disk.kill();
     drop(open(&disk).unwrap());
-    let before = everything(&disk);
+    let before = all_files(&disk);
     for _ in 0..100 {
         disk.kill();
         let (mut journal, _, _) = open(&disk).unwrap();
         assert!(!journal.seal().unwrap());
         journal.sync().unwrap();
     }
-    assert!(before == everything(&disk), "restarts without new groups changed the files");
+    assert!(before == all_files(&disk), "restarts without new groups changed the files");
 }
 
 #[test]
@@ -249,13 +249,13 @@ fn newer_format_is_rejected_and_nothing_is_changed() {
     let crc = crc32fast::hash(&header[..56]);
     header[56..60].copy_from_slice(&crc.to_le_bytes());
     disk.overwrite(active, 0, &header);
-    let before = everything(&disk);
+    let before = all_files(&disk);
     let message = open_error(&disk, "format 9").to_string();
     assert!(
         message.contains("format version 9, but this release reads only version 2"),
         "{message}"
     );
-    assert!(before == everything(&disk));
+    assert!(before == all_files(&disk));
 }
 
 // PITFALLS 58: a segment header claims that only later segments are needed. The journal must reject
@@ -269,10 +269,10 @@ fn impossible_oldest_segment_in_a_header_deletes_nothing() {
         let crc = crc32fast::hash(&header[..56]);
         header[56..60].copy_from_slice(&crc.to_le_bytes());
         disk.overwrite(active, 0, &header);
-        let before = everything(&disk);
+        let before = all_files(&disk);
         let message = open_error(&disk, "the header needs only later segments").to_string();
         assert!(message.contains(&format!("lists {first} as the oldest segment")), "{message}");
-        assert!(before == everything(&disk));
+        assert!(before == all_files(&disk));
     }
 }
 
@@ -307,17 +307,17 @@ fn corrupt_length_reads_no_more_than_a_segment() {
 
 /// Spare files hold no data, so an operator who needs disk space may well remove them.
 #[test]
-fn open_journal_replaces_spare_files_that_were_removed_or_cut() {
-    let harms: [fn(&FaultyDisk, &str); 2] =
+fn open_journal_replaces_removed_or_truncated_spare_files() {
+    let faults: [fn(&FaultyDisk, &str); 2] =
         [|disk, name| disk.lose(name), |disk, name| disk.truncate(name, 100)];
-    for (harm, is_idle) in harms.into_iter().flat_map(|harm| [(harm, true), (harm, false)]) {
+    for (fault, is_idle) in faults.into_iter().flat_map(|fault| [(fault, true), (fault, false)]) {
         let disk = FaultyDisk::new(1);
         let mut journal = create(&disk);
         while journal.stats().spares == 0 {
             journal.prepare(1).unwrap();
         }
         for name in disk.list().unwrap().iter().filter(|name| name.starts_with("spare-")) {
-            harm(&disk, name);
+            fault(&disk, name);
         }
         while is_idle && journal.prepare(1_000).unwrap() {}
         let mut id = 1;

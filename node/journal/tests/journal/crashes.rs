@@ -9,7 +9,7 @@ use crate::support::{SMALL, append, checkpoint, create, open, shared};
 /// How far a scenario got before the disk stopped. Each field is the id of the first group that was
 /// not yet synced, appended or trimmed.
 #[derive(Clone, Copy, Debug)]
-struct Reached {
+struct Progress {
     synced: u64,
     appended: u64,
     trimmed_below: u64,
@@ -17,40 +17,40 @@ struct Reached {
 
 /// Exercises every journal operation (append, sync, seal, trim, new segment) until the disk stops
 /// after `changes` disk operations. Returns how far the scenario got, and whether it finished.
-fn scenario(disk: &FaultyDisk, changes: u64) -> (Reached, bool) {
+fn scenario(disk: &FaultyDisk, changes: u64) -> (Progress, bool) {
     let mut journal = create(disk);
     disk.stop_after(changes);
-    let mut reached = Reached { synced: 1, appended: 1, trimmed_below: 1 };
+    let mut progress = Progress { synced: 1, appended: 1, trimmed_below: 1 };
     let mut work = || -> Result<(), Error> {
         for id in 1..26 {
-            reached.appended = id + 1;
+            progress.appended = id + 1;
             append(&mut journal, id, 2, 900)?;
             if id % 3 == 0 {
                 journal.sync()?;
-                reached.synced = id + 1;
+                progress.synced = id + 1;
             }
             if id % 10 == 0 {
-                reached.trimmed_below = id - 2;
+                progress.trimmed_below = id - 2;
                 journal.trim(id - 2)?;
             }
             if id % 13 == 0 {
                 journal.seal()?;
-                reached.synced = id + 1;
+                progress.synced = id + 1;
             }
         }
         Ok(())
     };
     let done = work().is_ok();
-    (reached, done)
+    (progress, done)
 }
 
-fn check(disk: &FaultyDisk, reached: Reached, why: &str) {
+fn check(disk: &FaultyDisk, progress: Progress, why: &str) {
     let (mut journal, replayed, _) = open(disk).unwrap_or_else(|error| panic!("{why}: {error}"));
     let next_id = replayed.next_id();
-    assert!(next_id >= reached.synced && next_id <= reached.appended, "{why}: {replayed:?}");
+    assert!(next_id >= progress.synced && next_id <= progress.appended, "{why}: {replayed:?}");
     let front = replayed.checkpoints[0];
     assert!(
-        front <= reached.trimmed_below,
+        front <= progress.trimmed_below,
         "{why}: the journal starts at group {front}, although older ones were not trimmed"
     );
     // After the crash, the journal must also accept new groups, and keep them after another crash.
@@ -70,11 +70,11 @@ pub(crate) fn synced_groups_survive_a_crash_after_each_disk_operation() {
     let mut changes = 0;
     loop {
         let disk = FaultyDisk::with_block_bytes(changes, 4096);
-        let (reached, done) = scenario(&disk, changes);
+        let (progress, done) = scenario(&disk, changes);
         for seed in 0..24 {
             let disk = disk.fork();
             disk.crash(seed);
-            check(&disk, reached, &format!("stopped after {changes} changes, crash {seed}"));
+            check(&disk, progress, &format!("stopped after {changes} changes, crash {seed}"));
         }
         let names = |keep_name: bool| {
             let disk = disk.fork();
@@ -82,7 +82,7 @@ pub(crate) fn synced_groups_survive_a_crash_after_each_disk_operation() {
                 Unsynced::Name { .. } => Kept::Version(usize::from(keep_name)),
                 _ => Kept::Version(if keep_name { 0 } else { unsynced.versions() }),
             });
-            check(&disk, reached, &format!("stopped after {changes}, names kept: {keep_name}"));
+            check(&disk, progress, &format!("stopped after {changes}, names kept: {keep_name}"));
         };
         names(true);
         names(false);
@@ -125,9 +125,9 @@ fn journal_can_be_created_after_a_crash_during_its_creation() {
 }
 
 #[test]
-fn journal_can_be_opened_after_a_crash_during_an_opening() {
+fn journal_can_be_reopened_after_a_crash_while_opening() {
     let disk = FaultyDisk::with_block_bytes(9, 512);
-    let (mut reached, done) = scenario(&disk, u64::MAX);
+    let (mut progress, done) = scenario(&disk, u64::MAX);
     assert!(done);
     // Leave four unsynced groups at the end of the journal, so that the next open has to repair it.
     // On disk, the first group is complete and the second is missing a block.
@@ -147,7 +147,7 @@ fn journal_can_be_opened_after_a_crash_during_an_opening() {
         Kept::Version(usize::from(blocks != 4))
     });
     assert_eq!(open(&disk.fork()).unwrap().1.next_id(), next_id + 1);
-    (reached.synced, reached.appended) = (next_id + 1, next_id + 1);
+    (progress.synced, progress.appended) = (next_id + 1, next_id + 1);
     for changes in 0.. {
         let disk = disk.fork();
         disk.stop_after(changes);
@@ -155,7 +155,7 @@ fn journal_can_be_opened_after_a_crash_during_an_opening() {
         for seed in 0..16 {
             let disk = disk.fork();
             disk.crash(seed);
-            check(&disk, reached, &format!("opening stopped after {changes}, crash {seed}"));
+            check(&disk, progress, &format!("opening stopped after {changes}, crash {seed}"));
         }
         if done {
             assert!(changes > 3, "{changes}");
@@ -167,12 +167,12 @@ fn journal_can_be_opened_after_a_crash_during_an_opening() {
 // PITFALLS 2: after a failed fsync, every call to the journal fails. When the journal is reopened,
 // it rewrites the affected groups, because they may exist only in the page cache and not on disk.
 #[test]
-pub(crate) fn failed_sync_is_final_and_next_opening_writes_its_groups_again() {
-    for manner in [FailedSync::KeepsDirty, FailedSync::DropsDirty] {
+pub(crate) fn failed_sync_is_final_and_reopening_rewrites_its_groups() {
+    for mode in [FailedSync::KeepsDirty, FailedSync::DropsDirty] {
         for failing in 0.. {
             let disk = FaultyDisk::new(failing);
             let mut journal = create(&disk);
-            disk.fail_sync_after(failing, manner);
+            disk.fail_sync_after(failing, mode);
             let (mut id, mut synced) = (1, 1);
             let failure = loop {
                 if id > 30 {
@@ -192,7 +192,7 @@ pub(crate) fn failed_sync_is_final_and_next_opening_writes_its_groups_again() {
             };
             assert!(failure.to_string().starts_with("cannot fsync"), "{failure}");
             for _ in 0..3 {
-                assert_dead(&mut journal, id);
+                assert_poisoned(&mut journal, id);
             }
             drop(journal);
 
@@ -202,12 +202,12 @@ pub(crate) fn failed_sync_is_final_and_next_opening_writes_its_groups_again() {
             assert!(shown.next_id() >= synced && shown.next_id() <= id + 1, "{shown:?}, {synced}");
             disk.crash_keeping_nothing();
             let (_, after, _) = open(&disk).unwrap();
-            assert_eq!(after.next_id(), shown.next_id(), "sync {failing} failed, {manner:?}");
+            assert_eq!(after.next_id(), shown.next_id(), "sync {failing} failed, {mode:?}");
         }
     }
 }
 
-fn assert_dead(journal: &mut Journal, id: u64) {
+fn assert_poisoned(journal: &mut Journal, id: u64) {
     let results = [
         append(journal, id, 1, 1),
         journal.sync(),

@@ -59,7 +59,7 @@ fn check_replay(disk: &FaultyDisk, journal: Journal, id: u64, why: &str) {
 #[test]
 fn journal_continues_after_the_disk_was_full_for_a_new_file() {
     let steps = (0..600).chain((600..40_000).step_by(193)).chain(16_300..16_400);
-    let mut met = 0;
+    let mut full_count = 0;
     for room in steps {
         let disk = FaultyDisk::new(room);
         let mut journal = create(&disk);
@@ -68,10 +68,10 @@ fn journal_continues_after_the_disk_was_full_for_a_new_file() {
         // journal's check.
         disk.claim_free(Some(1 << 30));
         let (id, full) = fill(&mut journal, 1, 40);
-        met += u64::from(full);
+        full_count += u64::from(full);
         check_replay(&disk, journal, id, &format!("{room} bytes left"));
     }
-    assert!(met > 300, "the disk was full only {met} times");
+    assert!(full_count > 300, "the disk was full only {full_count} times");
 }
 
 // A copy-on-write file system may run out of space at any byte of a write, even if the file does
@@ -79,16 +79,16 @@ fn journal_continues_after_the_disk_was_full_for_a_new_file() {
 #[test]
 pub(crate) fn journal_continues_after_the_disk_was_full_in_any_write() {
     let steps = (0..1_100).chain((1_100..30_000).step_by(71));
-    let mut met = 0;
+    let mut full_count = 0;
     for allowance in steps {
         let disk = FaultyDisk::with_block_bytes(allowance, 512);
         let mut journal = create(&disk);
         disk.set_write_allowance(Some(allowance));
         let (id, full) = fill(&mut journal, 1, 40);
-        met += u64::from(full);
+        full_count += u64::from(full);
         check_replay(&disk, journal, id, &format!("{allowance} bytes writable"));
     }
-    assert!(met > 1_000, "the disk was full only {met} times");
+    assert!(full_count > 1_000, "the disk was full only {full_count} times");
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn journal_can_be_created_after_the_disk_was_full() {
 }
 
 #[test]
-fn full_disk_takes_promises_and_trimming_frees_space() {
+fn full_disk_accepts_promises_and_trimming_frees_space() {
     let options = Options { reserve_bytes: 2 * SMALL.segment_bytes, ..SMALL };
     let disk = FaultyDisk::new(7);
     let mut journal = Journal::create(shared(&disk), options, &checkpoint(1)).unwrap();
@@ -126,7 +126,7 @@ fn full_disk_takes_promises_and_trimming_frees_space() {
     // aside for records that help free space.
     for is_left in [true, false] {
         let warned_at = id;
-        while (journal.leeway().urgent_bytes > 0) == is_left
+        while (journal.headroom().urgent_bytes > 0) == is_left
             && append(&mut journal, id, 1, 300).is_ok()
         {
             id += 1;
@@ -142,7 +142,7 @@ fn full_disk_takes_promises_and_trimming_frees_space() {
     while append_by(Journal::append_reserved, &mut journal, id, 1, 300).is_ok() {
         journal.sync().unwrap();
         assert!(
-            !journal.can_grow() && journal.leeway().urgent_bytes == 0,
+            !journal.can_grow() && journal.headroom().urgent_bytes == 0,
             "the reserve must not count as space for new requests"
         );
         id += 1;
@@ -164,7 +164,7 @@ fn full_disk_takes_promises_and_trimming_frees_space() {
 // The disk fills up while the reserve has no file. The journal then accepts no new requests, but
 // the records of earlier requests must still fit in the active segment.
 #[test]
-fn full_disk_without_reserve_takes_records_of_earlier_requests() {
+fn full_disk_without_reserve_accepts_records_of_earlier_requests() {
     for first_segment in [true, false] {
         let disk = FaultyDisk::new(7);
         let mut journal = create(&disk);
@@ -186,17 +186,17 @@ fn full_disk_without_reserve_takes_records_of_earlier_requests() {
         assert_eq!((stats.segments == 1, stats.spares), (first_segment, 0));
         assert!(!journal.can_grow());
 
-        assert!(journal.leeway().urgent_bytes > 0, "no space for earlier requests, {stats:?}");
+        assert!(journal.headroom().urgent_bytes > 0, "no space for earlier requests, {stats:?}");
         journal.sync().unwrap();
         drop(journal);
         disk.kill();
         let mut journal = open(&disk).unwrap().0;
-        let urgent_bytes = journal.leeway().urgent_bytes;
+        let urgent_bytes = journal.headroom().urgent_bytes;
         assert!(urgent_bytes > 0, "no space for earlier requests after a restart, {stats:?}");
         append(&mut journal, id, 1, urgent_bytes as usize).unwrap();
         journal.sync().unwrap();
         // The rest of the segment is left for deletions.
-        assert_eq!(journal.leeway().urgent_bytes, 0);
+        assert_eq!(journal.headroom().urgent_bytes, 0);
         append(&mut journal, id + 1, 1, 1_000).unwrap();
         journal.sync().unwrap();
         drop(journal);

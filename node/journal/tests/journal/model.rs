@@ -15,7 +15,7 @@ use crate::support::{self, SMALL, append_by, open_with, shared};
 const SEEDS: u64 = 1000;
 const STEPS: usize = 120;
 
-struct Life {
+struct Simulation {
     disk: FaultyDisk,
     options: Options,
     journal: Option<Journal>,
@@ -27,7 +27,7 @@ struct Life {
     needed_from: u64,
     /// True if the disk failed during the last append, so the journal may or may not contain that
     /// group.
-    maybe: bool,
+    is_last_append_uncertain: bool,
     coverage: Coverage,
 }
 
@@ -46,21 +46,21 @@ struct Coverage {
     large_groups: u64,
 }
 
-impl Life {
-    fn begin(seed: u64, random: &mut SmallRng) -> Life {
+impl Simulation {
+    fn new(seed: u64, random: &mut SmallRng) -> Simulation {
         let block_bytes = if random.random() { 512 } else { 4096 };
         let disk = FaultyDisk::with_block_bytes(seed, block_bytes);
         let reserve_bytes = SMALL.segment_bytes * random.random_range(0..3);
         let options = Options { reserve_bytes, ..SMALL };
         let journal = Journal::create(shared(&disk), options, &support::checkpoint(1)).unwrap();
-        Life {
+        Simulation {
             disk,
             options,
             journal: Some(journal),
             next_id: 1,
             synced: 1,
             needed_from: 1,
-            maybe: false,
+            is_last_append_uncertain: false,
             coverage: Coverage::default(),
         }
     }
@@ -73,11 +73,11 @@ impl Life {
             0..45 => self.append(random),
             45..65 => {
                 let result = self.journal().sync();
-                self.settle(result, |life| life.synced = life.next_id);
+                self.handle_result(result, |simulation| simulation.synced = simulation.next_id);
             }
             65..70 => {
                 let result = self.journal().seal();
-                self.settle(result, |life| life.synced = life.next_id);
+                self.handle_result(result, |simulation| simulation.synced = simulation.next_id);
             }
             70..74 => {
                 let below = random.random_range(self.needed_from..=self.next_id);
@@ -86,19 +86,19 @@ impl Life {
                 let result = self.journal().trim(below);
                 let trimmed = *result.as_ref().unwrap_or(&0);
                 self.coverage.trimmed += trimmed;
-                self.settle(result, |_| {});
+                self.handle_result(result, |_| {});
             }
             74..78 => {
                 let result = self.journal().prepare(random.random_range(1..20_000));
-                self.settle(result, |_| {});
+                self.handle_result(result, |_| {});
             }
             78..81 => self.disk.stop_after(random.random_range(0..8)),
             81..83 => {
-                let manner = match random.random() {
+                let mode = match random.random() {
                     true => FailedSync::KeepsDirty,
                     false => FailedSync::DropsDirty,
                 };
-                self.disk.fail_sync_after(random.random_range(0..4), manner);
+                self.disk.fail_sync_after(random.random_range(0..4), mode);
             }
             83..86 => {
                 let room = random.random_range(0..40_000);
@@ -106,18 +106,18 @@ impl Life {
             }
             86..88 => self.disk.set_write_allowance(Some(random.random_range(0..9_000))),
             88..90 => self.disk.claim_free(Some(1 << 40)),
-            90..93 => self.give_space(),
-            _ => self.die(random),
+            90..93 => self.remove_space_limits(),
+            _ => self.crash(random),
         }
     }
 
     fn append(&mut self, random: &mut SmallRng) {
         // Give half of the groups the same size, so that a new group often ends exactly where a
         // discarded group starts. The test fails if the journal returns the discarded group.
-        let alike = random.random();
-        let records = if alike { 1 } else { random.random_range(1..4) };
+        let is_same_size = random.random();
+        let records = if is_same_size { 1 } else { random.random_range(1..4) };
         let bytes = match random.random_range(0..40) {
-            _ if alike => 200,
+            _ if is_same_size => 200,
             0 => 14_000,
             1..4 => random.random_range(2_000..5_000),
             _ => random.random_range(0..300),
@@ -136,14 +136,15 @@ impl Life {
                 self.synced = self.synced.max(id);
             }
         } else {
-            self.maybe = !matches!(result, Err(Error::Full { .. } | Error::TooLarge { .. }));
+            self.is_last_append_uncertain =
+                !matches!(result, Err(Error::Full { .. } | Error::TooLarge { .. }));
         }
-        self.settle(result, |_| {});
+        self.handle_result(result, |_| {});
     }
 
     /// Handles the result of a journal call. After any error except `Full`, all later calls must
     /// fail.
-    fn settle<T>(&mut self, result: Result<T, Error>, done: impl FnOnce(&mut Life)) {
+    fn handle_result<T>(&mut self, result: Result<T, Error>, done: impl FnOnce(&mut Simulation)) {
         match result {
             Ok(_) => done(self),
             Err(Error::Full { .. }) => self.coverage.full += 1,
@@ -160,7 +161,7 @@ impl Life {
         }
     }
 
-    fn die(&mut self, random: &mut SmallRng) {
+    fn crash(&mut self, random: &mut SmallRng) {
         self.journal = None;
         match random.random_range(0..4) {
             0 => self.disk.kill(),
@@ -169,15 +170,15 @@ impl Life {
         }
     }
 
-    fn give_space(&mut self) {
+    fn remove_space_limits(&mut self) {
         self.disk.set_capacity(None);
         self.disk.set_write_allowance(None);
         self.disk.claim_free(None);
     }
 
     fn reopen(&mut self, random: &mut SmallRng) {
-        self.die(random);
-        self.give_space();
+        self.crash(random);
+        self.remove_space_limits();
         if random.random_range(0..4) == 0 {
             self.disk.stop_after(random.random_range(0..12));
         }
@@ -195,7 +196,7 @@ impl Life {
             "groups below {} were synced, but only those below {next_id} were found",
             self.synced
         );
-        let appended = self.next_id + u64::from(self.maybe);
+        let appended = self.next_id + u64::from(self.is_last_append_uncertain);
         assert!(
             next_id <= appended,
             "groups below {appended} were appended, but those below {next_id} were found"
@@ -208,11 +209,11 @@ impl Life {
         );
 
         self.coverage.openings += 1;
-        self.coverage.cuts += u64::from(summary.cut.is_some());
+        self.coverage.cuts += u64::from(summary.truncated_at.is_some());
         self.coverage.lost_groups += self.next_id.saturating_sub(next_id);
         self.coverage.survived_unsynced += next_id - self.synced;
         // Replayed groups are durable now. Groups that were not replayed are gone.
-        (self.next_id, self.synced, self.maybe) = (next_id, next_id, false);
+        (self.next_id, self.synced, self.is_last_append_uncertain) = (next_id, next_id, false);
         self.needed_from = self.needed_from.min(next_id);
         self.journal = Some(journal);
     }
@@ -222,19 +223,19 @@ impl Life {
     }
 }
 
-fn live(seed: u64) -> Coverage {
+fn run_seed(seed: u64) -> Coverage {
     let mut random = SmallRng::seed_from_u64(seed);
-    let mut life = Life::begin(seed, &mut random);
+    let mut simulation = Simulation::new(seed, &mut random);
     for _ in 0..STEPS {
-        life.step(&mut random);
+        simulation.step(&mut random);
     }
     // After any faults, the journal must open on a working disk.
-    life.journal = None;
-    life.disk.crash_keeping_nothing();
-    life.give_space();
-    let (_, replayed, _) = open_with(&life.disk, life.options).unwrap();
-    assert!(replayed.next_id() >= life.synced, "synced below {}", life.synced);
-    life.coverage
+    simulation.journal = None;
+    simulation.disk.crash_keeping_nothing();
+    simulation.remove_space_limits();
+    let (_, replayed, _) = open_with(&simulation.disk, simulation.options).unwrap();
+    assert!(replayed.next_id() >= simulation.synced, "synced below {}", simulation.synced);
+    simulation.coverage
 }
 
 // Covers PITFALLS 1, 2, 3, 4, 5, 7, 11, 56, 59.
@@ -244,7 +245,7 @@ fn synced_groups_survive_random_faults() {
     let runs = selected.end - selected.start;
     let mut all = Coverage::default();
     for seed in selected {
-        let seen = seeds::run("synced_groups_survive_random_faults", seed, live);
+        let seen = seeds::run("synced_groups_survive_random_faults", seed, run_seed);
         all.openings += seen.openings;
         all.cuts += seen.cuts;
         all.lost_groups += seen.lost_groups;

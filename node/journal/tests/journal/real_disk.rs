@@ -115,12 +115,12 @@ fn child_that_is_killed() {
     let Some(directory) = std::env::var_os("JOURNAL_CHILD_DIRECTORY") else { return };
     let disk = Arc::new(RealDisk::open(directory).unwrap());
     let mut journal = Journal::create(disk, OPTIONS, b"").unwrap();
-    let mut told = std::io::stdout();
+    let mut stdout = std::io::stdout();
     for label in 1_u64.. {
         let bytes = vec![label as u8; (label % 999) as usize];
         journal.append(Group { records: &[(label, &bytes)], checkpoint: b"" }).unwrap();
         journal.sync().unwrap();
-        writeln!(told, "durable {label}").and_then(|()| told.flush()).unwrap();
+        writeln!(stdout, "durable {label}").and_then(|()| stdout.flush()).unwrap();
     }
 }
 
@@ -203,7 +203,7 @@ impl Drop for SmallDisk {
 // PITFALLS 11 and 59: on a full file system, the journal accepts only records that may use its
 // reserve. Once space is available again, it accepts all records.
 #[test]
-fn full_file_system_takes_only_reserved_records_until_there_is_space() {
+fn full_file_system_accepts_only_reserved_records_until_space_is_freed() {
     let Some(small) = SmallDisk::mount(2 << 20) else { return };
     let directory = small.0.path();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(directory).unwrap());

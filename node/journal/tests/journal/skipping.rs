@@ -4,17 +4,17 @@
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Entry, Error, Group, Journal, Owner, Rejection, Replayer};
 
-use crate::support::{SMALL, create, everything, shared};
+use crate::support::{SMALL, all_files, create, shared};
 
 /// A replayer that tolerates all corruption and keeps the labels that follow the last corrupt part.
 #[derive(Default)]
-struct Lenient {
+struct LenientReplayer {
     labels: Vec<u64>,
     corruption_count: usize,
     lost_label: u64,
 }
 
-impl Replayer for Lenient {
+impl Replayer for LenientReplayer {
     fn visit(&mut self, entry: Entry<'_>) -> Result<(), Rejection> {
         if let Entry::Record { label, .. } = entry {
             self.labels.push(label);
@@ -64,9 +64,9 @@ fn corrupt_record(disk: &FaultyDisk, text: u8) {
     panic!("no record contains this letter");
 }
 
-fn open(disk: &FaultyDisk, lost_label: u64) -> Result<(Journal, Lenient), Error> {
-    let mut lenient = Lenient { lost_label, ..Lenient::default() };
-    let (journal, _) = Journal::open_for(shared(disk), SMALL, &mut lenient)?;
+fn open(disk: &FaultyDisk, lost_label: u64) -> Result<(Journal, LenientReplayer), Error> {
+    let mut lenient = LenientReplayer { lost_label, ..LenientReplayer::default() };
+    let (journal, _) = Journal::open_with_replayer(shared(disk), SMALL, &mut lenient)?;
     Ok((journal, lenient))
 }
 
@@ -126,13 +126,13 @@ pub(crate) fn corruption_just_before_an_incomplete_write_is_rejected() {
     corrupt_record(&disk, b'b');
     corrupt_record(&disk, b'c');
     corrupt_record(&disk, b'd');
-    let before = everything(&disk);
+    let before = all_files(&disk);
     assert!(open(&disk, 1).is_err_and(|error| error.is_corruption()));
-    assert!(before == everything(&disk));
+    assert!(before == all_files(&disk));
 }
 
 #[test]
-pub(crate) fn lost_last_sector_is_noticed_after_the_echo_of_a_seal() {
+pub(crate) fn lost_last_sector_is_detected_after_a_seal_is_echoed() {
     let disk = FaultyDisk::new(1);
     let mut journal = create(&disk);
     for text in b'a'..=b'd' {
@@ -151,13 +151,13 @@ const FIRST: &str = "segment-000000000001";
 const SECOND: &str = "segment-000000000002";
 
 fn salvaged(disk: &FaultyDisk) -> Vec<u64> {
-    let mut found = Lenient::default();
+    let mut found = LenientReplayer::default();
     journal::salvage(disk, &mut |entry| found.visit(entry).unwrap()).unwrap();
     found.labels
 }
 
 #[test]
-pub(crate) fn unreadable_sector_costs_no_more_than_a_changed_one() {
+pub(crate) fn unreadable_sector_loses_no_more_than_an_overwritten_one() {
     let intact = journal_with(1..=11);
     for name in [FIRST, SECOND] {
         for offset in (0..SMALL.segment_bytes).step_by(4_096) {

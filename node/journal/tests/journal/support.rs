@@ -63,7 +63,7 @@ pub(crate) struct Replayed {
 }
 
 impl Replayed {
-    pub(crate) fn see(&mut self, entry: Entry<'_>) {
+    pub(crate) fn visit(&mut self, entry: Entry<'_>) {
         match entry {
             Entry::Checkpoint(bytes) => {
                 let next = u64::from_le_bytes(bytes[..8].try_into().unwrap());
@@ -115,7 +115,7 @@ pub(crate) fn open_with(
 ) -> Result<(Journal, Replayed, ReplaySummary), Error> {
     let mut replayed = Replayed::default();
     let (journal, summary) = Journal::open(shared(disk), options, &mut |entry| {
-        replayed.see(entry);
+        replayed.visit(entry);
         Ok(())
     })?;
     replayed.check();
@@ -135,7 +135,7 @@ pub(crate) fn create(disk: &FaultyDisk) -> Journal {
 }
 
 /// Returns the names and contents of all files on the disk.
-pub(crate) fn everything(disk: &FaultyDisk) -> Vec<(String, Vec<u8>)> {
+pub(crate) fn all_files(disk: &FaultyDisk) -> Vec<(String, Vec<u8>)> {
     let mut names = disk.list().unwrap();
     names.sort();
     names.into_iter().map(|name| (name.clone(), disk.contents(&name))).collect()

@@ -131,7 +131,7 @@ fn fill_segments(journal: &mut Journal, mut id: u64, segments: u64) -> u64 {
 
 // PITFALLS 4: a recycled segment file still contains old groups. Opening must never return them.
 #[test]
-pub(crate) fn old_groups_in_a_recycled_file_never_return() {
+pub(crate) fn old_groups_in_a_recycled_file_never_reappear() {
     let disk = FaultyDisk::with_block_bytes(5, 512);
     let mut journal = create(&disk);
     let mut id = fill_segments(&mut journal, 1, 3);

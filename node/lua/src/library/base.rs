@@ -37,7 +37,7 @@ fn tostring(lua: Lua) -> usize {
     if has_method || value.identity().is_none() && !matches!(value, Value::Null) {
         return lua.call_original();
     }
-    lua.give(lua.string(describe(lua, value)))
+    lua.push(lua.string(describe(lua, value)))
 }
 
 /// `pcall(function, ...)`. For a `redis.call` error, returns the message instead of the error
@@ -52,7 +52,7 @@ fn pcall(lua: Lua) -> usize {
     {
         error = message;
     }
-    lua.give(Value::Boolean(false)) + lua.give(error)
+    lua.push(Value::Boolean(false)) + lua.push(error)
 }
 
 /// `setmetatable(table, metatable)`
@@ -67,7 +67,7 @@ fn setmetatable(lua: Lua) -> usize {
 fn loadstring(lua: Lua) -> usize {
     let text = lua.text(1);
     let name = if lua.argument(2).is_nil() { text } else { lua.text(2) };
-    give_compiled(lua, text.bytes(), name)
+    push_compiled(lua, text.bytes(), name)
 }
 
 /// `load(reader [, name])`. Lua's own version would accept bytecode.
@@ -79,8 +79,8 @@ fn load(lua: Lua) -> usize {
     // The reader may trigger a garbage collection, so keep everything we need afterwards on the Lua
     // stack.
     let pieces = lua.table(0);
-    lua.give(Value::Table(pieces));
-    lua.give(Value::Text(name));
+    lua.push(Value::Table(pieces));
+    lua.push(Value::Text(name));
     let mut count = 0;
     loop {
         match lua.call(lua.argument(1)) {
@@ -92,7 +92,7 @@ fn load(lua: Lua) -> usize {
             }
             _ => {
                 let message = lua.string(b"reader function must return a string");
-                return lua.give(Value::Nil) + lua.give(message);
+                return lua.push(Value::Nil) + lua.push(message);
             }
         }
     }
@@ -100,13 +100,13 @@ fn load(lua: Lua) -> usize {
     for position in 1..=count {
         text.extend(describe(lua, lua.element(pieces, position)));
     }
-    give_compiled(lua, text.finish(), name)
+    push_compiled(lua, text.finish(), name)
 }
 
-fn give_compiled<'a>(lua: Lua<'a>, text: &[u8], name: Text<'a>) -> usize {
+fn push_compiled<'a>(lua: Lua<'a>, text: &[u8], name: Text<'a>) -> usize {
     match lua.compile(text, name) {
-        Ok(function) => lua.give(function),
-        Err(message) => lua.give(Value::Nil) + lua.give(message),
+        Ok(function) => lua.push(function),
+        Err(message) => lua.push(Value::Nil) + lua.push(message),
     }
 }
 
@@ -117,7 +117,7 @@ pub(super) fn unknown_global(lua: Lua) -> usize {
             "Second argument to luaProtectedTableError must be a string or number"
         ));
     };
-    let mut message = lua.start_of_error();
+    let mut message = lua.error_prefix();
     message.extend(b"Script attempted to access nonexistent global variable '");
     message.extend(name);
     message.push(b'\'');

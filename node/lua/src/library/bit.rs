@@ -3,9 +3,9 @@
 use crate::vm::{Lua, Native, Value};
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
-    ("tobit", |lua| give(lua, bits(lua, 1))),
-    ("bnot", |lua| give(lua, !bits(lua, 1))),
-    ("bswap", |lua| give(lua, bits(lua, 1).swap_bytes())),
+    ("tobit", |lua| push(lua, bits(lua, 1))),
+    ("bnot", |lua| push(lua, !bits(lua, 1))),
+    ("bswap", |lua| push(lua, bits(lua, 1).swap_bytes())),
     ("band", |lua| combine(lua, |a, b| a & b)),
     ("bor", |lua| combine(lua, |a, b| a | b)),
     ("bxor", |lua| combine(lua, |a, b| a ^ b)),
@@ -25,8 +25,8 @@ fn bits(lua: Lua, position: usize) -> u32 {
     (lua.number(position) + SHIFTER).to_bits() as u32
 }
 
-fn give(lua: Lua, bits: u32) -> usize {
-    lua.give(Value::Number((bits as i32).into()))
+fn push(lua: Lua, bits: u32) -> usize {
+    lua.push(Value::Number((bits as i32).into()))
 }
 
 fn combine(lua: Lua, operation: fn(u32, u32) -> u32) -> usize {
@@ -34,11 +34,11 @@ fn combine(lua: Lua, operation: fn(u32, u32) -> u32) -> usize {
     for position in 2..=lua.argument_count() {
         result = operation(result, bits(lua, position));
     }
-    give(lua, result)
+    push(lua, result)
 }
 
 fn shift(lua: Lua, operation: fn(u32, u32) -> u32) -> usize {
-    give(lua, operation(bits(lua, 1), bits(lua, 2)))
+    push(lua, operation(bits(lua, 1), bits(lua, 2)))
 }
 
 /// `bit.tohex(number [, digits])`. A negative digit count selects uppercase.
@@ -52,5 +52,5 @@ fn tohex(lua: Lua) -> usize {
         write!(text, "{number:08x}")
     }
     let start = 8 - digits.unsigned_abs().min(8) as usize;
-    lua.give(lua.string(&text.as_slice()[start..]))
+    lua.push(lua.string(&text.as_slice()[start..]))
 }

@@ -19,7 +19,7 @@ fn decode(lua: Lua) -> usize {
     let first = decoder.token();
     let value = decoder.value(first, 0);
     match decoder.token() {
-        Token::End => lua.give(value),
+        Token::End => lua.push(value),
         other => decoder.expected("the end", other),
     }
 }

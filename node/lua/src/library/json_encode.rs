@@ -16,7 +16,7 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     }),
     ("encode_number_precision", set_digits),
     // This setting never changes a result.
-    ("encode_keep_buffer", |lua| lua.give(lua.argument(1))),
+    ("encode_keep_buffer", |lua| lua.push(lua.argument(1))),
 ];
 
 fn set_depth(lua: Lua, field: fn(&mut JsonSettings) -> &mut usize) -> usize {
@@ -28,7 +28,7 @@ fn set_depth(lua: Lua, field: fn(&mut JsonSettings) -> &mut usize) -> usize {
     let depth = JsonSettings::DEPTH_MAX.min(depth as usize);
     *field(&mut settings) = depth;
     lua.session().json.set(settings);
-    lua.give(Value::Number(depth as f64))
+    lua.push(Value::Number(depth as f64))
 }
 
 fn set_flag(lua: Lua, field: fn(&mut JsonSettings) -> &mut bool) -> usize {
@@ -42,7 +42,7 @@ fn set_flag(lua: Lua, field: fn(&mut JsonSettings) -> &mut bool) -> usize {
     };
     *field(&mut settings) = is_on;
     lua.session().json.set(settings);
-    lua.give(Value::Boolean(is_on))
+    lua.push(Value::Boolean(is_on))
 }
 
 fn set_digits(lua: Lua) -> usize {
@@ -52,7 +52,7 @@ fn set_digits(lua: Lua) -> usize {
         lua.bad_argument(1, c"expected integer between 1 and 14");
     }
     lua.session().json.set(JsonSettings { digits: digits as u8, ..settings });
-    lua.give(Value::Number(digits as f64))
+    lua.push(Value::Number(digits as f64))
 }
 
 /// `cjson.encode(value)`
@@ -62,7 +62,7 @@ fn encode(lua: Lua) -> usize {
     }
     let mut encoder = Encoder { lua, settings: lua.session().json.get(), output: lua.buffer() };
     encoder.value(lua.argument(1), 0);
-    lua.give(lua.string(encoder.output.as_slice()))
+    lua.push(lua.string(encoder.output.as_slice()))
 }
 
 struct Encoder<'a> {

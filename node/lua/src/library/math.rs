@@ -29,21 +29,21 @@ const FUNCTION_STEPS: usize = 25;
 
 fn unary(lua: Lua, function: fn(f64) -> f64) -> usize {
     lua.spend(FUNCTION_STEPS);
-    lua.give(Value::Number(function(lua.number(1))))
+    lua.push(Value::Number(function(lua.number(1))))
 }
 
 /// Checks the second argument first, as Redis does on x86.
 fn binary(lua: Lua, function: fn(f64, f64) -> f64) -> usize {
     lua.spend(FUNCTION_STEPS);
     let second = lua.number(2);
-    lua.give(Value::Number(function(lua.number(1), second)))
+    lua.push(Value::Number(function(lua.number(1), second)))
 }
 
 /// `math.ldexp(number, power)`
 fn ldexp(lua: Lua) -> usize {
     lua.spend(FUNCTION_STEPS);
     let power = lua.integer(2) as i32;
-    lua.give(Value::Number(libm::ldexp(lua.number(1), power)))
+    lua.push(Value::Number(libm::ldexp(lua.number(1), power)))
 }
 
 /// `math.random([[low,] high])`. The generator is POSIX `lrand48`, as in Redis.
@@ -52,7 +52,7 @@ fn random(lua: Lua) -> usize {
     state.set(state.get().wrapping_mul(0x5_deec_e66d).wrapping_add(11) & ((1 << 48) - 1));
     let fraction = ((state.get() >> 17) % i32::MAX as u64) as f64 / f64::from(i32::MAX);
     let (low, high) = match lua.argument_count() {
-        0 => return lua.give(Value::Number(fraction)),
+        0 => return lua.push(Value::Number(fraction)),
         1 => (1.0, f64::from(lua.integer(1) as i32)),
         2 => (f64::from(lua.integer(1) as i32), f64::from(lua.integer(2) as i32)),
         _ => lua.fail(format_args!("wrong number of arguments")),
@@ -60,7 +60,7 @@ fn random(lua: Lua) -> usize {
     if low > high {
         lua.bad_argument(lua.argument_count(), c"interval is empty");
     }
-    lua.give(Value::Number(libm::floor(fraction * (high - low + 1.0)) + low))
+    lua.push(Value::Number(libm::floor(fraction * (high - low + 1.0)) + low))
 }
 
 /// `math.randomseed(seed)`

@@ -22,7 +22,7 @@ fn pack(lua: Lua) -> usize {
     for position in 1..=lua.argument_count() {
         packer.value(lua.argument(position), 0);
     }
-    lua.give(lua.string(packer.output.as_slice()))
+    lua.push(lua.string(packer.output.as_slice()))
 }
 
 struct Packer<'a> {
@@ -124,10 +124,10 @@ fn unpack(lua: Lua, limit: i64, offset: i64) -> usize {
     if !takes_all {
         let next =
             if unpacker.rest.is_empty() { -1.0 } else { (length - unpacker.rest.len()) as f64 };
-        results += lua.give(Value::Number(next));
+        results += lua.push(Value::Number(next));
     }
     for &value in values.as_slice() {
-        results += lua.give(value);
+        results += lua.push(value);
     }
     results
 }

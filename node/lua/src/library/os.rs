@@ -8,5 +8,5 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[("clock", clock)];
 /// all nodes must get the same result.
 fn clock(lua: Lua) -> usize {
     const STEPS_PER_SECOND: f64 = 1e8;
-    lua.give(Value::Number(lua.used_steps() as f64 / STEPS_PER_SECOND))
+    lua.push(Value::Number(lua.used_steps() as f64 / STEPS_PER_SECOND))
 }

@@ -7,7 +7,7 @@ use crate::vm::{Lua, Native, Value};
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("call", call),
-    ("pcall", |lua| lua.give(execute(lua).unwrap_or_else(|error| error))),
+    ("pcall", |lua| lua.push(execute(lua).unwrap_or_else(|error| error))),
     ("error_reply", error_reply),
     ("status_reply", status_reply),
     ("sha1hex", sha1hex),
@@ -15,9 +15,9 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("setresp", setresp),
     ("set_repl", set_repl),
     ("acl_check_cmd", acl_check_cmd),
-    ("replicate_commands", |lua| lua.give(Value::Boolean(true))),
+    ("replicate_commands", |lua| lua.push(Value::Boolean(true))),
     // This is what Redis returns when its debugger is off.
-    ("breakpoint", |lua| lua.give(Value::Boolean(false))),
+    ("breakpoint", |lua| lua.push(Value::Boolean(false))),
     ("debug", |_| 0),
 ];
 
@@ -49,7 +49,7 @@ pub(super) fn raise(lua: Lua, message: &str) -> ! {
 
 /// `redis.call(command, argument, ...)`
 fn call(lua: Lua) -> usize {
-    lua.give(execute(lua).unwrap_or_else(|error| lua.raise(error)))
+    lua.push(execute(lua).unwrap_or_else(|error| lua.raise(error)))
 }
 
 fn execute(lua: Lua<'_>) -> Result<Value<'_>, Value<'_>> {
@@ -102,7 +102,7 @@ fn acl_check_cmd(lua: Lua) -> usize {
     let (verdict, steps) = result.unwrap_or_else(|reason| lua.stop(reason));
     lua.spend(steps as usize);
     match verdict {
-        Some(is_allowed) => lua.give(Value::Boolean(is_allowed)),
+        Some(is_allowed) => lua.push(Value::Boolean(is_allowed)),
         None => raise(lua, "ERR Invalid command passed to redis.acl_check_cmd()"),
     }
 }
@@ -115,14 +115,14 @@ fn error_reply(lua: Lua) -> usize {
         (1, Value::Text(text)) => text.bytes().strip_prefix(b"-").unwrap_or(text.bytes()),
         _ => NEEDS_ONE_STRING,
     };
-    lua.give(error_table(lua, message))
+    lua.push(error_table(lua, message))
 }
 
 /// `redis.status_reply(status)`
 fn status_reply(lua: Lua) -> usize {
     match (lua.argument_count(), lua.argument(1)) {
-        (1, status @ Value::Text(_)) => lua.give(lua.tagged("ok", status)),
-        _ => lua.give(error_table(lua, NEEDS_ONE_STRING)),
+        (1, status @ Value::Text(_)) => lua.push(lua.tagged("ok", status)),
+        _ => lua.push(error_table(lua, NEEDS_ONE_STRING)),
     }
 }
 
@@ -133,7 +133,7 @@ fn sha1hex(lua: Lua) -> usize {
     }
     let text = as_bytes(lua, lua.argument(1)).unwrap_or_default();
     lua.spend(50 + text.len() / 2);
-    lua.give(lua.string(&sha1_hex(text)))
+    lua.push(lua.string(&sha1_hex(text)))
 }
 
 /// The first argument as an integer, or 0 if it is not a number.

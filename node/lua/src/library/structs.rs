@@ -97,7 +97,7 @@ impl<'a> Format<'a> {
     }
 
     /// The number of padding bytes needed to align a field at `offset`.
-    fn gap(&self, offset: usize, kind: Kind, size: usize) -> usize {
+    fn padding(&self, offset: usize, kind: Kind, size: usize) -> usize {
         if size == 0 || kind == Kind::Characters {
             return 0;
         }
@@ -112,7 +112,7 @@ fn pack(lua: Lua) -> usize {
     let mut output = lua.buffer();
     let mut position = 1;
     while let Some((kind, size)) = format.next_field() {
-        output.extend(&[0; INTEGER_BYTES_MAX][..format.gap(output.len(), kind, size)]);
+        output.extend(&[0; INTEGER_BYTES_MAX][..format.padding(output.len(), kind, size)]);
         if kind == Kind::Padding {
             output.push(0);
             continue;
@@ -136,7 +136,7 @@ fn pack(lua: Lua) -> usize {
         }
         output.extend(&bytes[..size]);
     }
-    lua.give(lua.string(output.as_slice()))
+    lua.push(lua.string(output.as_slice()))
 }
 
 fn to_bits(kind: Kind, number: f64) -> u64 {
@@ -182,7 +182,7 @@ fn unpack(lua: Lua) -> usize {
     // Each value is pushed one field late, because `c0` consumes the previous value as its size.
     let mut previous = None;
     while let Some((kind, mut size)) = format.next_field() {
-        offset += format.gap(offset, kind, size);
+        offset += format.padding(offset, kind, size);
         if kind == Kind::Characters && size == 0 {
             let Some(Value::Number(length)) = previous.take() else {
                 lua.fail(format_args!("format 'c0' needs a previous size"));
@@ -201,16 +201,16 @@ fn unpack(lua: Lua) -> usize {
             _ => Some(Value::Number(from_bytes(kind, bytes, format.is_big_endian))),
         };
         if let Some(finished) = value.and_then(|value| previous.replace(value)) {
-            results += lua.give(finished);
+            results += lua.push(finished);
         }
         offset += size;
     }
-    results += previous.map_or(0, |last| lua.give(last));
-    results + lua.give(Value::Number(offset as f64 + 1.0))
+    results += previous.map_or(0, |last| lua.push(last));
+    results + lua.push(Value::Number(offset as f64 + 1.0))
 }
 
 fn terminated<'a>(lua: Lua, data: &'a [u8]) -> &'a [u8] {
-    let text = crate::replies::before_zero(data);
+    let text = crate::replies::until_nul(data);
     lua.spend(text.len());
     if text.len() == data.len() {
         lua.fail(format_args!("unfinished string in data"));
@@ -226,8 +226,8 @@ fn size(lua: Lua) -> usize {
         match (kind, size) {
             (Kind::Terminated, _) => lua.bad_argument(1, c"option 's' has no fixed size"),
             (Kind::Characters, 0) => lua.bad_argument(1, c"option 'c0' has no fixed size"),
-            _ => total += format.gap(total, kind, size) + size,
+            _ => total += format.padding(total, kind, size) + size,
         }
     }
-    lua.give(Value::Number(total as f64))
+    lua.push(Value::Number(total as f64))
 }

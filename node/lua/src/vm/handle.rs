@@ -182,20 +182,20 @@ impl<'a> Lua<'a> {
 
     pub(crate) fn replace_argument(self, position: usize, value: Value<'a>) {
         if (1..=self.height()).contains(&position) {
-            self.give(value);
+            self.push(value);
             unsafe { ffi::lua_replace(self.state, position as c_int) };
         }
     }
 
     /// Pushes a result onto the stack. Returns 1, so that callers can add up their results.
-    pub(crate) fn give(self, value: Value<'a>) -> usize {
-        self.make_room();
+    pub(crate) fn push(self, value: Value<'a>) -> usize {
+        self.reserve_stack();
         unsafe { ffi::luaA_pushobject(self.state, &value.to_slot()) };
         1
     }
 
     /// Ensures that the stack has two free slots.
-    fn make_room(self) {
+    fn reserve_stack(self) {
         // Lua does not grow a frame beyond 8,000 slots, but a function may have more arguments than
         // that.
         if self.height() + 2 > self.argument_count + ffi::FREE_SLOTS {
@@ -213,21 +213,21 @@ impl<'a> Lua<'a> {
 /// Errors.
 impl<'a> Lua<'a> {
     pub(crate) fn raise(self, error: Value<'a>) -> ! {
-        self.give(error);
+        self.push(error);
         unsafe { ffi::lua_error(self.state) }
     }
 
     /// Raises an error whose message is prefixed with the calling script's source position.
     pub(crate) fn fail(self, message: fmt::Arguments) -> ! {
-        let mut text = self.start_of_error();
+        let mut text = self.error_prefix();
         text.write_fmt(message);
         self.raise(self.string(text.as_slice()))
     }
 
     /// Returns a buffer holding a position prefix such as `user_script:1: `.
-    pub(crate) fn start_of_error(self) -> Buffer<'a> {
+    pub(crate) fn error_prefix(self) -> Buffer<'a> {
         let mut text = self.buffer();
-        self.make_room();
+        self.reserve_stack();
         unsafe { ffi::luaL_where(self.state, 1) };
         if let Value::Text(position) = self.pop() {
             text.extend(position.bytes());
@@ -284,7 +284,7 @@ impl<'a> Lua<'a> {
     }
 
     fn special_table(self, index: c_int) -> Table<'a> {
-        self.make_room();
+        self.reserve_stack();
         unsafe { ffi::lua_pushvalue(self.state, index) };
         match self.pop() {
             Value::Table(table) => table,
@@ -345,7 +345,7 @@ impl<'a> Lua<'a> {
     }
 
     pub(crate) fn metatable(self, value: Value<'a>) -> Option<Table<'a>> {
-        self.give(value);
+        self.push(value);
         let found = unsafe { ffi::lua_getmetatable(self.state, -1) } != 0;
         let metatable = if found { self.pop() } else { Value::Nil };
         self.pop();
@@ -353,8 +353,8 @@ impl<'a> Lua<'a> {
     }
 
     pub(crate) fn set_metatable(self, table: Table<'a>, metatable: Table<'a>) {
-        self.give(Value::Table(table));
-        self.give(Value::Table(metatable));
+        self.push(Value::Table(table));
+        self.push(Value::Table(metatable));
         unsafe { ffi::lua_setmetatable(self.state, -2) };
         self.pop();
     }
@@ -367,17 +367,17 @@ impl<'a> Lua<'a> {
     /// Creates a Lua function from `native`, which can forward its arguments to `original` with
     /// `call_original`.
     pub(crate) fn function(self, native: Native, original: Value<'a>) -> Value<'a> {
-        self.make_room();
+        self.reserve_stack();
         unsafe { ffi::lua_pushlightuserdata(self.state, native as *mut c_void) };
-        self.give(original);
+        self.push(original);
         unsafe { ffi::lua_pushcclosure(self.state, call_native, 2) };
         self.pop()
     }
 
     /// Sets the global environment of a function and of the functions it creates.
     pub(crate) fn set_environment(self, function: Value<'a>, environment: Table<'a>) {
-        self.give(function);
-        self.give(Value::Table(environment));
+        self.push(function);
+        self.push(Value::Table(environment));
         unsafe { ffi::lua_setfenv(self.state, -2) };
         self.pop();
     }
@@ -392,7 +392,7 @@ impl<'a> Lua<'a> {
 
     /// Calls a function without arguments, and returns its first result.
     pub(crate) fn call(self, function: Value<'a>) -> Value<'a> {
-        self.give(function);
+        self.push(function);
         unsafe { ffi::lua_call(self.state, 0, 1) };
         self.pop()
     }
@@ -405,10 +405,10 @@ impl<'a> Lua<'a> {
         arguments: &[Value<'a>],
         handler: Native,
     ) -> Result<Value<'a>, Value<'a>> {
-        self.give(self.function(handler, Value::Nil));
-        self.give(function);
+        self.push(self.function(handler, Value::Nil));
+        self.push(function);
         for &argument in arguments {
-            self.give(argument);
+            self.push(argument);
         }
         let count = arguments.len() as c_int;
         let status = unsafe { ffi::lua_pcall(self.state, count, 1, -2 - count) };
@@ -423,7 +423,7 @@ impl<'a> Lua<'a> {
         if self.height() == 0 {
             self.bad_argument(1, c"value expected");
         }
-        self.give(Value::Boolean(true));
+        self.push(Value::Boolean(true));
         unsafe {
             ffi::lua_insert(self.state, 1);
             let arguments = self.height() as c_int - 2;
@@ -449,7 +449,7 @@ impl<'a> Lua<'a> {
     }
 
     fn load(self, bytes: &[u8], name: Text<'a>) -> Result<Value<'a>, Value<'a>> {
-        self.make_room();
+        self.reserve_stack();
         let status = unsafe {
             ffi::luaL_loadbuffer(self.state, bytes.as_ptr(), bytes.len(), name.as_c_string())
         };
@@ -470,7 +470,7 @@ impl<'a> Lua<'a> {
             0
         }
         let mut buffer: Buffer = self.buffer();
-        self.give(function);
+        self.push(function);
         unsafe { ffi::lua_dump(self.state, append, (&raw mut buffer).cast()) };
         self.pop();
         target.0 = buffer.as_slice().to_vec();

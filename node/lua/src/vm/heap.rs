@@ -39,7 +39,7 @@ pub(super) struct Heap {
     /// The head of the free list for each size class.
     lists: [u32; 128],
     /// One bit for each non-empty free list.
-    filled_lists: u128,
+    nonempty_lists: u128,
     /// A collection is due when `used_bytes` exceeds this value.
     collection_used_bytes: usize,
 }
@@ -68,7 +68,7 @@ impl Heap {
             highest_top: start,
             used_bytes: 0,
             lists: [NO_CELL as u32; 128],
-            filled_lists: 0,
+            nonempty_lists: 0,
             collection_used_bytes: 0,
         };
         heap.plan_collection();
@@ -107,7 +107,7 @@ impl Heap {
     /// free, since the others may be too small.
     pub(super) fn plan_collection(&mut self) {
         let mut free_bytes = self.end - self.top;
-        if let Some(class) = self.filled_lists.checked_ilog2() {
+        if let Some(class) = self.nonempty_lists.checked_ilog2() {
             free_bytes = free_bytes.max(self.size(self.lists[class as usize] as Cell));
         }
         // The lower bound makes a script with a full heap run out of memory instead of spending all
@@ -207,7 +207,7 @@ impl Heap {
     /// Returns the first cell in the matching size class if it is large enough, or else one from
     /// the next non-empty class.
     fn find_free(&self, bytes: usize) -> Option<Cell> {
-        if self.filled_lists == 0 {
+        if self.nonempty_lists == 0 {
             return None;
         }
         let class = class_of(bytes);
@@ -215,7 +215,7 @@ impl Heap {
         if first != NO_CELL && self.size(first) >= bytes {
             return Some(first);
         }
-        let larger = self.filled_lists >> class & !1;
+        let larger = self.nonempty_lists >> class & !1;
         (larger != 0).then(|| self.lists[class + larger.trailing_zeros() as usize] as Cell)
     }
 
@@ -260,7 +260,7 @@ impl Heap {
             self.write(next + PREVIOUS, cell);
         }
         self.lists[class] = cell as u32;
-        self.filled_lists |= 1 << class;
+        self.nonempty_lists |= 1 << class;
     }
 
     /// Removes a free cell from its list, and returns its size.
@@ -277,7 +277,7 @@ impl Heap {
             let class = class_of(bytes);
             self.lists[class] = next as u32;
             if next == NO_CELL {
-                self.filled_lists &= !(1 << class);
+                self.nonempty_lists &= !(1 << class);
             }
         }
         bytes
@@ -319,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn random_requests_keep_all_contents_and_lose_no_memory() {
+    fn random_requests_preserve_contents_and_leak_no_memory() {
         const END: usize = 1 << 16;
         let mut block = vec![0u64; END / 8];
         let mut random = SmallRng::seed_from_u64(1);
@@ -362,7 +362,7 @@ mod tests {
             for (object, _) in objects.into_iter().flatten() {
                 heap.free(object);
             }
-            assert_eq!((heap.top, heap.used_bytes, heap.filled_lists), (64, 0, 0));
+            assert_eq!((heap.top, heap.used_bytes, heap.nonempty_lists), (64, 0, 0));
             assert!(heap.touched_bytes() <= END);
             assert_eq!(heap.allocate(usize::MAX), None);
         }

@@ -77,7 +77,7 @@ impl Image {
 }
 
 /// The outcome of a run.
-struct End {
+struct RunOutcome {
     stop: Option<Stop>,
     steps: u64,
     heap: Heap,
@@ -109,7 +109,7 @@ impl Machine {
         });
         assert_eq!(end.stop, None, "Lua's libraries do not fit in its memory");
         machine.state = state;
-        machine.sealed = machine.copy_of_start(end.heap.top());
+        machine.sealed = machine.copy_prefix(end.heap.top());
         machine
     }
 
@@ -140,7 +140,7 @@ impl Machine {
             // SAFETY: This runs inside `sandbox_enter`.
             let lua = unsafe { Lua::new(state) };
             if let Some(value) = load(lua) {
-                lua.give(value);
+                lua.push(value);
                 // SAFETY: This runs inside `sandbox_enter`.
                 unsafe {
                     let count = (*ffi::limits()).object_count.min(SPARE_STRINGS_MAX);
@@ -151,7 +151,7 @@ impl Machine {
         });
         is_loaded.then(|| Image {
             block: self.block,
-            content: self.copy_of_start(end.heap.touched_bytes()),
+            content: self.copy_prefix(end.heap.touched_bytes()),
             heap_bytes: end.heap.touched_bytes() - self.sealed.len(),
             heap: end.heap,
             object_count: end.object_count,
@@ -184,7 +184,7 @@ impl Machine {
         session: &Session,
         budget: Budget,
         mut body: &mut dyn FnMut(),
-    ) -> End {
+    ) -> RunOutcome {
         unsafe extern "C" fn call(body: *mut c_void) {
             // SAFETY: `enter` passes a pointer to its variable `body`.
             unsafe { (*body.cast::<&mut dyn FnMut()>())() }
@@ -219,7 +219,7 @@ impl Machine {
         };
         let steps = steps.abs_diff(limits.steps_left.max(0));
         self.release_pages(heap.touched_bytes());
-        End { stop, steps, heap, object_count: limits.object_count }
+        RunOutcome { stop, steps, heap, object_count: limits.object_count }
     }
 
     /// Makes the first `bytes` of the block accessible. This is done on demand because, without
@@ -235,7 +235,7 @@ impl Machine {
         assert!(status == 0, "cannot reserve memory for scripts: {}", io::Error::last_os_error());
     }
 
-    fn copy_of_start(&self, bytes: usize) -> Vec<u8> {
+    fn copy_prefix(&self, bytes: usize) -> Vec<u8> {
         assert!(bytes <= self.dirty_bytes, "an image must fit into the resident part of the block");
         // SAFETY: These bytes are accessible, and no script is running.
         unsafe { slice::from_raw_parts(self.block, bytes) }.to_vec()
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_given_back_after_a_large_script_and_at_the_end_of_the_thread() {
+    fn memory_is_released_after_a_large_script_and_on_thread_exit() {
         thread_local! {
             static MACHINE: RefCell<Machine> = RefCell::new(Machine::new(|_| {}));
         }

@@ -32,7 +32,7 @@ fn script_that_fills_the_memory_leaves_no_trace() {
 }
 
 #[test]
-fn budget_can_end_at_every_step() {
+fn budget_can_run_out_at_every_step() {
     let text =
         b"local f = coroutine.wrap(function() return redis.call('echo', cjson.encode({1})) end) \
                  return {pcall(loadstring('return ...'), f():gsub('1', '2'))}";

@@ -73,7 +73,7 @@ fn memory_of_small_objects_is_reused_for_a_large_one() {
 }
 
 #[test]
-fn garbage_is_collected_in_time_if_the_free_memory_is_in_small_pieces() {
+fn garbage_is_collected_in_time_when_the_heap_is_fragmented() {
     let text = "local t, s = {}, ('x'):rep(10000) \
                 for i = 1, 900 do t[i] = s:sub(1, 1000) .. i end \
                 for i = 1, 900 do if i % 4 > 0 then t[i] = false end end \

@@ -11,15 +11,15 @@ use crate::settings::ElectionStrategy;
 
 impl Election {
     /// Returns what this node should do now. `stalled` means that none of this leader's entries has
-    /// been chosen for too long. `bound` means that this node cannot start a ballot yet, because it
-    /// has granted a lease or has to catch up first.
+    /// been chosen for too long. `is_blocked` means that this node cannot start a ballot yet,
+    /// because it has granted a lease or has to catch up first.
     pub(crate) fn decide(
         &mut self,
         now_us: u64,
         configuration: &Configuration,
         proposer_state: ProposerState,
         stalled: bool,
-        bound: bool,
+        is_blocked: bool,
     ) -> Decision {
         if rule!(RemovedMembersTakeNoPart, !configuration.is_voter(self.settings.id)) {
             return match proposer_state {
@@ -29,10 +29,10 @@ impl Election {
         }
         match self.settings.election {
             ElectionStrategy::Ballot => {
-                self.decide_by_ballot(now_us, configuration, proposer_state, stalled, bound)
+                self.decide_by_ballot(now_us, configuration, proposer_state, stalled, is_blocked)
             }
             ElectionStrategy::HighestId => {
-                self.decide_by_id(now_us, configuration, proposer_state, stalled, bound)
+                self.decide_by_id(now_us, configuration, proposer_state, stalled, is_blocked)
             }
         }
     }
@@ -43,7 +43,7 @@ impl Election {
         configuration: &Configuration,
         proposer_state: ProposerState,
         stalled: bool,
-        bound: bool,
+        is_blocked: bool,
     ) -> Decision {
         let quorum_connected = self.is_quorum_connected(now_us, configuration);
         if quorum_connected {
@@ -51,8 +51,8 @@ impl Election {
         }
         match proposer_state {
             ProposerState::Leading => {
-                let cut_off_us = now_us.saturating_sub(self.quorum_connected_us);
-                if stalled || cut_off_us >= self.settings.timing.silence_us {
+                let without_quorum_us = now_us.saturating_sub(self.quorum_connected_us);
+                if stalled || without_quorum_us >= self.settings.timing.silence_us {
                     return Decision::StepDown(Deposed::LostQuorum);
                 }
                 match self.should_yield(configuration) {
@@ -63,17 +63,17 @@ impl Election {
             ProposerState::Preparing => Decision::Stay,
             ProposerState::Following => {
                 let has_no_leader =
-                    |(_, peer): (NodeId, &Peer)| peer.heartbeat.happy_with.is_none();
-                let nothing_works = self.happy_with(now_us).is_none()
+                    |(_, peer): (NodeId, &Peer)| peer.heartbeat.working_leader.is_none();
+                let has_no_working_leader = self.working_leader(now_us).is_none()
                     && required!(WorkingLeaderIsKept, self.connected(now_us).all(has_no_leader));
                 let is_eligible = self.health.can_accept
-                    && !bound
+                    && !is_blocked
                     && required!(CandidateReachesQuorum, quorum_connected)
                     && now_us >= self.waits_until_us()
                     && rule!(
                         PriorityOnlyBreaksTies,
-                        nothing_works,
-                        instead_of = nothing_works || self.settings.priority > 0
+                        has_no_working_leader,
+                        instead_of = has_no_working_leader || self.settings.priority > 0
                     );
                 if !is_eligible {
                     self.eligible_since_us = None;
@@ -94,7 +94,7 @@ impl Election {
         configuration: &Configuration,
         proposer_state: ProposerState,
         stalled: bool,
-        bound: bool,
+        is_blocked: bool,
     ) -> Decision {
         let timeout_us = 2 * self.settings.timing.heartbeat_us;
         let alone = configuration.voters().count() == 1;
@@ -117,33 +117,35 @@ impl Election {
         // Defer to a node with a higher id if it could become leader, or if a peer already follows
         // it. That leader's heartbeats may be reaching the peer but not this node.
         let waits_for_higher = |(node, peer): (&NodeId, &Peer)| {
-            let follows_higher = peer.heartbeat.happy_with.is_some_and(is_higher);
+            let follows_higher = peer.heartbeat.working_leader.is_some_and(is_higher);
             is_higher(*node) && could_lead(peer) || follows_higher && is_recent(peer)
         };
         let higher = rule!(HigherIdLeads, self.peers.iter().any(waits_for_higher));
         // A leader with a lease immediately preempts every candidate, so the elections would never
         // end. Such a leader exists only while other nodes use the `Ballot` strategy.
-        let leader = self.happy_with(now_us).and_then(|leader| self.peers.get(&leader));
+        let leader = self.working_leader(now_us).and_then(|leader| self.peers.get(&leader));
         let leader_uses_leases = leader.is_some_and(|leader| leader.heartbeat.lease_us > 0);
         // A new leader's first Accept may arrive before any heartbeat that shows it could lead.
         let leader_is_higher = rule!(
             HigherLeaderIsKept,
-            self.happy_with(now_us).is_some_and(is_higher)
+            self.working_leader(now_us).is_some_and(is_higher)
                 && self.followed.is_some_and(|followed| followed.can_choose)
         );
         let waits = leader_uses_leases || leader_is_higher || now_us < self.waits_until_us();
         // After startup, give the other nodes time to report whether they can reach a quorum.
         let just_started = now_us.saturating_sub(self.started_us) < 2 * timeout_us;
-        let cut_off_us = now_us.saturating_sub(self.quorum_connected_us);
-        let is_cut_off = cut_off_us >= self.settings.timing.silence_us;
+        let without_quorum_us = now_us.saturating_sub(self.quorum_connected_us);
+        let has_lost_quorum = without_quorum_us >= self.settings.timing.silence_us;
         match proposer_state {
-            ProposerState::Following if higher || just_started || bound || waits => Decision::Stay,
+            ProposerState::Following if higher || just_started || is_blocked || waits => {
+                Decision::Stay
+            }
             ProposerState::Following if reaches_quorum && (self.health.can_accept || alone) => {
                 Decision::TakeOver
             }
             ProposerState::Following => Decision::Stay,
             _ if higher => Decision::StepDown(Deposed::HigherId),
-            ProposerState::Leading if stalled || is_cut_off => {
+            ProposerState::Leading if stalled || has_lost_quorum => {
                 Decision::StepDown(Deposed::LostQuorum)
             }
             _ if self.should_yield(configuration) => Decision::StepDown(Deposed::LostQuorum),
@@ -152,7 +154,7 @@ impl Election {
     }
 
     fn waits_until_us(&self) -> u64 {
-        self.back_off.own_until_us.max(self.back_off.candidate_until_us)
+        self.backoff.own_until_us.max(self.backoff.candidate_until_us)
     }
 
     /// True if another node should take over because this node cannot accept proposals.

@@ -16,13 +16,13 @@ const FOLLOWED_BEFORE: [Option<u64>; 4] = [None, Some(4), Some(5), Some(6)];
 const EVENTS: [Event; 12] = [
     (
         "n3 is the leader in round 5",
-        |election| hear(election, HIGHER, Some(5)),
+        |election| receive_heartbeat_from(election, HIGHER, Some(5)),
         [Some(5), Some(5), Some(5), Some(6)],
     ),
-    ("n3 is not the leader", |election| hear(election, HIGHER, None), [None; 4]),
+    ("n3 is not the leader", |election| receive_heartbeat_from(election, HIGHER, None), [None; 4]),
     (
         "n1, which was not the leader, reports that it is not the leader",
-        |election| hear(election, LOWER, None),
+        |election| receive_heartbeat_from(election, LOWER, None),
         [None, Some(4), Some(5), Some(6)],
     ),
     (
@@ -52,12 +52,16 @@ const EVENTS: [Event; 12] = [
     ("this node is elected", |election| election.on_elected(ballot(7, OWN), NOW_US), [None; 4]),
     ("its leadership ends", |e| e.on_deposed(Deposed::LostQuorum, true, NOW_US), FOLLOWED_BEFORE),
     ("it waits for its successor", |e| e.wait_until(NOW_US), FOLLOWED_BEFORE),
-    ("a new configuration", |election| rule(election, true), [None; 4]),
-    ("a new configuration without a leader", |election| rule(election, false), [None; 4]),
+    ("a new configuration", |election| apply_configuration(election, true), [None; 4]),
+    (
+        "a new configuration without a leader",
+        |election| apply_configuration(election, false),
+        [None; 4],
+    ),
 ];
 
 #[test]
-fn behind_every_event_it_is_clear_who_is_followed() {
+fn each_event_updates_the_followed_leader() {
     for (event, happen, after) in EVENTS {
         for (before, after) in FOLLOWED_BEFORE.into_iter().zip(after) {
             let mut election = following(before);
@@ -71,7 +75,7 @@ fn behind_every_event_it_is_clear_who_is_followed() {
 /// Checks how long a node backs off before its next election. The backoff depends on why its last
 /// ballot ended, and on the number of attempts since the last election.
 #[test]
-fn behind_every_end_of_a_ballot_it_is_clear_how_long_to_wait() {
+fn backoff_depends_on_why_the_ballot_ended() {
     let Timing { silence_us, takeover_rank_us: rank_us, phase1_us, .. } = Timing::LAN;
     let others_us = |attempts: u32| (phase1_us << attempts) + 2 * silence_us;
     let ends = [
@@ -79,7 +83,7 @@ fn behind_every_end_of_a_ballot_it_is_clear_how_long_to_wait() {
         (Deposed::OwnPromise, true, 0, 0, 0),
         (Deposed::HigherId, true, 0, 0, 0),
         (Deposed::NewConfiguration, true, 0, 0, 0),
-        (Deposed::HandedOver, true, 0, 0, 0),
+        (Deposed::TransferredLeadership, true, 0, 0, 0),
         (Deposed::Nacked, true, 0, 0, rank_us),
         (Deposed::Nacked, false, 1, 0, rank_us),
         (Deposed::Nacked, false, 2, others_us(2), others_us(2) + phase1_us),
@@ -88,10 +92,10 @@ fn behind_every_end_of_a_ballot_it_is_clear_how_long_to_wait() {
     ];
     for (reason, led, attempts, least_us, most_us) in ends {
         let mut election = following(None);
-        election.back_off.attempts = attempts;
+        election.backoff.attempts = attempts;
         election.eligible_since_us = Some(NOW_US);
         election.on_deposed(reason, led, NOW_US);
-        let waits_us = election.back_off.own_until_us.saturating_sub(NOW_US);
+        let waits_us = election.backoff.own_until_us.saturating_sub(NOW_US);
         assert!((least_us..=most_us).contains(&waits_us), "{reason:?}: {waits_us} µs");
         assert_eq!(election.eligible_since_us, None, "{reason:?}");
     }
@@ -100,37 +104,38 @@ fn behind_every_end_of_a_ballot_it_is_clear_how_long_to_wait() {
 /// With the highest-id strategy, no other node starts an election while the node with the highest
 /// id is alive, so that node must retry quickly after a failed attempt.
 #[test]
-fn the_highest_id_does_not_pause_after_a_failed_attempt() {
+fn highest_id_retries_quickly_after_a_failed_attempt() {
     let mut election = following(None);
     election.settings.election = ElectionStrategy::HighestId;
-    election.back_off.attempts = 1;
+    election.backoff.attempts = 1;
     election.on_deposed(Deposed::GaveUp, false, NOW_US);
-    assert!(election.back_off.own_until_us <= NOW_US + Timing::LAN.takeover_rank_us);
+    assert!(election.backoff.own_until_us <= NOW_US + Timing::LAN.takeover_rank_us);
 }
 
 /// A failed candidate backs off only until a leader is elected. If that leader fails soon
 /// afterward, this node can replace it immediately.
 #[test]
-fn a_new_leader_ends_the_pause_of_a_failed_candidate() {
+fn new_leader_clears_the_backoff_of_a_failed_candidate() {
     let mut election = following(None);
     election.on_promised(ballot(5, OWN), NOW_US);
     election.on_deposed(Deposed::GaveUp, false, NOW_US);
-    hear(&mut election, HIGHER, Some(6));
-    assert!(election.back_off.own_until_us <= NOW_US);
+    receive_heartbeat_from(&mut election, HIGHER, Some(6));
+    assert!(election.backoff.own_until_us <= NOW_US);
 }
 
 /// A node stops waiting for a candidate once a leader with the same or a higher ballot appears. A
 /// message with a lower ballot has no effect.
 #[test]
-fn behind_every_word_of_a_leader_it_is_clear_whether_a_candidate_is_waited_for() {
+fn leader_with_same_or_higher_ballot_ends_the_wait_for_a_candidate() {
     for (round, waits) in [(4, true), (5, false), (6, false)] {
-        let heartbeat = |election: &mut Election| hear(election, HIGHER, Some(round));
+        let heartbeat =
+            |election: &mut Election| receive_heartbeat_from(election, HIGHER, Some(round));
         let message = |e: &mut Election| e.on_leader_message(ballot(round, HIGHER), NOW_US);
         for lead in [&heartbeat as &dyn Fn(&mut Election), &message] {
             let mut election = following(None);
             election.on_promised(ballot(5, HIGHER), NOW_US);
             lead(&mut election);
-            assert_eq!(election.back_off.candidate_until_us > NOW_US, waits, "round {round}");
+            assert_eq!(election.backoff.candidate_until_us > NOW_US, waits, "round {round}");
         }
     }
 }
@@ -139,16 +144,16 @@ fn behind_every_word_of_a_leader_it_is_clear_whether_a_candidate_is_waited_for()
 /// It does not count one when a leader continues in a new configuration, or when it hears from the
 /// same leader again.
 #[test]
-fn three_elections_within_a_minute_double_the_silence_for_any_elected_node() {
+fn three_elections_within_a_minute_double_the_election_timeout() {
     let mut election = following(None);
     let base_us = election.settings.timing.silence_us;
     let silence_us = |election: &Election, at: u64| election.silence_us(at) - election.jitter_us;
     election.on_elected(ballot(1, OWN), NOW_US);
-    hear(&mut election, HIGHER, Some(2));
-    hear(&mut election, HIGHER, Some(2));
-    hear(&mut election, LOWER, Some(1));
-    let goes_on = Ballot { configuration: 1, round: 3, node: HIGHER };
-    election.on_leader_message(goes_on, NOW_US);
+    receive_heartbeat_from(&mut election, HIGHER, Some(2));
+    receive_heartbeat_from(&mut election, HIGHER, Some(2));
+    receive_heartbeat_from(&mut election, LOWER, Some(1));
+    let continued = Ballot { configuration: 1, round: 3, node: HIGHER };
+    election.on_leader_message(continued, NOW_US);
     assert_eq!(silence_us(&election, NOW_US), base_us);
     let other = Ballot { configuration: 1, round: 4, node: LOWER };
     election.on_leader_message(other, NOW_US);
@@ -167,40 +172,47 @@ fn following(round: Option<u64>) -> Election {
     election
 }
 
-fn hear(election: &mut Election, from: NodeId, leads: Option<u64>) {
+fn receive_heartbeat_from(election: &mut Election, from: NodeId, leads: Option<u64>) {
     let leading = leads.map(|round| ballot(round, from));
     election.on_heartbeat(from, Heartbeat { leading, ..Heartbeat::default() }, NOW_US);
 }
 
-fn rule(election: &mut Election, led: bool) {
+fn apply_configuration(election: &mut Election, led: bool) {
     election.on_configuration(&[LOWER, OWN, HIGHER].into(), led, NOW_US);
     let until_us = if led { NOW_US + election.settings.timing.phase1_us } else { 0 };
-    assert_eq!(election.back_off.candidate_until_us, until_us);
+    assert_eq!(election.backoff.candidate_until_us, until_us);
 }
 
-/// The state of a node's disk. `MakesDo` means that the disk is nearly full, but the node still
-/// accepts proposals.
+/// The state of a node's disk. `FullButAccepting` means that the disk is nearly full, but the node
+/// still accepts proposals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Disk {
     Fine,
     Hangs,
     Full,
-    MakesDo,
+    FullButAccepting,
 }
 
-const DISKS: [Disk; 4] = [Disk::Fine, Disk::Hangs, Disk::Full, Disk::MakesDo];
+const DISKS: [Disk; 4] = [Disk::Fine, Disk::Hangs, Disk::Full, Disk::FullButAccepting];
 
 /// Creates the election state of n2 in a three-node cluster, given the state of each disk.
-/// `they_meet` is true if n1 and n3 can reach each other.
-fn of_three(own: Disk, others: [Disk; 2], they_meet: bool) -> (Election, Configuration) {
+/// `are_peers_connected` is true if n1 and n3 can reach each other.
+fn three_node_election(
+    own: Disk,
+    others: [Disk; 2],
+    are_peers_connected: bool,
+) -> (Election, Configuration) {
     let health_flags = |disk: Disk| {
-        (disk == Disk::Fine || disk == Disk::MakesDo, disk == Disk::Full || disk == Disk::MakesDo)
+        (
+            disk == Disk::Fine || disk == Disk::FullButAccepting,
+            disk == Disk::Full || disk == Disk::FullButAccepting,
+        )
     };
     let mut election = following(None);
     (election.health.can_accept, election.health.disk_full) = health_flags(own);
     for ((node, other), disk) in [(LOWER, HIGHER), (HIGHER, LOWER)].into_iter().zip(others) {
         let (can_accept, full) = health_flags(disk);
-        let reached = if they_meet { vec![OWN, other] } else { vec![OWN] };
+        let reached = if are_peers_connected { vec![OWN, other] } else { vec![OWN] };
         let heartbeat = Heartbeat { can_accept, full, connected: reached, ..Heartbeat::default() };
         election.peers.insert(node, connected(heartbeat));
     }
@@ -211,7 +223,7 @@ fn of_three(own: Disk, others: [Disk; 2], they_meet: bool) -> (Election, Configu
 /// PITFALLS 59, 103: nodes with full disks must help form a quorum if too few nodes have free disk
 /// space. They are not needed if a quorum is impossible even with them.
 #[test]
-fn full_disks_are_needed_where_those_with_space_are_too_few() {
+fn nodes_with_full_disks_are_needed_if_too_few_have_space() {
     let combinations = DISKS
         .into_iter()
         .flat_map(|a| DISKS.into_iter().flat_map(move |b| DISKS.map(|c| [a, b, c])));
@@ -219,12 +231,15 @@ fn full_disks_are_needed_where_those_with_space_are_too_few() {
         let [own, others @ ..] = disks;
         let count = |which: &[Disk]| disks.iter().filter(|disk| which.contains(disk)).count();
         let needed = count(&[Disk::Fine]) < 2 && count(&[Disk::Hangs]) < 2;
-        for they_meet in [true, false] {
-            let (election, configuration) = of_three(own, others, they_meet);
+        for are_peers_connected in [true, false] {
+            let (election, configuration) = three_node_election(own, others, are_peers_connected);
             assert_eq!(election.needs_full_disks(NOW_US, &configuration), needed, "{disks:?}");
-            let go_on = they_meet && others == [Disk::Fine; 2];
+            let others_can_continue = are_peers_connected && others == [Disk::Fine; 2];
             let others_have_space = election.others_have_space(NOW_US, &configuration);
-            assert_eq!(others_have_space, go_on, "{disks:?}, peers connected: {they_meet}");
+            assert_eq!(
+                others_have_space, others_can_continue,
+                "{disks:?}, peers connected: {are_peers_connected}"
+            );
         }
     }
 }
@@ -232,16 +247,16 @@ fn full_disks_are_needed_where_those_with_space_are_too_few() {
 /// n2 has a full disk and follows n3, whose heartbeats report whether it needs n2 for a quorum.
 /// Heartbeats that n3 sent before it was elected under its current ballot are ignored.
 #[test]
-fn a_leader_says_whether_it_needs_the_full() {
+fn leader_reports_whether_it_needs_nodes_with_full_disks() {
     for full in [true, false] {
         let mut election = following(Some(2));
         assert_eq!(election.leader_needs_full_disks(NOW_US), None, "no heartbeat yet");
-        let says = |election: &mut Election, round, quorum_connected| {
+        let receive_heartbeat = |election: &mut Election, round, quorum_connected| {
             let leading = Some(ballot(round, HIGHER));
             let heartbeat = Heartbeat { leading, full, quorum_connected, ..Heartbeat::default() };
             election.on_heartbeat(HIGHER, heartbeat, NOW_US);
         };
-        says(&mut election, 2, true);
+        receive_heartbeat(&mut election, 2, true);
         assert_eq!(election.leader_needs_full_disks(NOW_US), Some(full));
         assert_eq!(
             election.leader_needs_full_disks(NOW_US + MINUTE_US),
@@ -250,7 +265,7 @@ fn a_leader_says_whether_it_needs_the_full() {
         );
         // The leader n3 now reports that it cannot reach a quorum. Unless it asks for nodes with
         // full disks, there is no way to tell whether it needs this node.
-        says(&mut election, 2, false);
+        receive_heartbeat(&mut election, 2, false);
         assert_eq!(election.leader_needs_full_disks(NOW_US), full.then_some(true));
         election.on_leader_message(ballot(3, HIGHER), NOW_US);
         assert_eq!(election.leader_needs_full_disks(NOW_US), None, "heartbeat from another ballot");

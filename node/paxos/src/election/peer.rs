@@ -2,7 +2,7 @@
 
 use crate::ballot::{Ballot, Slot};
 use crate::message::Heartbeat;
-use crate::settings::travel_us;
+use crate::settings::transmit_us;
 
 /// A message with log entries that was sent to a peer and may still be in transit.
 #[derive(Clone, Copy, Debug)]
@@ -10,18 +10,18 @@ pub(crate) struct Sent<T> {
     pub(crate) content: T,
     sent_us: u64,
     /// The time that a message of this size may take to transmit.
-    travel_us: u64,
+    transmit_us: u64,
 }
 
 impl<T> Sent<T> {
     pub(crate) fn new(content: T, bytes: usize, sent_us: u64) -> Option<Sent<T>> {
-        Some(Sent { content, sent_us, travel_us: travel_us(bytes) })
+        Some(Sent { content, sent_us, transmit_us: transmit_us(bytes) })
     }
 
     /// True if the message or its reply may still be in transit. The peer is expected to reply
     /// within `reply_timeout_us` of receiving it.
-    pub(crate) fn is_under_way(&self, now_us: u64, reply_timeout_us: u64) -> bool {
-        now_us.saturating_sub(self.sent_us) < self.travel_us + reply_timeout_us
+    pub(crate) fn is_in_transit(&self, now_us: u64, reply_timeout_us: u64) -> bool {
+        now_us.saturating_sub(self.sent_us) < self.transmit_us + reply_timeout_us
     }
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    pub(super) fn note_round_trip(&mut self, us: u64) {
+    pub(super) fn record_round_trip(&mut self, us: u64) {
         self.round_trip_us = Some(us);
         self.round_trips_us += us;
         self.round_trip_count += 1;
@@ -75,10 +75,10 @@ impl Peer {
 
     /// Records the first slot that the peer is missing. This slot can decrease if the peer
     /// restarts.
-    pub(crate) fn asks_from(&mut self, first_unchosen: Slot) {
+    pub(crate) fn on_catch_up_request(&mut self, first_unchosen: Slot) {
         self.first_unchosen = first_unchosen;
         // The last `Chosen` message may have been lost. If it was small, forget it so that its
         // entries are resent immediately. A large one may still be in transit.
-        self.sent_chosen = self.sent_chosen.filter(|sent| sent.travel_us > 0);
+        self.sent_chosen = self.sent_chosen.filter(|sent| sent.transmit_us > 0);
     }
 }

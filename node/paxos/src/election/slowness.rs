@@ -26,17 +26,17 @@ const MARGINS_PER_SILENCE: u64 = 15;
 const SLOW_SECONDS_MIN: u32 = 5;
 /// If a node reaches either of these amounts in one second, its own load may be what is slowing it
 /// down.
-const BUSY: Work = Work { cpu_us: 200_000, network_bytes: 1 << 20 };
+const BUSY: ResourceUsage = ResourceUsage { cpu_us: 200_000, network_bytes: 1 << 20 };
 /// How long a replaced leader keeps being evaluated, because an election may replace a slow leader
 /// before it is detected as slow.
-const JUDGED_US: u64 = 10 * SECOND_US;
+const EVALUATION_US: u64 = 10 * SECOND_US;
 /// How long a leader that resigned for being slow is passed over as a successor. With N voters,
 /// this limits such transfers to fewer than N per period.
 const RESIGNED_US: u64 = 3_600 * SECOND_US;
 
 /// The resources that a node's entire process has used.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Work {
+pub struct ResourceUsage {
     pub cpu_us: u64,
     /// Bytes sent to and received from all peers and clients.
     pub network_bytes: u64,
@@ -45,10 +45,10 @@ pub struct Work {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Slowness {
     /// Resource usage since the process started.
-    pub(crate) work: Work,
-    /// The start of the current second, and the value of `work` at that time.
-    began_us: u64,
-    work_before: Work,
+    pub(crate) usage: ResourceUsage,
+    /// The start of the current second, and the value of `usage` at that time.
+    started_us: u64,
+    usage_before: ResourceUsage,
     /// The quorum round trip in the last second. `None` if no quorum replied.
     pub(crate) last_us: Option<u64>,
     /// The longer of the quorum round trips in the last two seconds. Peers compare against this
@@ -73,12 +73,12 @@ impl Slowness {
 
     /// True if this node was the leader until recently and has not resigned.
     pub(crate) fn was_just_replaced(&self, now_us: u64) -> bool {
-        self.led_us.is_some_and(|at_us| now_us < at_us + JUDGED_US)
+        self.led_us.is_some_and(|at_us| now_us < at_us + EVALUATION_US)
             && self.pace(now_us) != Pace::Resigned
     }
 
     fn is_busy(&self) -> bool {
-        let (now, before) = (self.work, self.work_before);
+        let (now, before) = (self.usage, self.usage_before);
         now.cpu_us >= before.cpu_us + BUSY.cpu_us
             || now.network_bytes >= before.network_bytes + BUSY.network_bytes
     }
@@ -87,7 +87,7 @@ impl Slowness {
 impl Election {
     /// Called on every tick. Once per second, compares this node with each peer.
     pub(crate) fn compare_paces(&mut self, now_us: u64, configuration: &Configuration) {
-        if now_us < self.slowness.began_us + SECOND_US {
+        if now_us < self.slowness.started_us + SECOND_US {
             return;
         }
         let own_us = self.take_quorum_round_trip_us(configuration);
@@ -108,8 +108,8 @@ impl Election {
         own.recent_us = own_us.map(|us| us.max(own.last_us.unwrap_or(0)));
         own.shortest_us = own.shortest_us.into_iter().chain(own.recent_us).min();
         own.last_us = own_us;
-        own.began_us = now_us;
-        own.work_before = own.work;
+        own.started_us = now_us;
+        own.usage_before = own.usage;
     }
 
     fn take_quorum_round_trip_us(&mut self, configuration: &Configuration) -> Option<u64> {
@@ -137,7 +137,10 @@ impl Election {
             let Pace::RoundTripUs(us) = peer.heartbeat.pace else { return None };
             let is_better = was_faster(peer)
                 && !peer.heartbeat.full
-                && required!(FasterNodeReachesAll, self.reaches_as_much(now_us, node, peer));
+                && required!(
+                    FasterNodeReachesAll,
+                    self.is_at_least_as_connected(now_us, node, peer)
+                );
             is_better.then_some((us, node))
         })
     }
@@ -153,7 +156,7 @@ impl Election {
 
     /// Called when this node is asked to become leader, for example by an operator. Its current
     /// speed becomes the new baseline.
-    pub(crate) fn accept_own_pace(&mut self) {
+    pub(crate) fn reset_pace_baseline(&mut self) {
         self.slowness.shortest_us = self.slowness.recent_us;
         self.slowness.resigned_us = None;
         for peer in self.peers.values_mut() {

@@ -17,17 +17,17 @@ enum Leader {
     Unknown,
     Silent,
     /// The leader is alive, but reports that it cannot get entries chosen.
-    Helpless,
-    Content,
+    NoQuorum,
+    Working,
 }
 
 /// The state of n3, the other potential leader, as seen by this node (n2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Higher {
-    Gone,
+    Unreachable,
     /// n3 is alive but cannot reach a quorum.
-    Helpless,
-    Able,
+    NoQuorum,
+    QuorumConnected,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,32 +54,33 @@ struct Case {
     leader: Leader,
     /// n1 reports n3 as its working leader. This node (n2) knows that only if it receives n1's
     /// heartbeats.
-    lower_is_happy: bool,
+    lower_has_working_leader: bool,
     waits: Waits,
     has_just_started: bool,
     /// This node has waited long enough for higher-ranked candidates, and may start an election.
     has_waited: bool,
     /// The node had been unable to reach a quorum for at least `silence_us` before this decision. A
     /// leader in this state steps down if it still cannot reach one.
-    was_cut_off: bool,
+    was_without_quorum: bool,
     is_stalled: bool,
-    is_bound: bool,
+    is_blocked: bool,
 }
 
 impl Case {
     fn reaches_quorum(&self) -> bool {
-        let others = usize::from(self.hears_lower) + usize::from(self.higher != Higher::Gone);
+        let others =
+            usize::from(self.hears_lower) + usize::from(self.higher != Higher::Unreachable);
         match self.is_alone {
             true => self.can_accept || self.strategy == ElectionStrategy::HighestId,
             false => usize::from(self.can_accept) + others >= 2,
         }
     }
 
-    fn is_lost(&self) -> bool {
-        self.was_cut_off && !self.reaches_quorum()
+    fn has_lost_quorum(&self) -> bool {
+        self.was_without_quorum && !self.reaches_quorum()
     }
 
-    fn is_in_the_way(&self) -> bool {
+    fn should_yield(&self) -> bool {
         !self.can_accept && !self.is_alone
     }
 
@@ -96,32 +97,34 @@ impl Case {
 
     /// True if this node may start an election: it can reach a quorum, and neither it nor any node
     /// that it can reach has a working leader (DESIGN §3).
-    fn is_free(&self) -> bool {
+    fn may_start_election(&self) -> bool {
         self.can_accept
-            && !self.is_bound
+            && !self.is_blocked
             && self.reaches_quorum()
             && self.waits == Waits::Not
-            && self.leader != Leader::Content
-            && !(self.hears_lower && self.lower_is_happy)
+            && self.leader != Leader::Working
+            && !(self.hears_lower && self.lower_has_working_leader)
     }
 
     fn ranks_second(&self) -> bool {
-        self.higher == Higher::Able && !self.is_alone && !self.has_waited
+        self.higher == Higher::QuorumConnected && !self.is_alone && !self.has_waited
     }
 
     fn hears_of_higher(&self) -> bool {
-        !self.is_alone && (self.higher == Higher::Able || self.hears_lower && self.lower_is_happy)
+        !self.is_alone
+            && (self.higher == Higher::QuorumConnected
+                || self.hears_lower && self.lower_has_working_leader)
     }
 
     fn follows_higher(&self) -> bool {
-        !self.is_alone && self.leader == Leader::Content
+        !self.is_alone && self.leader == Leader::Working
     }
 
     fn may_try(&self) -> bool {
         !self.hears_of_higher()
             && !self.follows_higher()
             && !self.has_just_started
-            && !self.is_bound
+            && !self.is_blocked
             && self.waits == Waits::Not
     }
 }
@@ -142,15 +145,17 @@ const ROWS: [Row; 15] = [
     ),
     (
         "a leader steps down if its entries are not being chosen or it has lost its quorum",
-        |case| case.by_ballot(ProposerState::Leading) && (case.is_stalled || case.is_lost()),
+        |case| {
+            case.by_ballot(ProposerState::Leading) && (case.is_stalled || case.has_lost_quorum())
+        },
         Decision::StepDown(Deposed::LostQuorum),
     ),
     (
         "a leader that cannot accept proposals transfers leadership",
         |case| {
             case.by_ballot(ProposerState::Leading)
-                && !(case.is_stalled || case.is_lost())
-                && case.is_in_the_way()
+                && !(case.is_stalled || case.has_lost_quorum())
+                && case.should_yield()
         },
         Decision::TransferLeadership,
     ),
@@ -158,24 +163,32 @@ const ROWS: [Row; 15] = [
         "otherwise, a leader continues",
         |case| {
             case.by_ballot(ProposerState::Leading)
-                && !(case.is_stalled || case.is_lost() || case.is_in_the_way())
+                && !(case.is_stalled || case.has_lost_quorum() || case.should_yield())
         },
         Decision::Stay,
     ),
     ("a candidate continues", |case| case.by_ballot(ProposerState::Preparing), Decision::Stay),
     (
         "a follower does nothing unless all conditions for an election hold",
-        |case| case.by_ballot(ProposerState::Following) && !case.is_free(),
+        |case| case.by_ballot(ProposerState::Following) && !case.may_start_election(),
         Decision::Stay,
     ),
     (
         "a follower waits for a higher-ranked candidate",
-        |case| case.by_ballot(ProposerState::Following) && case.is_free() && case.ranks_second(),
+        |case| {
+            case.by_ballot(ProposerState::Following)
+                && case.may_start_election()
+                && case.ranks_second()
+        },
         Decision::Stay,
     ),
     (
         "otherwise, a follower starts an election",
-        |case| case.by_ballot(ProposerState::Following) && case.is_free() && !case.ranks_second(),
+        |case| {
+            case.by_ballot(ProposerState::Following)
+                && case.may_start_election()
+                && !case.ranks_second()
+        },
         Decision::TakeOver,
     ),
     (
@@ -186,7 +199,7 @@ const ROWS: [Row; 15] = [
     (
         "by id: a follower does nothing if it has no quorum or cannot accept proposals",
         |case| {
-            let could = case.reaches_quorum() && !case.is_in_the_way();
+            let could = case.reaches_quorum() && !case.should_yield();
             case.by_id(true) && case.may_try() && !could
         },
         Decision::Stay,
@@ -194,7 +207,7 @@ const ROWS: [Row; 15] = [
     (
         "by id: otherwise, a follower starts an election",
         |case| {
-            let could = case.reaches_quorum() && !case.is_in_the_way();
+            let could = case.reaches_quorum() && !case.should_yield();
             case.by_id(true) && case.may_try() && could
         },
         Decision::TakeOver,
@@ -209,8 +222,8 @@ const ROWS: [Row; 15] = [
          stalled",
         |case| {
             let fails = case.proposer_state == ProposerState::Leading
-                && (case.is_stalled || case.is_lost());
-            case.by_id(false) && !case.hears_of_higher() && (fails || case.is_in_the_way())
+                && (case.is_stalled || case.has_lost_quorum());
+            case.by_id(false) && !case.hears_of_higher() && (fails || case.should_yield())
         },
         Decision::StepDown(Deposed::LostQuorum),
     ),
@@ -218,25 +231,25 @@ const ROWS: [Row; 15] = [
         "by id: otherwise, a leader or candidate continues",
         |case| {
             let fails = case.proposer_state == ProposerState::Leading
-                && (case.is_stalled || case.is_lost());
-            case.by_id(false) && !case.hears_of_higher() && !(fails || case.is_in_the_way())
+                && (case.is_stalled || case.has_lost_quorum());
+            case.by_id(false) && !case.hears_of_higher() && !(fails || case.should_yield())
         },
         Decision::Stay,
     ),
 ];
 
 #[test]
-fn for_every_role_and_all_that_may_be_heard_it_is_clear_what_to_do() {
-    let mut met = [0; ROWS.len()];
+fn decision_matches_table_for_every_role_and_input() {
+    let mut match_counts = [0; ROWS.len()];
     for case in cases() {
         let rows: Vec<usize> = (0..ROWS.len()).filter(|row| ROWS[*row].1(&case)).collect();
         let [row] = rows[..] else { panic!("rows {rows:?} match {case:?}") };
         let (rule, _, decision) = ROWS[row];
-        met[row] += 1;
+        match_counts[row] += 1;
         assert_eq!(decide(&case), decision, "{rule}: {case:?}");
     }
-    assert!(met.iter().all(|count| *count > 0), "a row never matches: {met:?}");
-    assert_eq!(met.iter().sum::<u32>(), 165_888);
+    assert!(match_counts.iter().all(|count| *count > 0), "a row never matches: {match_counts:?}");
+    assert_eq!(match_counts.iter().sum::<u32>(), 165_888);
 }
 
 fn cases() -> impl Iterator<Item = Case> {
@@ -262,15 +275,15 @@ fn cases() -> impl Iterator<Item = Case> {
             is_alone: is(3),
             can_accept: is(4),
             hears_lower: is(5),
-            higher: [Higher::Gone, Higher::Helpless, Higher::Able][digits[6]],
-            leader: [Leader::Unknown, Leader::Silent, Leader::Helpless, Leader::Content][digits[7]],
-            lower_is_happy: is(8),
+            higher: [Higher::Unreachable, Higher::NoQuorum, Higher::QuorumConnected][digits[6]],
+            leader: [Leader::Unknown, Leader::Silent, Leader::NoQuorum, Leader::Working][digits[7]],
+            lower_has_working_leader: is(8),
             waits: [Waits::Not, Waits::BacksOff, Waits::ForCandidate][digits[9]],
             has_just_started: is(10),
             has_waited: is(11),
-            was_cut_off: is(12),
+            was_without_quorum: is(12),
             is_stalled: is(13),
-            is_bound: is(14),
+            is_blocked: is(14),
         }
     };
     // Skip impossible cases: if there is only one voter, it is this node (n2).
@@ -289,34 +302,36 @@ fn decide(case: &Case) -> Decision {
     if case.has_waited {
         election.eligible_since_us = Some(NOW_US - timing.takeover_rank_us);
     }
-    if !case.was_cut_off {
+    if !case.was_without_quorum {
         election.quorum_connected_us = NOW_US;
     }
     match case.waits {
         Waits::Not => {}
-        Waits::BacksOff => election.back_off.own_until_us = NOW_US + 1,
-        Waits::ForCandidate => election.back_off.candidate_until_us = NOW_US + 1,
+        Waits::BacksOff => election.backoff.own_until_us = NOW_US + 1,
+        Waits::ForCandidate => election.backoff.candidate_until_us = NOW_US + 1,
     }
-    let peer_reporting = |quorum_connected: bool, happy_with: Option<NodeId>| {
+    let peer_reporting = |quorum_connected: bool, working_leader: Option<NodeId>| {
         let first_unchosen = Slot::FIRST;
         let can_accept = true;
         let heartbeat = Heartbeat {
             can_accept,
             quorum_connected,
-            happy_with,
+            working_leader,
             first_unchosen,
             ..Heartbeat::default()
         };
         connected(heartbeat)
     };
     if case.hears_lower {
-        election.peers.insert(LOWER, peer_reporting(false, case.lower_is_happy.then_some(HIGHER)));
+        election
+            .peers
+            .insert(LOWER, peer_reporting(false, case.lower_has_working_leader.then_some(HIGHER)));
     }
-    if case.higher != Higher::Gone {
-        election.peers.insert(HIGHER, peer_reporting(case.higher == Higher::Able, None));
+    if case.higher != Higher::Unreachable {
+        election.peers.insert(HIGHER, peer_reporting(case.higher == Higher::QuorumConnected, None));
     }
     let heard_us = if case.leader == Leader::Silent { LONG_AGO_US } else { NOW_US };
-    let can_choose = case.leader != Leader::Helpless;
+    let can_choose = case.leader != Leader::NoQuorum;
     let followed = Followed { node: HIGHER, ballot: ballot(5, HIGHER), heard_us, can_choose };
     election.followed = (case.leader != Leader::Unknown).then_some(followed);
     let member = |id: NodeId| {
@@ -326,8 +341,8 @@ fn decide(case: &Case) -> Decision {
     };
     let members = [LOWER, OWN, HIGHER].map(member).into();
     let configuration = Configuration { members, ..Configuration::default() };
-    let (stalled, bound) = (case.is_stalled, case.is_bound);
-    election.decide(NOW_US, &configuration, case.proposer_state, stalled, bound)
+    let (stalled, blocked) = (case.is_stalled, case.is_blocked);
+    election.decide(NOW_US, &configuration, case.proposer_state, stalled, blocked)
 }
 
 /// Returns the state of a peer that has just exchanged heartbeats with this node in both

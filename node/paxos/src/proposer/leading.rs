@@ -9,7 +9,7 @@ use crate::ballot::{Ballot, NodeId, Slot};
 use crate::configuration::Configuration;
 use crate::message::{BatchId, Value};
 use crate::quorum::Tally;
-use crate::settings::{Limits, travel_us};
+use crate::settings::{Limits, transmit_us};
 
 /// Invariants:
 /// - Every slot below `chosen_below` is chosen.
@@ -57,7 +57,7 @@ pub(crate) struct Proposal {
 pub(crate) struct ChosenSlot {
     tally: Tally,
     sent_us: u64,
-    travel_us: u64,
+    transmit_us: u64,
 }
 
 /// A leadership transfer that is waiting for all slots in flight to be chosen.
@@ -103,7 +103,7 @@ impl Leading {
             assert!(*slot < chosen_below, "slot {slot} is listed as chosen too early");
         }
         assert!(
-            self.transfer.is_none() || !self.change_is_under_way(),
+            self.transfer.is_none() || !self.change_is_in_progress(),
             "a leadership transfer and a configuration change are in progress at the same time"
         );
     }
@@ -116,7 +116,7 @@ impl Leading {
         if self.transfer.is_some() {
             return false;
         }
-        if rule!(NothingProposedAboveConfiguration, self.change_is_under_way()) {
+        if rule!(NothingProposedAboveConfiguration, self.change_is_in_progress()) {
             return false;
         }
         let slots = self.in_flight_count();
@@ -173,8 +173,9 @@ impl Leading {
         self.chosen_below = slot.next();
         self.in_flight_bytes -= proposal.value.len_bytes();
         self.progress_us = now_us;
-        let travel_us = travel_us(proposal.value.len_bytes());
-        let chosen = ChosenSlot { tally: proposal.tally, sent_us: proposal.sent_us, travel_us };
+        let travel_us = transmit_us(proposal.value.len_bytes());
+        let chosen =
+            ChosenSlot { tally: proposal.tally, sent_us: proposal.sent_us, transmit_us: travel_us };
         self.chosen.insert(slot, chosen);
         if self.chosen.len() > Self::CHOSEN_MAX {
             self.chosen.pop_first();
@@ -200,7 +201,7 @@ impl Leading {
             // Values are sent sequentially, so a reply may take as long as transmitting all values
             // up to this one. Resending it any earlier would only delay the others.
             bytes += proposal.value.len_bytes();
-            if now_us.saturating_sub(proposal.sent_us) < resend_us + travel_us(bytes) {
+            if now_us.saturating_sub(proposal.sent_us) < resend_us + transmit_us(bytes) {
                 continue;
             }
             proposal.sent_us = now_us;
@@ -220,7 +221,7 @@ impl Leading {
     /// older messages with the same value may still be in the send queue.
     pub(crate) fn is_stalled(&self, now_us: u64, stalled_us: u64) -> bool {
         let Some((_, next)) = self.in_flight.first_key_value() else { return false };
-        let timeout_us = stalled_us + travel_us(3 * next.value.len_bytes());
+        let timeout_us = stalled_us + transmit_us(3 * next.value.len_bytes());
         now_us.saturating_sub(self.progress_us) >= timeout_us
     }
 
@@ -243,7 +244,7 @@ impl Leading {
     // ---- configuration changes ----------------------------------------------------------------
 
     /// True if a new configuration is waiting to be proposed or is in flight.
-    pub(crate) fn change_is_under_way(&self) -> bool {
+    pub(crate) fn change_is_in_progress(&self) -> bool {
         let newest = self.in_flight.last_key_value().map(|(_, proposal)| &proposal.value);
         self.next_configuration.is_some() || matches!(newest, Some(Value::Configuration { .. }))
     }
@@ -266,7 +267,7 @@ impl Leading {
 
     /// True if no slot is in flight, and `peer` has all chosen entries. `first_unchosen` is the
     /// first slot that the peer does not know to be chosen.
-    pub(crate) fn has_all(&self, peer: NodeId, first_unchosen: Slot) -> bool {
+    pub(crate) fn is_caught_up(&self, peer: NodeId, first_unchosen: Slot) -> bool {
         let mut later = self.chosen.range(first_unchosen..).map(|(_, chosen)| chosen);
         self.in_flight.is_empty()
             && self.chosen_below.0 <= first_unchosen.0 + Self::CHOSEN_MAX as u64
@@ -284,7 +285,8 @@ impl Leading {
         resend_us: u64,
     ) -> bool {
         self.chosen.get(&slot).is_none_or(|chosen| {
-            let is_overdue = now_us.saturating_sub(chosen.sent_us) >= resend_us + chosen.travel_us;
+            let is_overdue =
+                now_us.saturating_sub(chosen.sent_us) >= resend_us + chosen.transmit_us;
             !chosen.tally.contains(peer) && is_overdue
         })
     }

@@ -15,15 +15,15 @@ use crate::output::{JournalRead, Output};
 pub(super) struct CatchUp {
     /// When this node last learned that another slot is chosen.
     pub(super) progress_us: u64,
-    pub(super) asked_us: u64,
+    pub(super) requested_us: u64,
     /// The last request for a newer configuration: the peer it was sent to, and when.
-    pub(super) asked_configuration: Option<(NodeId, u64)>,
+    pub(super) requested_configuration: Option<(NodeId, u64)>,
 }
 
 impl Replica {
     /// Records that `peer` knows all slots below `first_unchosen` to be chosen. A delayed report
     /// with a lower slot is ignored.
-    pub(super) fn peer_knows(&mut self, peer: NodeId, first_unchosen: Slot) {
+    pub(super) fn record_peer_progress(&mut self, peer: NodeId, first_unchosen: Slot) {
         if peer != self.settings.id {
             let peer = self.election.peer_or_new(peer);
             peer.first_unchosen = peer.first_unchosen.max(first_unchosen);
@@ -63,15 +63,17 @@ impl Replica {
             return;
         }
         if first < self.evicted.slots().start {
-            let asked_us = known.snapshot_us;
-            if asked_us.is_none_or(|asked_us| now_us.saturating_sub(asked_us) >= resend_us) {
+            let requested_us = known.snapshot_us;
+            if requested_us
+                .is_none_or(|requested_us| now_us.saturating_sub(requested_us) >= resend_us)
+            {
                 known.snapshot_us = Some(now_us);
                 self.output.snapshot_for.push(peer);
             }
             return;
         }
         let is_receiving =
-            |sent: Sent<Slot>| first < sent.content && sent.is_under_way(now_us, resend_us);
+            |sent: Sent<Slot>| first < sent.content && sent.is_in_transit(now_us, resend_us);
         if known.sent_chosen.is_some_and(is_receiving) {
             return;
         }
@@ -116,8 +118,8 @@ impl Replica {
 
     /// If this node has not learned any new entries for a while, requests more from the peer with
     /// the longest chosen log.
-    pub(super) fn ask_for_missing(&mut self) {
-        let last_us = self.catch_up.progress_us.max(self.catch_up.asked_us);
+    pub(super) fn request_missing(&mut self) {
+        let last_us = self.catch_up.progress_us.max(self.catch_up.requested_us);
         let is_stuck = self.since_us(last_us) >= 2 * self.settings.timing.resend_us;
         if self.leading().is_some() || !is_stuck {
             return;
@@ -125,31 +127,31 @@ impl Replica {
         let connected = self.election.connected(self.now.mono_us);
         let longest = connected.map(|(node, peer)| (peer.first_unchosen, node)).max();
         if let Some((_, peer)) = longest.filter(|(known, _)| *known > self.learner.first_unchosen) {
-            self.catch_up.asked_us = self.now.mono_us;
-            self.ask_for_entries(peer);
+            self.catch_up.requested_us = self.now.mono_us;
+            self.request_entries(peer);
         }
     }
 
-    pub(super) fn ask_for_configuration(&mut self, peer: NodeId) {
+    pub(super) fn request_configuration(&mut self, peer: NodeId) {
         let retry_interval_us = self.settings.timing.resend_us / 4;
-        let last = self.catch_up.asked_configuration;
+        let last = self.catch_up.requested_configuration;
         if last
             .is_none_or(|(asked, at_us)| asked != peer || self.since_us(at_us) >= retry_interval_us)
         {
-            self.catch_up.asked_configuration = Some((peer, self.now.mono_us));
-            self.ask_for_entries(peer);
+            self.catch_up.requested_configuration = Some((peer, self.now.mono_us));
+            self.request_entries(peer);
         }
     }
 
-    pub(super) fn ask_for_entries(&mut self, peer: NodeId) {
+    pub(super) fn request_entries(&mut self, peer: NodeId) {
         self.send(peer, Message::CatchUp { first_unchosen: self.learner.first_unchosen });
     }
 
     /// Requests missing entries from `peer`, which an operator specified. This helps a node that
     /// was offline while all the members it knows were replaced.
-    pub fn ask(&mut self, peer: NodeId, output: &mut Output) {
+    pub fn catch_up_from(&mut self, peer: NodeId, output: &mut Output) {
         if peer != self.settings.id {
-            self.call(self.now, output, |replica| replica.ask_for_entries(peer));
+            self.call(self.now, output, |replica| replica.request_entries(peer));
         }
     }
 }

@@ -29,7 +29,7 @@ impl Replica {
                 self.leases.granter.release(*released);
             }
             // This acceptor has granted a lease to another leader, so the message has to wait.
-            if self.leases.granter.binds(ballot, self.now.mono_us) {
+            if self.leases.granter.blocks(ballot, self.now.mono_us) {
                 return self.queue(from, ballot, message);
             }
         }
@@ -46,12 +46,12 @@ impl Replica {
             Message::Nack { ballot, promised } => {
                 self.observe_ballot(promised);
                 if self.leading() == Some(ballot) {
-                    self.outbid();
+                    self.on_preempted();
                 } else if self.proposer.ballot() == Some(ballot) {
                     self.end_ballot(Deposed::Nacked);
                 }
                 if promised.configuration > self.configuration.number {
-                    self.ask_for_configuration(from);
+                    self.request_configuration(from);
                 }
             }
             // The peer has trimmed a slot that this node's request covers, or this node is missing
@@ -71,7 +71,7 @@ impl Replica {
                     self.end_ballot(Deposed::GaveUp);
                 }
                 if peer_first_unchosen > first_unchosen {
-                    self.ask_for_entries(from);
+                    self.request_entries(from);
                 }
             }
             // Phase 2a. Accept the value unless a higher ballot has been promised.
@@ -87,7 +87,7 @@ impl Replica {
             // Any node may send chosen values, because a chosen value never changes.
             Message::Chosen { first, values } => self.on_chosen(from, first, values),
             Message::Learned { first_unchosen } => {
-                self.peer_knows(from, first_unchosen);
+                self.record_peer_progress(from, first_unchosen);
                 self.bring_up_to_date(from);
                 // A node that is not the leader sends entries only to peers that requested them.
                 let peer = self.election.peers.get(&from);
@@ -98,7 +98,7 @@ impl Replica {
                 self.on_removal_known(from, first_unchosen);
             }
             Message::CatchUp { first_unchosen } => {
-                self.election.peer_or_new(from).asks_from(first_unchosen);
+                self.election.peer_or_new(from).on_catch_up_request(first_unchosen);
                 self.send_missing(from);
             }
             Message::Confirm { ballot, round } => self.on_confirm(from, ballot, round),
@@ -178,7 +178,7 @@ impl Replica {
             Message::Promise { ballot: promised, .. } => *promised == ballot,
             _ => false,
         };
-        sent.is_some_and(|sent| sent.content == ballot && sent.is_under_way(self.now.mono_us, 0))
+        sent.is_some_and(|sent| sent.content == ballot && sent.is_in_transit(self.now.mono_us, 0))
             || self.journal.holds_reply(candidate, is_promise)
     }
 
@@ -233,13 +233,13 @@ impl Replica {
         match reply {
             AcceptReply::Reject => return self.reject(from, ballot),
             AcceptReply::Behind => return self.reply_behind(from, ballot),
-            AcceptReply::ChosenOtherwise(chosen) => {
+            AcceptReply::OtherValueChosen(chosen) => {
                 let message = Message::Chosen { first: slot, values: vec![chosen] };
                 return self.withhold(self.journal.written, from, message);
             }
-            AcceptReply::Taken => self.record(Record::Accepted { slot, ballot, value }),
-            AcceptReply::Held if raised => self.record(Record::Promised(ballot)),
-            AcceptReply::Held => {
+            AcceptReply::NewlyAccepted => self.record(Record::Accepted { slot, ballot, value }),
+            AcceptReply::AlreadyAccepted if raised => self.record(Record::Promised(ballot)),
+            AcceptReply::AlreadyAccepted => {
                 let is_same_reply = |message: &Message| {
                     matches!(message, Message::Accepted { ballot: held, slot: at, .. }
                         if (*held, *at) == (ballot, slot))
@@ -271,7 +271,7 @@ impl Replica {
         slot: Slot,
         first_unchosen: Slot,
     ) {
-        self.peer_knows(from, first_unchosen);
+        self.record_peer_progress(from, first_unchosen);
         let Some(leading) = self.proposer.leading_mut() else { return };
         if rule!(VotesCountForOneBallot, leading.ballot != ballot) {
             return;
@@ -290,7 +290,7 @@ impl Replica {
     pub(super) fn on_heartbeat(&mut self, from: NodeId, mut heartbeat: Heartbeat) {
         self.observe_ballot(heartbeat.promised);
         self.notify_stale_leader(from, &mut heartbeat);
-        let Heartbeat { leading, chosen_below, promised, asks_grant, sequence, .. } = heartbeat;
+        let Heartbeat { leading, chosen_below, promised, requests_grant, sequence, .. } = heartbeat;
         // If this node has trimmed slots that the peer is missing, it would reply to the peer's
         // Prepare with `Behind`, so do not wait for that peer to become leader.
         if leading.is_none() && heartbeat.first_unchosen < self.acceptor.first_kept {
@@ -305,7 +305,7 @@ impl Replica {
             self.end_transfer_below(ballot);
             self.on_chosen_below(ballot, chosen_below);
             self.deliver_chosen();
-            if asks_grant {
+            if requests_grant {
                 self.grant(from, ballot, sequence);
             }
         }
@@ -313,10 +313,10 @@ impl Replica {
         // be needed if another voter fails, so end this ballot. If this node holds a valid lease,
         // it immediately starts a ballot above the promised one.
         if self.leading().is_some_and(|ballot| promised > ballot) {
-            self.outbid();
+            self.on_preempted();
         }
         if promised.configuration > self.configuration.number {
-            self.ask_for_configuration(from);
+            self.request_configuration(from);
         }
         self.bring_up_to_date(from);
         self.run_election();
@@ -325,7 +325,7 @@ impl Replica {
     pub(super) fn on_chosen(&mut self, from: NodeId, first: Slot, mut values: Vec<Value>) {
         // A removed member's key may have been stolen, so its values may be forged. The reply only
         // reveals how much of the log this node has.
-        if rule!(RemovedMembersAreNotBelieved, self.configuration.removed.contains(&from)) {
+        if rule!(RemovedMembersAreNotTrusted, self.configuration.removed.contains(&from)) {
             values.clear();
         }
         let mut slot = first;

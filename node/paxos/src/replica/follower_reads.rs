@@ -51,7 +51,7 @@ impl Replica {
     ) -> Result<(), Rejection> {
         self.call(now, output, |replica| {
             let leader =
-                replica.happy_with(replica.now).filter(|leader| *leader != replica.settings.id);
+                replica.working_leader(replica.now).filter(|leader| *leader != replica.settings.id);
             let Some(leader) = leader else {
                 return Err(Rejection::NotLeading { leader: replica.leader() });
             };
@@ -127,7 +127,7 @@ impl Replica {
     /// reply in time.
     pub(super) fn resend_read_requests(&mut self) {
         let (now_us, resend_us) = (self.now.mono_us, self.settings.timing.resend_us);
-        let leader = self.happy_with(self.now);
+        let leader = self.working_leader(self.now);
         let mut due = Vec::new();
         self.follower_reads.requested.retain(|id, request| {
             let waited_us = now_us.saturating_sub(request.first_sent_us);

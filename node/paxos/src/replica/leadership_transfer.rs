@@ -25,7 +25,7 @@ use crate::settings::{ElectionStrategy, Now};
 /// A leader transfers leadership once another voter has been able to reach more members for this
 /// long. This is longer than it takes to reestablish a peer connection, and shorter than a node
 /// keeps a write waiting.
-const OUTREACHED_US_MAX: u64 = 3_000_000;
+const BETTER_CONNECTED_DELAY_US: u64 = 3_000_000;
 
 /// Why a leadership transfer was rejected. A rejected transfer has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,12 +49,12 @@ pub enum TransferRejection {
     /// `to` reports that it cannot reach a quorum or is waiting for a snapshot.
     CouldNotBegin { to: NodeId },
     /// No other voter can currently become leader.
-    NobodyCould,
+    NoEligibleSuccessor,
 }
 
 impl TransferRejection {
     /// True if retrying the same transfer later may succeed.
-    pub fn passes(self) -> bool {
+    pub fn is_transient(self) -> bool {
         !matches!(self, TransferRejection::LeadsAlready | TransferRejection::NotAVoter { .. })
     }
 }
@@ -92,7 +92,7 @@ impl Replica {
     /// leadership transfer, so that a successor takes over without an election timeout. If no voter
     /// can take over, this leader steps down.
     pub(super) fn transfer_before_stepping_down(&mut self) {
-        if self.is_handing_over() {
+        if self.is_transferring_leadership() {
             return;
         }
         let has_begun = rule!(FullLeaderTransfersLeadership, self.begin_transfer(None).is_ok());
@@ -112,17 +112,17 @@ impl Replica {
         let better = self.election.better_connected(now_us);
         let better = Vec::from_iter(better.filter(|(_, node)| self.configuration.is_voter(*node)));
         if better.is_empty() {
-            self.election.outreached_since_us = None;
+            self.election.better_connected_since_us = None;
             return;
         }
         // The timer depends only on connectivity, because under load every follower frequently lags
         // for a moment.
-        let since_us = *self.election.outreached_since_us.get_or_insert(now_us);
+        let since_us = *self.election.better_connected_since_us.get_or_insert(now_us);
         let able = better.into_iter().filter(|(_, node)| self.could_lead(*node).is_ok());
         if let Some((_, to)) = able.max()
-            && rule!(BetterConnectedNodeLeads, now_us >= since_us + OUTREACHED_US_MAX)
+            && rule!(BetterConnectedNodeLeads, now_us >= since_us + BETTER_CONNECTED_DELAY_US)
         {
-            self.election.outreached_since_us = None;
+            self.election.better_connected_since_us = None;
             self.output.notes.push(Note::BetterConnected { to });
             // This can be rejected only during another transfer or a configuration change.
             let _ = self.begin_transfer(Some(to));
@@ -139,8 +139,8 @@ impl Replica {
         if leads {
             self.election.slowness.led_us = Some(self.now.mono_us);
         }
-        let is_judged = leads || self.election.slowness.was_just_replaced(self.now.mono_us);
-        if !is_on || !is_judged {
+        let is_evaluated = leads || self.election.slowness.was_just_replaced(self.now.mono_us);
+        if !is_on || !is_evaluated {
             return;
         }
         let faster = self.election.faster_peers(self.now.mono_us);
@@ -175,12 +175,12 @@ impl Replica {
         if let Some(Transfer { to, .. }) = leading.transfer {
             return Err(TransferRejection::UnderWay { to });
         }
-        if leading.change_is_under_way() {
+        if leading.change_is_in_progress() {
             return Err(TransferRejection::ChangeUnderWay);
         }
         let to = match to {
             Some(to) => self.could_lead(to).map(|_| to)?,
-            None => self.best_successor().ok_or(TransferRejection::NobodyCould)?,
+            None => self.best_successor().ok_or(TransferRejection::NoEligibleSuccessor)?,
         };
         let deadline_us = self.now.mono_us + self.settings.timing.phase1_us;
         if let Some(leading) = self.proposer.leading_mut() {
@@ -192,7 +192,7 @@ impl Replica {
     }
 
     /// True if this node is transferring leadership, and therefore does not accept requests.
-    pub fn is_handing_over(&self) -> bool {
+    pub fn is_transferring_leadership(&self) -> bool {
         match &self.proposer {
             Proposer::Leading(leading) => leading.transfer.is_some(),
             Proposer::Preparing(_) | Proposer::Following => self.released.is_some(),
@@ -260,7 +260,7 @@ impl Replica {
         {
             let known = self.election.peers.get(&transfer.to);
             let known = known.map_or(Slot::ZERO, |peer| peer.first_unchosen);
-            let has_all = leading.has_all(transfer.to, known);
+            let has_all = leading.is_caught_up(transfer.to, known);
             if required!(SuccessorHasAllSlots, has_all) {
                 self.release_ballot(transfer.to);
             } else if self.now.mono_us >= transfer.deadline_us {
@@ -287,7 +287,7 @@ impl Replica {
         rule!(ReleaseEndsBallot, {
             let released = self.release(ballot, Some(to));
             self.election.wait_until(released.deadline_us);
-            self.end_ballot(Deposed::HandedOver);
+            self.end_ballot(Deposed::TransferredLeadership);
         });
         self.output.notes.push(Note::Released { ballot, to });
         self.send_release(to, ballot);
@@ -363,7 +363,7 @@ impl Replica {
         let could_lead = self.is_voter() && self.election.health.can_accept && is_nearly_caught_up;
         let has_ballot = self.proposer.ballot().is_some();
         if could_lead && self.acceptor.promised <= ballot && !has_ballot {
-            rule!(RequestedLeaderStays, self.election.accept_own_pace());
+            rule!(RequestedLeaderStays, self.election.reset_pace_baseline());
             self.begin_candidacy(Some(ballot));
         }
     }

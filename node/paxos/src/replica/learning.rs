@@ -63,7 +63,8 @@ impl Replica {
     pub(super) fn deliver_within(&mut self, limits: Option<Limits>) {
         let mut bytes = self.output.applicable.iter().map(|(_, value)| value.len_bytes()).sum();
         while self.has_more_chosen()
-            && limits.is_none_or(|limits| limits.is_piece(self.output.applicable.len(), bytes))
+            && limits
+                .is_none_or(|limits| limits.may_deliver_more(self.output.applicable.len(), bytes))
         {
             let slot = self.learner.first_unchosen;
             let Some(value) = self.acceptor.entry(slot).map(|entry| entry.value.clone()) else {

@@ -56,10 +56,10 @@ impl Replica {
         let length_us = self.grant_us();
         let is_working_leader = from == self.settings.id
             || self.election.followed() == Some((from, ballot))
-                && self.election.happy_with(self.now.mono_us) == Some(from);
+                && self.election.working_leader(self.now.mono_us) == Some(from);
         if length_us == 0
             || !required!(OnlyWorkingLeadersGetGrants, is_working_leader)
-            || self.leases.granter.binds(ballot, self.now.mono_us)
+            || self.leases.granter.blocks(ballot, self.now.mono_us)
         {
             return;
         }
@@ -87,20 +87,20 @@ impl Replica {
         self.output.notes.push(Note::Queued { ballot });
         self.leases.granter.queue(from, ballot, message, self.settings.limits);
         if self.leading().is_some_and(|own| own < ballot) {
-            self.outbid();
+            self.on_preempted();
         }
     }
 
     /// Processes the queued messages that are no longer blocked by a lease grant. Also starts this
     /// node's own candidacy if it was waiting for the grant to expire.
     pub(super) fn take_queued(&mut self) {
-        while let Some((from, message)) = self.leases.granter.take_free(self.now.mono_us) {
+        while let Some((from, message)) = self.leases.granter.take_unblocked(self.now.mono_us) {
             self.dispatch(from, message);
         }
         if self.leases.granter.candidacy_waits && !self.candidacy_must_wait() {
             self.leases.granter.candidacy_waits = false;
             let has_leader =
-                self.proposer.ballot().is_some() || self.happy_with(self.now).is_some();
+                self.proposer.ballot().is_some() || self.working_leader(self.now).is_some();
             if !has_leader && self.is_voter() {
                 self.begin_candidacy(None);
             }
@@ -108,17 +108,17 @@ impl Replica {
     }
 
     pub(super) fn candidacy_must_wait(&self) -> bool {
-        let binds = self.leases.granter.binds(self.next_ballot(), self.now.mono_us);
-        rule!(CandidacyWaitsForGrant, binds)
+        let is_blocked = self.leases.granter.blocks(self.next_ballot(), self.now.mono_us);
+        rule!(CandidacyWaitsForGrant, is_blocked)
     }
 
     /// True if this leader requests lease grants in its heartbeats. It does not if too few nodes
     /// could grant a lease, because their grants would only delay other candidates.
-    pub(super) fn asks_grants(&self) -> bool {
+    pub(super) fn requests_grants(&self) -> bool {
         let Some(leading) = self.proposer.leading() else { return false };
         self.grant_us() > 0
             && leading.transfer.is_none()
-            && self.election.can_be_granted(self.now.mono_us, &self.configuration)
+            && self.election.can_expect_grants(self.now.mono_us, &self.configuration)
     }
 
     pub(super) fn on_grant(
@@ -128,7 +128,7 @@ impl Replica {
         (sequence, length_us): (u64, u64),
     ) {
         let Some(leading) = self.leading() else { return };
-        if !self.leases.holder.takes(ballot) {
+        if !self.leases.holder.is_for(ballot) {
             return;
         }
         let sequence =
@@ -152,8 +152,8 @@ impl Replica {
     /// Handles preemption of this leader by another node's higher ballot. If this node holds a
     /// valid lease, no other node can be leader, so it immediately starts a new round above that
     /// ballot. Otherwise the election decides.
-    pub(super) fn outbid(&mut self) {
-        if !rule!(OutbidLeaderEndsBallot, self.leading().is_some()) {
+    pub(super) fn on_preempted(&mut self) {
+        if !rule!(PreemptedLeaderEndsBallot, self.leading().is_some()) {
             return;
         }
         let has_lease = self.leases.holder.remaining_us(self.now.mono_us) > 0;
@@ -168,18 +168,18 @@ impl Replica {
     /// the few grants that it still receives block an election. The timeout cannot be shorter,
     /// because a node may withhold new grants for one lease length after a restart.
     pub(super) fn is_lease_overdue(&mut self) -> bool {
-        if !self.asks_grants() {
+        if !self.requests_grants() {
             self.leases.holder.extend_deadlines(u64::MAX, self.now.mono_us);
         }
         let lengths = rule!(LeaderWaitsTwoLeases, 2, instead_of = 1);
-        self.leases.holder.without_us(self.now.mono_us) >= lengths * self.grant_us().max(1)
-            && rule!(OutbidLeaderEndsBallot, self.leading().is_some())
+        self.leases.holder.without_lease_us(self.now.mono_us) >= lengths * self.grant_us().max(1)
+            && rule!(PreemptedLeaderEndsBallot, self.leading().is_some())
     }
 
     /// Returns this leader's ballot if it may use a lease for reads: its store is up to date and no
     /// leadership transfer is in progress. [`Replica::holds_lease`] additionally checks that the
     /// lease is valid.
-    pub fn reads_under(&self) -> Option<Ballot> {
+    pub fn lease_read_ballot(&self) -> Option<Ballot> {
         match &self.proposer {
             Proposer::Leading(leading) => {
                 let is_ready = required!(LeasedReadWaitsForOwnEntry, self.is_ready_to_serve());
@@ -197,17 +197,17 @@ impl Replica {
     /// linearizable.
     ///
     /// `now` must be sampled after the read arrived, because the process may have been paused
-    /// (PITFALLS 29). `ballot` must be what [`Replica::reads_under`] returned when the read
+    /// (PITFALLS 29). `ballot` must be what [`Replica::lease_read_ballot`] returned when the read
     /// started, because the lease may have changed since then (PITFALLS 115).
     pub fn holds_lease(&self, now: Now, ballot: Ballot) -> bool {
-        self.reads_under() == Some(ballot)
-            && self.leases.holder.takes(ballot)
+        self.lease_read_ballot() == Some(ballot)
+            && self.leases.holder.is_for(ballot)
             && self.leases.holder.remaining_us(now.mono_us) > 0
     }
 
     /// Returns the time remaining on this node's lease, or 0 if it has none.
     pub fn lease_remaining_us(&self, now: Now) -> u64 {
-        match self.reads_under() {
+        match self.lease_read_ballot() {
             Some(_) => self.leases.holder.remaining_us(now.mono_us),
             None => 0,
         }

@@ -24,7 +24,7 @@ use crate::settings::Now;
 /// Maximum lag of a voter that the new quorum depends on, as a multiple of `Limits::window_slots`.
 /// In a busy cluster, many slots are chosen between two heartbeats, so even a healthy voter appears
 /// to lag by many slots.
-const BEHIND_WINDOWS_MAX: u64 = 16;
+const LAG_WINDOWS_MAX: u64 = 16;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Membership {
@@ -61,11 +61,11 @@ impl Replica {
             let Proposer::Leading(leading) = &replica.proposer else {
                 return Err(ChangeRejection::NotLeading { leader });
             };
-            if leading.change_is_under_way() {
+            if leading.change_is_in_progress() {
                 return Err(ChangeRejection::UnderWay);
             }
             if let Some(Transfer { to, .. }) = leading.transfer {
-                return Err(ChangeRejection::HandingOver { to });
+                return Err(ChangeRejection::TransferringLeadership { to });
             }
             if rule!(ConfigurationWaitsForLowerSlots, !replica.is_ready_to_serve()) {
                 return Err(ChangeRejection::NotLeading { leader: None });
@@ -107,7 +107,11 @@ impl Replica {
             };
             let supports = newest.is_some_and(|newest| newest >= store_version);
             if rule!(MembersSupportStoreVersion, !supports) {
-                return Err(ChangeRejection::CannotDo { node, newest, store_version });
+                return Err(ChangeRejection::UnsupportedStoreVersion {
+                    node,
+                    newest,
+                    store_version,
+                });
             }
         }
         let Some(terms) = next.lease_terms else { return Ok(()) };
@@ -116,14 +120,14 @@ impl Replica {
         }
         let timing = &self.settings.timing;
         // After subtracting the drift, a lease must still be longer than the heartbeat interval.
-        let worth_percent = 100 - u64::from(terms.drift_percent);
-        let renewed_us = ((timing.heartbeat_us + MARGIN_US) * 100).div_ceil(worth_percent);
-        let least_us = renewed_us.max(2 * timing.heartbeat_us);
+        let usable_percent = 100 - u64::from(terms.drift_percent);
+        let renewed_us = ((timing.heartbeat_us + MARGIN_US) * 100).div_ceil(usable_percent);
+        let min_us = renewed_us.max(2 * timing.heartbeat_us);
         // A candidate may have to wait for the lease to expire, so the lease must not be too long.
-        let most_us = (timing.phase1_us / 2).min(timing.silence_us);
+        let max_us = (timing.phase1_us / 2).min(timing.silence_us);
         let lease_us = terms.lease_us;
-        if self.settings.has_leases() && !(least_us..=most_us).contains(&lease_us) {
-            return Err(ChangeRejection::LeaseOutOfBounds { lease_us, least_us, most_us });
+        if self.settings.has_leases() && !(min_us..=max_us).contains(&lease_us) {
+            return Err(ChangeRejection::LeaseOutOfBounds { lease_us, min_us, max_us });
         }
         Ok(())
     }
@@ -142,12 +146,12 @@ impl Replica {
             if rule!(NewQuorumIsAvailable, !able.contains(&node)) {
                 return Err(ChangeRejection::Unreachable(node));
             }
-            next.check_can_do(node, self.membership.store_version(node))?;
-            let behind_slots = self.behind_slots(node);
+            next.check_store_version(node, self.membership.store_version(node))?;
+            let lag_slots = self.lag_slots(node);
             let is_behind =
-                behind_slots > self.settings.limits.window_slots || self.waits_for_snapshot(node);
+                lag_slots > self.settings.limits.window_slots || self.waits_for_snapshot(node);
             if rule!(PromotedLearnerIsCaughtUp, is_behind) {
-                return Err(ChangeRejection::NotCaughtUp { node, behind_slots });
+                return Err(ChangeRejection::NotCaughtUp { node, lag_slots });
             }
         }
         let missing: Vec<NodeId> = next.voters().filter(|node| !able.contains(node)).collect();
@@ -156,24 +160,23 @@ impl Replica {
         // new configuration until it has caught up. If the new quorum depends on it, clients could
         // not write until then.
         let able = next.voters().filter(|node| able.contains(node));
-        let mut able: Vec<(u64, NodeId)> =
-            able.map(|node| (self.behind_slots(node), node)).collect();
+        let mut able: Vec<(u64, NodeId)> = able.map(|node| (self.lag_slots(node), node)).collect();
         able.sort();
         if rule!(NewQuorumIsAvailable, able.len() < needed) {
             let able = able.len();
             return Err(ChangeRejection::NoQuorum { able, needed, missing });
         }
-        if let Some(&(behind_slots, node)) = able.get(needed - 1) {
-            let behind_slots_max = BEHIND_WINDOWS_MAX * self.settings.limits.window_slots;
-            let is_behind = behind_slots > behind_slots_max || self.waits_for_snapshot(node);
+        if let Some(&(lag_slots, node)) = able.get(needed - 1) {
+            let lag_slots_max = LAG_WINDOWS_MAX * self.settings.limits.window_slots;
+            let is_behind = lag_slots > lag_slots_max || self.waits_for_snapshot(node);
             if rule!(NewQuorumIsCaughtUp, is_behind) {
-                return Err(ChangeRejection::NotCaughtUp { node, behind_slots });
+                return Err(ChangeRejection::NotCaughtUp { node, lag_slots });
             }
         }
         Ok(())
     }
 
-    fn behind_slots(&self, node: NodeId) -> u64 {
+    fn lag_slots(&self, node: NodeId) -> u64 {
         if node == self.settings.id {
             return 0;
         }
@@ -298,12 +301,14 @@ impl Replica {
         }
         if rule!(NoPromiseInUnknownConfiguration, ballot.configuration > known) {
             self.output.notes.push(Note::UnknownConfiguration { ballot });
-            self.ask_for_configuration(from);
+            self.request_configuration(from);
             return true;
         }
         if rule!(ConfigurationOutranksRound, ballot.configuration < known) {
             self.reject(from, ballot);
-            self.election.peer_or_new(from).asks_from(sender_first_missing.max(Slot::FIRST));
+            self.election
+                .peer_or_new(from)
+                .on_catch_up_request(sender_first_missing.max(Slot::FIRST));
             self.send_missing(from);
             return true;
         }
@@ -322,11 +327,11 @@ impl Replica {
             heartbeat.leading = None;
         }
         let follows_stale = self.leader().is_none()
-            && heartbeat.happy_with.is_some()
+            && heartbeat.working_leader.is_some()
             && is_stale(heartbeat.promised);
         let is_missing_configuration = heartbeat.first_unchosen <= self.configuration.slot;
         if (leads_stale || follows_stale) && is_missing_configuration {
-            heartbeat.happy_with = None;
+            heartbeat.working_leader = None;
             self.election.peer_or_new(from).first_unchosen = heartbeat.first_unchosen;
             self.send_missing(from);
         }
@@ -343,7 +348,7 @@ impl Replica {
     ///
     /// A member that is known to be removed cannot know a newer configuration. Its key may have
     /// been stolen, so nothing that it sends is trusted.
-    pub(super) fn listens_to(&self, from: NodeId, message: &Message) -> bool {
+    pub(super) fn should_process(&self, from: NodeId, message: &Message) -> bool {
         let known = self.configuration.number;
         let is_removed = self.configuration.removed.contains(&from);
         let is_member = self.configuration.contains(from) || self.is_joining() && !is_removed;
@@ -368,8 +373,8 @@ impl Replica {
 
     /// True if a configuration change is pending or in flight on this leader. Also true on any node
     /// until the new configuration is durable there, because a crash would lose it.
-    pub fn change_is_under_way(&self) -> bool {
-        self.proposer.leading().is_some_and(|leading| leading.change_is_under_way())
+    pub fn change_is_in_progress(&self) -> bool {
+        self.proposer.leading().is_some_and(|leading| leading.change_is_in_progress())
             || !self.journal.is_synced(self.journal.configured_at)
     }
 

@@ -48,8 +48,8 @@ impl Replica {
             return self.send(to, message);
         }
         let after = if is_own { rule!(OwnVoteWaitsForSync, after) } else { after };
-        let place = self.journal.withheld.partition_point(|withheld| withheld.after <= after);
-        self.journal.withheld.insert(place, Withheld { after, to, message });
+        let index = self.journal.withheld.partition_point(|withheld| withheld.after <= after);
+        self.journal.withheld.insert(index, Withheld { after, to, message });
     }
 
     pub(super) fn record_promise(&mut self, ballot: Ballot) {

@@ -265,7 +265,7 @@ impl Replica {
         // Tell the followers that this node is no longer the leader. Skip this after a transfer,
         // when they should wait for the named successor, and after a configuration change, when
         // this node immediately starts a new ballot.
-        if led && !matches!(reason, Deposed::HandedOver | Deposed::NewConfiguration) {
+        if led && !matches!(reason, Deposed::TransferredLeadership | Deposed::NewConfiguration) {
             self.send_heartbeats();
         }
     }

@@ -54,13 +54,13 @@ impl Replica {
 
     /// Returns the known leader if it is working. If that is this node, it must be able to reach a
     /// quorum. If it is another node, it must have been heard from recently.
-    pub fn happy_with(&self, now: Now) -> Option<NodeId> {
+    pub fn working_leader(&self, now: Now) -> Option<NodeId> {
         match self.leading() {
             Some(_) => self
                 .election
                 .leader_reaches_quorum(now.mono_us, &self.configuration)
                 .then_some(self.settings.id),
-            None => self.election.happy_with(now.mono_us),
+            None => self.election.working_leader(now.mono_us),
         }
     }
 
@@ -132,7 +132,7 @@ impl Replica {
 
     /// Returns whether the cluster needs this node for a quorum, in which case it must accept
     /// proposals even if its disk is nearly full. Returns `None` if there is no working leader.
-    pub fn is_needed(&self, now: Now) -> Option<bool> {
+    pub fn is_needed_for_quorum(&self, now: Now) -> Option<bool> {
         match self.leading() {
             Some(_) => Some(!self.election.others_have_space(now.mono_us, &self.configuration)),
             None => self.election.leader_needs_full_disks(now.mono_us),
@@ -140,8 +140,8 @@ impl Replica {
     }
 
     /// Returns the values in `message` that this node would have to write to disk.
-    pub fn unheld<'a>(&self, message: &'a Message) -> Vec<&'a Value> {
-        let is_unheld = |slot: Slot, value: &Value| {
+    pub fn values_to_persist<'a>(&self, message: &'a Message) -> Vec<&'a Value> {
+        let is_new = |slot: Slot, value: &Value| {
             let entry = self.acceptor.entry(slot);
             slot >= self.learner.first_unchosen && entry.is_none_or(|entry| entry.value != *value)
         };
@@ -159,8 +159,8 @@ impl Replica {
             }
             _ => Vec::new(),
         };
-        let unheld = chosen.into_iter().filter(|(slot, value)| is_unheld(*slot, value));
-        unheld.map(|(_, value)| value).collect()
+        let values_to_persist = chosen.into_iter().filter(|(slot, value)| is_new(*slot, value));
+        values_to_persist.map(|(_, value)| value).collect()
     }
 
     /// True if this node could not apply `slot` yet, because it is missing the entry for a lower
@@ -181,7 +181,7 @@ impl Replica {
     /// True if the leader is working, and its heartbeats show that this node's messages are
     /// reaching it.
     pub fn is_heard_by_leader(&self, now: Now) -> bool {
-        self.happy_with(now).is_some_and(|leader| {
+        self.working_leader(now).is_some_and(|leader| {
             let mut connected = self.election.connected(now.mono_us);
             leader == self.settings.id || connected.any(|(node, _)| node == leader)
         })
@@ -203,7 +203,7 @@ impl Replica {
         self.learner.first_unchosen
     }
 
-    /// False while the store is being replaced with a snapshot: from [`Replica::give_up_store`]
+    /// False while the store is being replaced with a snapshot: from [`Replica::discard_store`]
     /// until [`Replica::install`].
     pub fn has_store(&self) -> bool {
         self.learner.has_store
@@ -293,28 +293,28 @@ impl Replica {
     /// For the model checker: hashes all state that determines how this replica reacts to messages,
     /// except for time-dependent state. Two replicas with the same hash behave identically. Clocks,
     /// random numbers, statistics and the entries that peers are missing are excluded. The highest
-    /// ballot seen is included only if the node will start more ballots (`begins`).
-    pub fn hash_state<H: Hasher>(&self, begins: bool, hasher: &mut H) {
+    /// ballot seen is included only if the node will start more ballots (`may_start_ballots`).
+    pub fn hash_state<H: Hasher>(&self, may_start_ballots: bool, hasher: &mut H) {
         self.configuration.hash(hasher);
         self.membership.previous.as_ref().map(|previous| previous.number).hash(hasher);
         self.acceptor.hash_state(self.learner.first_unchosen, hasher);
         self.proposer.hash_state(hasher);
         self.learner.hash(hasher);
         self.read_index.hash(hasher);
-        begins.then_some(self.ids.highest_seen).hash(hasher);
+        may_start_ballots.then_some(self.ids.highest_seen).hash(hasher);
         self.ids.batch_count.hash(hasher);
         self.journal.hash_withheld(hasher);
     }
 
     /// For the model checker: hashes the grants, leases and leadership transfers, with times
     /// relative to `now`. `last` is the highest ballot in this model checker run. If a leadership
-    /// transfer can still happen (`hands_over`), the hash also covers which slots each member has
+    /// transfer can still happen (`may_transfer`), the hash also covers which slots each member has
     /// accepted.
     pub fn hash_leases<H: Hasher>(
         &self,
         now: Now,
         last: Option<Ballot>,
-        hands_over: bool,
+        may_transfer: bool,
         hasher: &mut H,
     ) {
         self.leases.granter.hash_at(now.mono_us, last, hasher);
@@ -328,7 +328,7 @@ impl Replica {
         self.released.map(|released| (released.ballot, released.to)).hash(hasher);
         if let Some(leading) = self.proposer.leading() {
             self.election.heartbeats.hash_ages(now.mono_us, self.grant_us(), hasher);
-            hands_over.then(|| leading.hash_deliveries(hasher));
+            may_transfer.then(|| leading.hash_deliveries(hasher));
         }
     }
 

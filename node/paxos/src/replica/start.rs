@@ -168,8 +168,8 @@ impl Replica {
             },
             catch_up: CatchUp {
                 progress_us: now.mono_us,
-                asked_us: now.mono_us,
-                asked_configuration: None,
+                requested_us: now.mono_us,
+                requested_configuration: None,
             },
             reported_leader: None,
             now,

@@ -33,7 +33,7 @@ impl Replica {
     /// Returns when to call [`Replica::tick`] next, unless a message arrives first. In steady
     /// state, this is the time of the next heartbeat. Otherwise it is now.
     pub fn next_due_us(&self, now: Now) -> u64 {
-        match self.is_undisturbed(now) {
+        match self.is_steady_state(now) {
             true => self.election.next_due_us(now.mono_us),
             false => now.mono_us,
         }
@@ -41,9 +41,9 @@ impl Replica {
 
     /// True in steady state: this node is a healthy leader or follows one, and no election timer is
     /// running.
-    pub(super) fn is_undisturbed(&self, now: Now) -> bool {
+    pub(super) fn is_steady_state(&self, now: Now) -> bool {
         let has_leader = match &self.proposer {
-            Proposer::Following => self.election.happy_with(now.mono_us).is_some(),
+            Proposer::Following => self.election.working_leader(now.mono_us).is_some(),
             Proposer::Preparing(_) => false,
             Proposer::Leading(leading) => {
                 leading.transfer.is_none()
@@ -53,7 +53,7 @@ impl Replica {
         has_leader
             && self.settings.election == ElectionStrategy::Ballot
             && self.released.is_none()
-            && !self.leases.granter.keeps_waiting()
+            && !self.leases.granter.has_waiters()
     }
 
     /// Runs the election logic and carries out its decision.
@@ -68,17 +68,17 @@ impl Replica {
         let is_stalled =
             leading.is_some_and(|leading| leading.is_stalled(self.now.mono_us, stalled_us));
         let stalled = rule!(StalledLeaderStepsDown, is_stalled) || self.is_lease_overdue();
-        let bound = self.candidacy_must_wait() || self.has_to_learn_first();
+        let is_blocked = self.candidacy_must_wait() || self.must_catch_up();
         match self.election.decide(
             self.now.mono_us,
             &self.configuration,
             proposer_state,
             stalled,
-            bound,
+            is_blocked,
         ) {
             Decision::Stay => {
                 self.transfer_to_better_connected();
-                rule!(SlowLeaderIsLeft, self.transfer_to_faster());
+                rule!(SlowLeaderIsReplaced, self.transfer_to_faster());
             }
             Decision::TakeOver => self.begin_candidacy(None),
             Decision::TransferLeadership => self.transfer_before_stepping_down(),
@@ -94,7 +94,7 @@ impl Replica {
     /// With the highest-id strategy, all nodes wait for the highest id, so this is also true if a
     /// peer is far ahead or has trimmed entries that this node is missing. In phase 1, such a peer
     /// would only reply with `Behind` or with a very large promise.
-    fn has_to_learn_first(&self) -> bool {
+    fn must_catch_up(&self) -> bool {
         let first_unchosen = self.learner.first_unchosen;
         // Even a healthy node may lag by twice the maximum number of slots in flight: those in
         // flight now, plus those chosen since the leader's last report.
@@ -136,7 +136,7 @@ impl Replica {
             }
             Proposer::Leading(leading) => {
                 let (ballot, chosen_below) = (leading.ballot, leading.chosen_below);
-                self.read_index.give_up_round(now_us, resend_us);
+                self.read_index.expire_round(now_us, resend_us);
                 for (peer, slot, value) in leading.take_unacknowledged(&others, now_us, resend_us) {
                     self.send(peer, Message::Accept { ballot, slot, value, chosen_below });
                 }
@@ -163,7 +163,7 @@ impl Replica {
             self.send(peer, message);
         }
         // The leader's own acceptor grants a lease too.
-        if let Some(ballot) = self.leading().filter(|_| self.asks_grants()) {
+        if let Some(ballot) = self.leading().filter(|_| self.requests_grants()) {
             let own = self.settings.id;
             rule!(LeaderGrantsItself, self.grant(own, ballot, sequence));
         }
@@ -182,13 +182,13 @@ impl Replica {
             Some(_) => self.election.leader_reaches_quorum(self.now.mono_us, &self.configuration),
             None => {
                 self.election.is_quorum_connected(self.now.mono_us, &self.configuration)
-                    && !self.has_to_learn_first()
+                    && !self.must_catch_up()
             }
         };
-        let happy_with = match leading {
+        let working_leader = match leading {
             Some(_) => quorum_connected.then_some(self.settings.id),
             None if self.is_long_candidacy() => Some(self.settings.id),
-            None => self.successor().or(self.election.happy_with(self.now.mono_us)),
+            None => self.successor().or(self.election.working_leader(self.now.mono_us)),
         };
         let first_unchosen = self.learner.first_unchosen;
         let chosen_below = self.proposer.leading().map_or(Slot::ZERO, |leading| {
@@ -204,7 +204,7 @@ impl Replica {
             echo_age_us,
             promised: self.acceptor.promised,
             leading,
-            happy_with,
+            working_leader,
             // After a restart from an older snapshot, the journal may be missing slots that follow
             // that snapshot. This node cannot accept proposals until it has caught up.
             can_accept: self.election.health.can_accept
@@ -225,7 +225,7 @@ impl Replica {
             chosen_below,
             priority: self.settings.priority,
             lease_us: self.grant_us(),
-            asks_grant: self.asks_grants(),
+            requests_grant: self.requests_grants(),
             is_failover: leading.is_some_and(|ballot| self.failovers.is_failover(ballot)),
             pace: self.election.slowness.pace(self.now.mono_us),
         })

@@ -35,10 +35,10 @@ use paxos::{
 
 use super::describe;
 
-/// The state of a node according to its journal. The checker keeps one `Book` for all written
-/// records, and one for only the durable records.
+/// The state of a node according to its journal. The checker keeps one `JournalState` for all
+/// written records, and one for only the durable records.
 #[derive(Clone, Debug, Default)]
-pub struct Book {
+pub struct JournalState {
     pub promised: Ballot,
     pub entries: BTreeMap<Slot, (Accepted, Value)>,
     /// Number of the newest configuration in the journal.
@@ -46,15 +46,15 @@ pub struct Book {
 }
 
 #[derive(Clone, Debug)]
-struct Facts {
-    written: Book,
-    durable: Book,
+struct NodeState {
+    written: JournalState,
+    durable: JournalState,
     /// The synced snapshot covers all slots below this one.
     snapshot_below: Slot,
     /// Number of the configuration in this snapshot.
     snapshot_configuration: u32,
     /// Highest ballot in a Promise that the node has sent.
-    spoken: Ballot,
+    sent_promise: Ballot,
     /// The ballot that the node had promised at the end of the previous replica call.
     promised_before: Ballot,
     applied_below: Slot,
@@ -69,7 +69,7 @@ pub struct Checker {
     /// All chosen configurations by number. Number 0 is the initial configuration.
     configurations: Vec<Configuration>,
     /// The slot in which each ballot proposed a configuration.
-    stops: BTreeMap<Ballot, Slot>,
+    configuration_slots: BTreeMap<Ballot, Slot>,
     proposed: BTreeMap<(Slot, Ballot), Value>,
     slot_of: BTreeMap<BatchId, Slot>,
     /// For each slot and ballot: the nodes whose disk has held the entry. Learners are included,
@@ -79,9 +79,9 @@ pub struct Checker {
     /// For each slot, the hash of the store after applying it, as reported by the first node to
     /// apply it.
     hashes: BTreeMap<Slot, u64>,
-    facts: BTreeMap<NodeId, Facts>,
+    node_state: BTreeMap<NodeId, NodeState>,
     /// For each ballot, the incarnation number of the process that started it.
-    begun: BTreeMap<Ballot, u64>,
+    started_ballots: BTreeMap<Ballot, u64>,
     elected: BTreeSet<Ballot>,
     /// For each ballot, the highest `chosen_below` that its leader has sent. It claims that all
     /// entries below this slot are chosen, which the checker has verified.
@@ -96,27 +96,27 @@ pub struct Checker {
 }
 
 impl Checker {
-    pub fn new(configuration: Configuration, everybody: impl Iterator<Item = NodeId>) -> Checker {
-        let fresh = Facts {
-            written: Book::default(),
-            durable: Book::default(),
+    pub fn new(configuration: Configuration, nodes: impl Iterator<Item = NodeId>) -> Checker {
+        let fresh = NodeState {
+            written: JournalState::default(),
+            durable: JournalState::default(),
             snapshot_below: Slot::FIRST,
             snapshot_configuration: 0,
-            spoken: Ballot::ZERO,
+            sent_promise: Ballot::ZERO,
             promised_before: Ballot::ZERO,
             applied_below: Slot::FIRST,
             learned_below: Slot::FIRST,
         };
         Checker {
             configurations: vec![configuration],
-            stops: BTreeMap::new(),
+            configuration_slots: BTreeMap::new(),
             proposed: BTreeMap::new(),
             slot_of: BTreeMap::new(),
             votes: BTreeMap::new(),
             chosen: BTreeMap::new(),
             hashes: BTreeMap::new(),
-            facts: everybody.map(|node| (node, fresh.clone())).collect(),
-            begun: BTreeMap::new(),
+            node_state: nodes.map(|node| (node, fresh.clone())).collect(),
+            started_ballots: BTreeMap::new(),
             elected: BTreeSet::new(),
             hinted: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
@@ -153,20 +153,20 @@ impl Checker {
     }
 
     /// Returns the number of ballots for which a node has sent a Prepare or an Accept.
-    pub fn begun_count(&self) -> usize {
-        self.begun.len()
+    pub fn started_ballot_count(&self) -> usize {
+        self.started_ballots.len()
     }
 
-    pub fn durable(&self, node: NodeId) -> &Book {
-        &self.facts[&node].durable
+    pub fn durable(&self, node: NodeId) -> &JournalState {
+        &self.node_state[&node].durable
     }
 
-    pub fn book(&self, node: NodeId) -> &Book {
-        &self.facts[&node].written
+    pub fn journal_state(&self, node: NodeId) -> &JournalState {
+        &self.node_state[&node].written
     }
 
-    fn facts(&mut self, node: NodeId) -> &mut Facts {
-        self.facts.get_mut(&node).expect("all nodes are registered at construction")
+    fn node_state(&mut self, node: NodeId) -> &mut NodeState {
+        self.node_state.get_mut(&node).expect("all nodes are registered at construction")
     }
 
     /// Call this when `node` has appended these records to its journal as one group.
@@ -177,7 +177,7 @@ impl Checker {
                 Record::Accepted { slot, ballot, value } => {
                     self.written_accept(node, *slot, *ballot, value);
                 }
-                Record::Chosen { slot, value } => self.told_chosen(node, *slot, value),
+                Record::Chosen { slot, value } => self.check_chosen(node, *slot, value),
                 Record::ChosenRange { from, below } => self.written_range(node, *from, *below),
                 Record::Configuration(configuration) => {
                     let known = self.configurations.get(configuration.number as usize);
@@ -189,7 +189,7 @@ impl Checker {
                     }
                 }
                 Record::TrimmedBelow(below) => {
-                    let snapshot_below = self.facts(node).snapshot_below;
+                    let snapshot_below = self.node_state(node).snapshot_below;
                     if *below > snapshot_below {
                         self.fail(format!(
                             "{node} trimmed below slot {below}, but its snapshot only covers slots \
@@ -198,21 +198,21 @@ impl Checker {
                     }
                 }
             }
-            self.facts(node).written.apply(record);
+            self.node_state(node).written.apply(record);
         }
     }
 
     fn written_promise(&mut self, node: NodeId, ballot: Ballot) {
-        let promised = self.facts(node).written.promised;
+        let promised = self.node_state(node).written.promised;
         if ballot < promised {
             self.fail(format!("{node} wrote promise {ballot} after promising {promised}"));
         }
     }
 
     fn written_accept(&mut self, node: NodeId, slot: Slot, ballot: Ballot, value: &Value) {
-        let book = &self.facts(node).written;
-        let promised = book.promised;
-        let held = book.entries.get(&slot).cloned();
+        let journal_state = &self.node_state(node).written;
+        let promised = journal_state.promised;
+        let held = journal_state.entries.get(&slot).cloned();
         if ballot < promised {
             self.fail(format!(
                 "{node} accepted slot {slot} under {ballot} after promising {promised}"
@@ -225,12 +225,12 @@ impl Checker {
                 "{node} overwrote the chosen value in slot {slot} with a different one"
             ));
         }
-        self.carries(slot, ballot, value);
+        self.check_proposal(slot, ballot, value);
     }
 
     /// Checks that a ballot proposes only one value per slot, and that a batch is proposed in only
     /// one slot.
-    fn carries(&mut self, slot: Slot, ballot: Ballot, value: &Value) {
+    fn check_proposal(&mut self, slot: Slot, ballot: Ballot, value: &Value) {
         if let Some(previous) = self.proposed.get(&(slot, ballot)) {
             if previous != value {
                 let (previous, value) = (describe::value(previous), describe::value(value));
@@ -241,7 +241,7 @@ impl Checker {
             return;
         }
         self.proposed.insert((slot, ballot), value.clone());
-        self.check_stop(slot, ballot, value);
+        self.check_configuration_proposal(slot, ballot, value);
         if let Some(id) = value.batch_id() {
             let first = *self.slot_of.entry(id).or_insert(slot);
             if first != slot {
@@ -256,7 +256,7 @@ impl Checker {
         }
     }
 
-    fn told_chosen(&mut self, node: NodeId, slot: Slot, value: &Value) {
+    fn check_chosen(&mut self, node: NodeId, slot: Slot, value: &Value) {
         let text = match self.chosen.get(&slot) {
             Some(chosen) if chosen == value => return,
             Some(chosen) => format!("but {} is chosen", describe::value(chosen)),
@@ -267,9 +267,9 @@ impl Checker {
     }
 
     fn written_range(&mut self, node: NodeId, from: Slot, below: Slot) {
-        let book = &self.facts[&node].written;
+        let journal_state = &self.node_state[&node].written;
         let wrong = from.until(below).find(|slot| {
-            let held = book.entries.get(slot).map(|(_, value)| value);
+            let held = journal_state.entries.get(slot).map(|(_, value)| value);
             held.is_none() || held != self.chosen.get(slot)
         });
         if let Some(slot) = wrong {
@@ -283,10 +283,10 @@ impl Checker {
     /// Call this when these records of `node` are synced.
     pub fn synced(&mut self, node: NodeId, records: &[Record]) {
         for record in records {
-            let facts = self.facts(node);
-            facts.durable.apply(record);
+            let node_state = self.node_state(node);
+            node_state.durable.apply(record);
             if let Some(slot) = record.slot() {
-                facts.learned_below = facts.learned_below.min(slot);
+                node_state.learned_below = node_state.learned_below.min(slot);
             }
             if let Record::Accepted { slot, ballot, value } = record {
                 self.vote(node, *slot, *ballot, value);
@@ -360,7 +360,7 @@ impl Checker {
     }
 
     /// Call this when `node` starts a binary that supports store versions up to `newest`.
-    pub fn can_do(&mut self, node: NodeId, newest: u32) {
+    pub fn set_supported_store_version(&mut self, node: NodeId, newest: u32) {
         self.store_versions.insert(node, newest);
     }
 
@@ -382,7 +382,7 @@ impl Checker {
     }
 
     /// Checks that a lease grant has the length set by its ballot's configuration.
-    fn check_length(&mut self, from: NodeId, ballot: Ballot, length_us: u64) {
+    fn check_grant_length(&mut self, from: NodeId, ballot: Ballot, length_us: u64) {
         let configuration = self.configurations.get(ballot.configuration as usize);
         let terms = configuration.and_then(|configuration| configuration.lease_terms);
         if let Some(terms) = terms
@@ -398,15 +398,15 @@ impl Checker {
 
     /// Checks the rules for a new configuration: a leader proposes it only if all lower slots are
     /// chosen, and then proposes nothing in higher slots under the same ballot.
-    fn check_stop(&mut self, slot: Slot, ballot: Ballot, value: &Value) {
-        let stop = self.stops.get(&ballot).copied();
+    fn check_configuration_proposal(&mut self, slot: Slot, ballot: Ballot, value: &Value) {
+        let stop = self.configuration_slots.get(&ballot).copied();
         if let Some(stop) = stop.filter(|stop| slot > *stop) {
             self.fail(format!(
                 "{ballot} proposed in slot {slot}, above its new configuration in slot {stop}"
             ));
         }
         if matches!(value, Value::Configuration { .. }) {
-            self.stops.insert(ballot, slot);
+            self.configuration_slots.insert(ballot, slot);
             let last = self.last_chosen();
             if slot > last.next() {
                 self.fail(format!(
@@ -433,7 +433,7 @@ impl Checker {
         if self.configurations.last().is_some_and(|newest| newest.contains(node)) {
             return self.fail(format!("{node} stopped as if removed, but it is still a member"));
         }
-        let knows = |voter: &NodeId| self.facts[voter].configuration() >= number;
+        let knows = |voter: &NodeId| self.node_state[voter].configuration() >= number;
         let known = configuration.voters().filter(knows).count();
         if configuration.contains(node) || known < configuration.quorum_size() {
             self.fail(format!(
@@ -444,41 +444,41 @@ impl Checker {
 
     /// Call this when `node` restarts after a power failure. Its unsynced records are lost.
     pub fn restarted(&mut self, node: NodeId, applied_below: Slot) {
-        let facts = self.facts(node);
-        facts.written = facts.durable.clone();
-        facts.promised_before = facts.durable.promised;
-        facts.applied_below = applied_below;
+        let node_state = self.node_state(node);
+        node_state.written = node_state.durable.clone();
+        node_state.promised_before = node_state.durable.promised;
+        node_state.applied_below = applied_below;
     }
 
     /// Call this when a snapshot of `node` that covers all slots below `below` is synced.
     pub fn snapshot_synced(&mut self, node: NodeId, below: Slot, configuration: u32) {
-        let facts = self.facts(node);
-        facts.snapshot_configuration = facts.snapshot_configuration.max(configuration);
-        facts.snapshot_below = facts.snapshot_below.max(below);
+        let node_state = self.node_state(node);
+        node_state.snapshot_configuration = node_state.snapshot_configuration.max(configuration);
+        node_state.snapshot_below = node_state.snapshot_below.max(below);
     }
 
     /// Call this when the newest snapshot of `node` has become unreadable. The node falls back to
     /// its older snapshot, which covers all slots below `below`.
-    pub fn snapshot_spoiled(&mut self, node: NodeId, below: Slot, configuration: u32) {
-        let facts = self.facts(node);
-        facts.snapshot_below = below;
-        facts.snapshot_configuration = configuration;
+    pub fn snapshot_corrupted(&mut self, node: NodeId, below: Slot, configuration: u32) {
+        let node_state = self.node_state(node);
+        node_state.snapshot_below = below;
+        node_state.snapshot_configuration = configuration;
     }
 
     /// Call this when `node` has loaded a snapshot into its running store.
     pub fn installed(&mut self, node: NodeId, below: Slot) {
-        self.facts(node).applied_below = below;
+        self.node_state(node).applied_below = below;
     }
 
     /// Call this when the store of `node` has applied an entry. `hash` is the hash of its new
     /// state.
     pub fn applied(&mut self, node: NodeId, slot: Slot, value: &Value, hash: u64) {
-        let expected = self.facts(node).applied_below;
+        let expected = self.node_state(node).applied_below;
         if slot != expected {
             self.fail(format!("{node} applied slot {slot}, expected slot {expected}"));
         }
-        self.facts(node).applied_below = slot.next();
-        self.told_chosen(node, slot, value);
+        self.node_state(node).applied_below = slot.next();
+        self.check_chosen(node, slot, value);
         let first = *self.hashes.entry(slot).or_insert(hash);
         if first != hash {
             self.fail(format!("the store of {node} diverged from the others after slot {slot}"));
@@ -507,7 +507,7 @@ impl Checker {
     }
 
     /// Returns the last slot that a read starting now must reflect.
-    pub fn read_begins(&self) -> Slot {
+    pub fn read_floor(&self) -> Slot {
         self.read_floor
     }
 
@@ -544,14 +544,14 @@ impl Checker {
     }
 }
 
-impl Facts {
+impl NodeState {
     /// Returns the number of the newest configuration on the node's disk.
     fn configuration(&self) -> u32 {
         self.durable.configuration.max(self.snapshot_configuration)
     }
 }
 
-impl Book {
+impl JournalState {
     fn apply(&mut self, record: &Record) {
         match record {
             Record::Promised(ballot) => self.promised = self.promised.max(*ballot),

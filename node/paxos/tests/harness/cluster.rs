@@ -5,9 +5,9 @@
 //! After each replica call, the cluster does the event loop's work: append, send, apply, reply. The
 //! [`Checker`] verifies every step.
 
+mod event_loop;
 mod reading;
 mod running;
-mod shell;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,7 +25,7 @@ use super::disk::{Disk, Snapshot};
 use super::harness_bug::HarnessBug;
 use super::store::Store;
 
-pub use self::reading::Look;
+pub use self::reading::LeasedRead;
 
 pub type TransferResult = Result<NodeId, TransferRejection>;
 
@@ -102,10 +102,10 @@ pub struct Cluster {
     /// Whether a test may corrupt a snapshot even though the journal cannot make up for it, forcing
     /// the node to fetch the missing entries from its peers. Must be false if members are removed,
     /// because the nodes that hold those entries may be gone.
-    pub may_tear: bool,
+    pub allows_log_gap: bool,
     /// Nodes with a gap in their log: only the older snapshot is readable, and the journal is
     /// missing slots above it.
-    torn: BTreeSet<NodeId>,
+    nodes_with_log_gap: BTreeSet<NodeId>,
 }
 
 impl Cluster {
@@ -150,8 +150,8 @@ impl Cluster {
             bug: None,
             incarnations: 0,
             reads: 0,
-            may_tear: spares == 0,
-            torn: BTreeSet::new(),
+            allows_log_gap: spares == 0,
+            nodes_with_log_gap: BTreeSet::new(),
         }
     }
 
@@ -253,14 +253,14 @@ impl Cluster {
         // A node that knows a configuration must also know all chosen entries up to that
         // configuration's slot. Otherwise it could never lead: it would have to fill the missing
         // slots, where ballots of the new configuration are not valid.
-        if is_missing_slots && !self.torn.contains(&id) {
+        if is_missing_slots && !self.nodes_with_log_gap.contains(&id) {
             self.checker
                 .fail(format!("{id} knows configuration {number}, but not all slots below it"));
         }
         self.checker.restarted(id, store.applied_below);
         self.trace.line(|| format!("{id} starts"));
-        self.absorb(id, output);
-        self.introduce(id);
+        self.process_output(id, output);
+        self.exchange_store_versions(id);
     }
 
     /// Simulates a power failure on a node. The first `kept_groups` unsynced record groups in its
@@ -295,38 +295,38 @@ impl Cluster {
     /// Makes the newest snapshot of a stopped node unreadable. If the journal is missing slots
     /// above the older snapshot, the node must fetch them from its peers. Only one node may be in
     /// that state, because chosen entries could otherwise be lost.
-    pub fn spoil_newest_snapshot(&mut self, id: NodeId) {
-        let may_tear = id == NodeId(1) && self.nodes.len() > 1 && self.may_tear;
+    pub fn corrupt_newest_snapshot(&mut self, id: NodeId) {
+        let allows_log_gap = id == NodeId(1) && self.nodes.len() > 1 && self.allows_log_gap;
         let node = self.node(id);
         let [.., older, newest] = node.disk.snapshots.as_slice() else { return };
         let below = older.below;
         let configuration = older.configuration.number;
-        let is_torn = !node.disk.journal_has_chosen(below..newest.below);
-        if node.process.is_some() || (is_torn && !may_tear) {
+        let has_log_gap = !node.disk.journal_has_chosen(below..newest.below);
+        if node.process.is_some() || (has_log_gap && !allows_log_gap) {
             return;
         }
         node.disk.snapshots.pop();
-        self.checker.snapshot_spoiled(id, below, configuration);
+        self.checker.snapshot_corrupted(id, below, configuration);
         self.coverage.count(Rare::OldSnapshotUsed);
-        if is_torn {
-            self.coverage.count(Rare::TornLog);
-            self.torn.insert(id);
+        if has_log_gap {
+            self.coverage.count(Rare::LogGap);
+            self.nodes_with_log_gap.insert(id);
         }
         self.trace
             .line(|| format!("{id}'s newest snapshot is spoiled, the one below {below} is left"));
     }
 
     /// Exchanges supported store versions between a new process and the running ones.
-    fn introduce(&mut self, id: NodeId) {
+    fn exchange_store_versions(&mut self, id: NodeId) {
         let newest = self.nodes[&id].settings.store_version_newest;
-        self.checker.can_do(id, newest);
+        self.checker.set_supported_store_version(id, newest);
         for peer in self.ids() {
             if peer == id || !self.is_up(peer) {
                 continue;
             }
             let theirs = self.nodes[&peer].settings.store_version_newest;
-            self.call(id, |replica, _, _| replica.introduced(peer, Some(theirs)));
-            self.call(peer, |replica, _, _| replica.introduced(id, Some(newest)));
+            self.call(id, |replica, _, _| replica.set_peer_store_version(peer, Some(theirs)));
+            self.call(peer, |replica, _, _| replica.set_peer_store_version(id, Some(newest)));
         }
     }
 
@@ -342,7 +342,7 @@ impl Cluster {
         let process = self.node(id).process.as_mut()?;
         let mut output = Output::default();
         let result = act(&mut process.replica, now, &mut output);
-        self.absorb(id, output);
+        self.process_output(id, output);
         // Deliver all remaining chosen slots now. The real event loop does this in its next
         // iterations.
         while let Some(process) = self.node(id).process.as_mut()
@@ -350,7 +350,7 @@ impl Cluster {
         {
             let mut output = Output::default();
             process.replica.deliver_next_chunk(now, &mut output);
-            self.absorb(id, output);
+            self.process_output(id, output);
         }
         Some(result)
     }
@@ -397,7 +397,7 @@ impl Cluster {
     pub fn connected(&mut self, id: NodeId, peer: NodeId) {
         let newest = self.nodes[&peer].settings.store_version_newest;
         self.call(id, |replica, now, output| {
-            replica.introduced(peer, Some(newest));
+            replica.set_peer_store_version(peer, Some(newest));
             replica.connected(now, peer, output);
         });
     }
@@ -409,7 +409,7 @@ impl Cluster {
 
     pub fn set_can_accept(&mut self, id: NodeId, can_accept: bool) {
         if !can_accept {
-            self.coverage.count(Rare::GreyNode);
+            self.coverage.count(Rare::CannotAccept);
         }
         self.call(id, |replica, _, _| replica.set_can_accept(can_accept));
     }
@@ -430,7 +430,7 @@ impl Cluster {
             Err(Rejection::WindowFull) => self.coverage.count(Rare::WindowFull),
             Err(Rejection::NotLeading { .. }) => {}
         }
-        self.absorb(id, output);
+        self.process_output(id, output);
         Some(result)
     }
 
@@ -460,14 +460,14 @@ impl Cluster {
             }
             Err(_) => self.coverage.count(Rare::ChangeRejected),
         }
-        self.absorb(id, output);
+        self.process_output(id, output);
         Some(result)
     }
 
     /// Simulates an operator telling node `id` to fetch newer log entries from `peer`.
-    pub fn ask(&mut self, id: NodeId, peer: NodeId) {
+    pub fn request_catch_up(&mut self, id: NodeId, peer: NodeId) {
         self.trace.line(|| format!("{id} is told to ask {peer} for entries"));
-        self.call(id, |replica, _, output| replica.ask(peer, output));
+        self.call(id, |replica, _, output| replica.catch_up_from(peer, output));
     }
 
     pub fn has_tombstone(&self, id: NodeId) -> bool {
@@ -550,7 +550,7 @@ impl Cluster {
     /// Drops the store before a peer's snapshot is loaded, because there is not enough memory for
     /// two stores.
     pub fn give_up_store(&mut self, id: NodeId) {
-        self.call(id, Replica::give_up_store);
+        self.call(id, Replica::discard_store);
     }
 
     /// Loads a synced snapshot from a peer and reports it to the replica.
@@ -576,7 +576,7 @@ impl Cluster {
     }
 
     /// Returns true if all running members have applied all chosen entries and have the same state.
-    pub fn is_level(&self) -> bool {
+    pub fn has_converged(&self) -> bool {
         let stores: BTreeSet<(Slot, u64)> = self
             .members()
             .into_iter()

@@ -85,8 +85,9 @@ pub fn message(message: &Message) -> String {
             let leading = heartbeat.leading.map_or(String::new(), |ballot| {
                 format!(" leading={ballot} hint={}", heartbeat.chosen_below)
             });
-            let happy =
-                heartbeat.happy_with.map_or(String::new(), |node| format!(" happy_with={node}"));
+            let happy = heartbeat
+                .working_leader
+                .map_or(String::new(), |node| format!(" happy_with={node}"));
             let grey = if heartbeat.can_accept { "" } else { " cannot accept" };
             let full = if heartbeat.full { " full" } else { "" };
             let quorum = if heartbeat.quorum_connected { "" } else { " no quorum" };
@@ -182,6 +183,6 @@ fn reason_text(reason: Deposed) -> &'static str {
         Deposed::HigherId => "a higher id is there",
         Deposed::GaveUp => "gave up",
         Deposed::NewConfiguration => "a newer configuration is known",
-        Deposed::HandedOver => "handed over",
+        Deposed::TransferredLeadership => "handed over",
     }
 }

@@ -98,7 +98,7 @@ impl Disk {
     /// is recycled only if the checkpoint of the next one is synced. Returns the number of recycled
     /// segments.
     pub fn recycle(&mut self, first_kept: Slot) -> usize {
-        let mut gone = 0;
+        let mut recycled = 0;
         while let Some(&next) = self.segments.iter().find(|start| **start > self.first_group) {
             let length = next - self.first_group;
             let mut oldest = self.groups.iter().take(length).flat_map(|group| &group.records);
@@ -108,9 +108,9 @@ impl Disk {
             }
             self.groups.drain(..length);
             self.first_group = next;
-            gone += 1;
+            recycled += 1;
         }
-        gone
+        recycled
     }
 
     /// Simulates a power failure. Keeps the synced record groups and the first `kept_groups`

@@ -54,7 +54,11 @@ pub const SCHEDULES: [(&str, &str, &[&str]); 36] = [
     ("stalenow", "lease_grant_is_stamped_behind_its_arrival", &["GrantStampedEarly"]),
     ("grantany, durg", "lease_grant_waits_for_its_promise", &["GrantWaitsForSync"]),
     ("ilv", "lease_lost_and_won_again", &["LeaseOfAnyBallot"]),
-    ("stuck", "lease_stuck_group_comes_free", &["OutbidLeaderEndsBallot"]),
-    ("stuck by an outbid leader", "lease_outbid_leader_begins_above", &["OutbidLeaderEndsBallot"]),
+    ("stuck", "lease_stuck_group_comes_free", &["PreemptedLeaderEndsBallot"]),
+    (
+        "stuck by an outbid leader",
+        "lease_outbid_leader_begins_above",
+        &["PreemptedLeaderEndsBallot"],
+    ),
     ("higher Accepts not queued", "lease_queues_a_higher_accept", &[]),
 ];

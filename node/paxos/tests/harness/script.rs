@@ -2,7 +2,7 @@
 //!
 //! A script is a list of blocks. Each block consists of commands, a `---` line, the output, and a
 //! blank line. Nothing happens without a command: messages stay in the network until a command
-//! delivers or drops them, and time advances only in `run` and `pass`.
+//! delivers or drops them, and time advances only in `run` and `advance_time`.
 //!
 //! ```text
 //! cluster nodes=3 learners=1 spares=1 strategy=highest-id window=4 chunk=1 disk=manual leader=1
@@ -70,11 +70,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use paxos::{
     Change, ClusterSettings, ElectionStrategy, Envelope, Member, Message, NodeId, Rejection,
-    Settings, Timing, Value, Work,
+    ResourceUsage, Settings, Timing, Value,
 };
 
 use super::chance::Chance;
-use super::cluster::{Cluster, Look};
+use super::cluster::{Cluster, LeasedRead};
 use super::describe;
 use super::harness_bug::HarnessBug;
 use pattern::Pattern;
@@ -131,18 +131,18 @@ pub fn parse(text: &str) -> Vec<Block> {
 /// Runs the blocks in order and returns them with their new output. Stops at the first safety
 /// violation, and returns that too.
 pub fn play(blocks: &[Block], bug: Option<HarnessBug>) -> (Vec<Block>, Option<String>) {
-    let mut stage = Stage::new(bug);
+    let mut interpreter = Interpreter::new(bug);
     let mut played = Vec::new();
     for block in blocks {
         for command in &block.commands {
             let words: Vec<&str> = command.split_whitespace().collect();
             if words.first().is_some_and(|word| !word.starts_with('#')) {
-                stage.command(&words);
+                interpreter.command(&words);
             }
         }
-        let mut output = stage.take_lines();
+        let mut output = interpreter.take_lines();
         let violation =
-            stage.cluster.as_ref().and_then(|cluster| cluster.checker.violation.clone());
+            interpreter.cluster.as_ref().and_then(|cluster| cluster.checker.violation.clone());
         if let Some(violation) = &violation {
             output.push(format!("VIOLATION: {violation}"));
         }
@@ -168,7 +168,7 @@ pub fn write(blocks: &[Block]) -> String {
     text
 }
 
-struct Stage {
+struct Interpreter {
     cluster: Option<Cluster>,
     /// Messages in flight, in the order sent, each with its send time in microseconds.
     network: Vec<(u64, Envelope)>,
@@ -176,7 +176,7 @@ struct Stage {
     /// Messages that the network drops until `heal`.
     lost: Vec<Pattern>,
     paused: BTreeSet<NodeId>,
-    syncs_by_itself: bool,
+    syncs_automatically: bool,
     /// Message delay in `run`, in microseconds.
     delay_us: u64,
     /// Extra delay for messages to and from certain nodes, in microseconds.
@@ -186,25 +186,25 @@ struct Stage {
     held_until_us: BTreeMap<(NodeId, NodeId), u64>,
     chance: Chance,
     starved_percent: BTreeMap<NodeId, u64>,
-    work_per_ms: BTreeMap<NodeId, Work>,
+    work_per_ms: BTreeMap<NodeId, ResourceUsage>,
     /// Bandwidth of a link for large messages, in bytes per millisecond. `None` means no limit.
-    line_bytes_per_ms: Option<u64>,
+    bandwidth_bytes_per_ms: Option<u64>,
     /// Time until which each link is busy with large messages.
     busy_until_us: BTreeMap<(NodeId, NodeId), u64>,
     /// Leased reads for which the leader has read its store but has not yet checked its lease.
-    looks: Vec<Look>,
+    leased_reads: Vec<LeasedRead>,
     bug: Option<HarnessBug>,
 }
 
-impl Stage {
-    fn new(bug: Option<HarnessBug>) -> Stage {
-        Stage {
+impl Interpreter {
+    fn new(bug: Option<HarnessBug>) -> Interpreter {
+        Interpreter {
             cluster: None,
             network: Vec::new(),
             cut: BTreeSet::new(),
             lost: Vec::new(),
             paused: BTreeSet::new(),
-            syncs_by_itself: true,
+            syncs_automatically: true,
             delay_us: 0,
             slow_us: BTreeMap::new(),
             loss_percent: BTreeMap::new(),
@@ -212,9 +212,9 @@ impl Stage {
             chance: Chance::new(0),
             starved_percent: BTreeMap::new(),
             work_per_ms: BTreeMap::new(),
-            line_bytes_per_ms: None,
+            bandwidth_bytes_per_ms: None,
             busy_until_us: BTreeMap::new(),
-            looks: Vec::new(),
+            leased_reads: Vec::new(),
             bug,
         }
     }
@@ -230,14 +230,14 @@ impl Stage {
             .unwrap_or_default()
     }
 
-    fn say(&mut self, line: String) {
+    fn print_line(&mut self, line: String) {
         self.cluster().trace.line(|| line);
     }
 
     fn command(&mut self, words: &[&str]) {
         let node = |at: usize| NodeId(words[at].parse().expect("a node id"));
         match words[0] {
-            "cluster" => self.begin(words),
+            "cluster" => self.create_cluster(words),
             "campaign" => {
                 let id = node(1);
                 self.cluster().take_over(id);
@@ -252,12 +252,12 @@ impl Stage {
                 None => self.propose(node(1), &words[2..].join(" ")),
             },
             "read" => match self.cluster().read(node(1)) {
-                Some(Ok(read)) if self.cluster().waits(node(1), read) => {
-                    self.say(format!("{} begins read {}", node(1), read.0));
+                Some(Ok(read)) if self.cluster().is_read_pending(node(1), read) => {
+                    self.print_line(format!("{} begins read {}", node(1), read.0));
                 }
                 Some(Ok(_)) => {}
                 Some(Err(rejection)) => self.print_rejection(node(1), rejection),
-                None => self.say(format!("{} is down", node(1))),
+                None => self.print_line(format!("{} is down", node(1))),
             },
             "deliver" => self.deliver(words, true),
             "drop" => self.deliver(words, false),
@@ -278,7 +278,7 @@ impl Stage {
             "starve" => drop(self.starved_percent.insert(node(1), number(words[2], ""))),
             "work" => {
                 let [cpu_us, network_bytes] = [2, 3].map(|at| number(words[at], ""));
-                self.work_per_ms.insert(node(1), Work { cpu_us, network_bytes });
+                self.work_per_ms.insert(node(1), ResourceUsage { cpu_us, network_bytes });
             }
             "heal" => {
                 self.cut.clear();
@@ -304,7 +304,7 @@ impl Stage {
                 self.cluster().snapshot_synced(node(1), snapshot);
             }
             "make_room" => self.cluster().give_up_store(node(1)),
-            "spoil" => self.cluster().spoil_newest_snapshot(node(1)),
+            "spoil" => self.cluster().corrupt_newest_snapshot(node(1)),
             "grey" => self.cluster().set_can_accept(node(1), false),
             "able" => self.cluster().set_can_accept(node(1), true),
             "pause" => drop(self.paused.insert(node(1))),
@@ -327,7 +327,7 @@ impl Stage {
             }
             "ask" => {
                 let (id, peer) = (node(1), node(2));
-                self.cluster().ask(id, peer);
+                self.cluster().request_catch_up(id, peer);
             }
             "change" => self.change(node(1), &words[2..]),
             "disconnect" => self.cluster().disconnected(node(1), node(2)),
@@ -337,42 +337,42 @@ impl Stage {
                 let id = node(1);
                 self.cluster().tick(id);
             }
-            "look" => match self.cluster().look(node(1)) {
-                Some(look) => {
-                    self.looks.push(look);
-                    self.say(format!("{} has read its store", node(1)));
+            "look" => match self.cluster().leased_read(node(1)) {
+                Some(leased_read) => {
+                    self.leased_reads.push(leased_read);
+                    self.print_line(format!("{} has read its store", node(1)));
                 }
-                None => self.say(format!("{} reads under no lease", node(1))),
+                None => self.print_line(format!("{} reads under no lease", node(1))),
             },
             "check" => {
-                let of_node = |look: &mut Look| look.node == node(1);
-                for look in self.looks.extract_if(.., of_node).collect::<Vec<_>>() {
-                    self.cluster().check(look);
+                let of_node = |leased_read: &mut LeasedRead| leased_read.node == node(1);
+                for leased_read in self.leased_reads.extract_if(.., of_node).collect::<Vec<_>>() {
+                    self.cluster().finish_leased_read(leased_read);
                 }
             }
             "follow" => match self.cluster().read_at_follower(node(1)) {
-                Some(Ok(read)) => self.say(format!("{} asks for read {}", node(1), read.0)),
+                Some(Ok(read)) => self.print_line(format!("{} asks for read {}", node(1), read.0)),
                 Some(Err(rejection)) => self.print_rejection(node(1), rejection),
-                None => self.say(format!("{} is down", node(1))),
+                None => self.print_line(format!("{} is down", node(1))),
             },
             "transfer" => {
                 let to = words.get(2).map(|_| node(2));
                 match self.cluster().transfer_leadership(node(1), to) {
-                    Some(Ok(to)) => self.say(format!("{} hands over to {to}", node(1))),
+                    Some(Ok(to)) => self.print_line(format!("{} hands over to {to}", node(1))),
                     Some(Err(rejection)) => {
-                        self.say(format!("{} does not hand over: {rejection:?}", node(1)));
+                        self.print_line(format!("{} does not hand over: {rejection:?}", node(1)));
                     }
-                    None => self.say(format!("{} is down", node(1))),
+                    None => self.print_line(format!("{} is down", node(1))),
                 }
             }
             "status" => self.status(),
             "expect" => self.expect(&words[1..]),
             other => panic!("unknown command: {other}"),
         }
-        self.pick_up();
+        self.collect_sent();
     }
 
-    fn begin(&mut self, words: &[&str]) {
+    fn create_cluster(&mut self, words: &[&str]) {
         let option = |name: &str| words.iter().find_map(|word| word.strip_prefix(name));
         let value =
             |name: &str, default: u64| option(name).map_or(default, |word| number(word, ""));
@@ -427,14 +427,14 @@ impl Stage {
         if let Some(leader) = option("leader=") {
             let leader = NodeId(number(leader, "") as u32);
             self.cluster().take_over(leader);
-            self.pick_up();
+            self.collect_sent();
             self.settle();
             self.cluster().trace.lines.clear();
-            self.say(format!("{leader} leads"));
+            self.print_line(format!("{leader} leads"));
         }
-        self.syncs_by_itself = option("disk=") != Some("manual");
+        self.syncs_automatically = option("disk=") != Some("manual");
         self.delay_us = MS * value("delay=", 0);
-        self.line_bytes_per_ms = option("line=").map(|bytes| number(bytes, ""));
+        self.bandwidth_bytes_per_ms = option("line=").map(|bytes| number(bytes, ""));
         let slow = option("slow=").and_then(|text| text.split_once(':'));
         self.slow_us
             .extend(slow.map(|(node, ms)| (NodeId(number(node, "") as u32), MS * number(ms, ""))));
@@ -444,7 +444,7 @@ impl Stage {
         match self.cluster().propose(id, payload) {
             Some(Ok(_)) => {}
             Some(Err(rejection)) => self.print_rejection(id, rejection),
-            None => self.say(format!("{id} is down")),
+            None => self.print_line(format!("{id} is down")),
         }
     }
 
@@ -482,8 +482,10 @@ impl Stage {
         };
         match self.cluster().change(id, &change) {
             Some(Ok(_)) => {}
-            Some(Err(rejection)) => self.say(format!("{id} refuses the change: {rejection}")),
-            None => self.say(format!("{id} is down")),
+            Some(Err(rejection)) => {
+                self.print_line(format!("{id} refuses the change: {rejection}"))
+            }
+            None => self.print_line(format!("{id} is down")),
         }
     }
 
@@ -493,7 +495,7 @@ impl Stage {
             Rejection::NotLeading { leader: None } => "no leader known".to_owned(),
             Rejection::WindowFull => "the window is full".to_owned(),
         };
-        self.say(format!("{id} takes nothing: {why}"));
+        self.print_line(format!("{id} takes nothing: {why}"));
     }
 
     fn status(&mut self) {
@@ -511,7 +513,7 @@ impl Stage {
                 (None, Some(ballot)) => format!("prepares {ballot}"),
                 (None, None) => "follows".to_owned(),
             };
-            let book = cluster.checker.book(*id);
+            let book = cluster.checker.journal_state(*id);
             let entries =
                 book.entries.range(replica.first_kept()..).map(|(slot, (accepted, value))| {
                     let known = *slot < replica.first_unchosen();
@@ -527,7 +529,7 @@ impl Stage {
                 entries.join(", ")
             ));
         }
-        lines.into_iter().for_each(|line| self.say(line));
+        lines.into_iter().for_each(|line| self.print_line(line));
     }
 }
 

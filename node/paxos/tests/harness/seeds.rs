@@ -1,9 +1,9 @@
 //! Seed runner shared by both simulators. It runs many seeds on all cores and reports progress.
 //! When a seed fails, it searches for the smallest run that fails in the same way.
 //!
-//! A run is shrunk by omitting parts of it ([`Less`]): kinds of faults, features of the simulated
-//! environment (loss, drift, …), individual faults, and clients. The printed command reproduces the
-//! shrunk run.
+//! A run is shrunk by omitting parts of it ([`Omissions`]): kinds of faults, features of the
+//! simulated environment (loss, drift, …), individual faults, and clients. The printed command
+//! reproduces the shrunk run.
 
 #![allow(clippy::print_stderr, reason = "reports progress on the terminal")]
 
@@ -21,8 +21,8 @@ use super::rare::{Counters, Event};
 const FAILED_MAX: usize = 5;
 /// Maximum number of runs spent shrinking one seed.
 const SHRINK_RUNS_MAX: u32 = 500;
-const LINE_EVERY: Duration = Duration::from_secs(10);
-const REDRAW_EVERY: Duration = Duration::from_millis(200);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the number in this environment variable, if it is set. Panics if it is not a number,
 /// because the test would otherwise pass with the wrong seeds.
@@ -33,7 +33,7 @@ pub fn number(name: &str) -> Option<u64> {
 
 /// The parts of a seed's run that are omitted to shrink it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Less {
+pub struct Omissions {
     /// Names of the omitted fault kinds and run features (such as `loss`).
     pub without: BTreeSet<String>,
     /// If set, only the faults with these numbers are injected.
@@ -41,42 +41,42 @@ pub struct Less {
     pub clients: Option<u32>,
 }
 
-impl Less {
+impl Omissions {
     /// Reads the environment variable `SHRUNK`, which is part of a printed replay command.
-    pub fn from_environment() -> Less {
+    pub fn from_environment() -> Omissions {
         let text = std::env::var("SHRUNK").unwrap_or_default();
-        Less::parse(&text).unwrap_or_else(|| panic!("the variable SHRUNK is invalid: {text}"))
+        Omissions::parse(&text).unwrap_or_else(|| panic!("the variable SHRUNK is invalid: {text}"))
     }
 
-    pub fn parse(text: &str) -> Option<Less> {
-        let mut less = Less::default();
+    pub fn parse(text: &str) -> Option<Omissions> {
+        let mut omissions = Omissions::default();
         for part in text.split_whitespace() {
             let (name, list) = part.split_once('=')?;
             let words = list.split(',').filter(|word| !word.is_empty());
             match name {
-                "without" => less.without = words.map(str::to_owned).collect(),
+                "without" => omissions.without = words.map(str::to_owned).collect(),
                 "faults" => {
                     let numbers = words.map(|word| word.parse().ok());
-                    less.faults = Some(numbers.collect::<Option<_>>()?);
+                    omissions.faults = Some(numbers.collect::<Option<_>>()?);
                 }
-                "clients" => less.clients = Some(list.parse().ok()?),
+                "clients" => omissions.clients = Some(list.parse().ok()?),
                 _ => return None,
             }
         }
-        Some(less)
+        Some(omissions)
     }
 
-    pub fn leaves_out(&self, name: &str) -> bool {
+    pub fn omits(&self, name: &str) -> bool {
         self.without.contains(name)
     }
 
     /// Returns true if this fault is injected, and false if it is omitted from the shrunk run.
-    pub fn lets_strike(&self, number: u64, kind: &str) -> bool {
-        !self.leaves_out(kind) && self.faults.as_ref().is_none_or(|kept| kept.contains(&number))
+    pub fn allows_fault(&self, number: u64, kind: &str) -> bool {
+        !self.omits(kind) && self.faults.as_ref().is_none_or(|kept| kept.contains(&number))
     }
 }
 
-impl fmt::Display for Less {
+impl fmt::Display for Omissions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::new();
         if !self.without.is_empty() {
@@ -95,24 +95,24 @@ impl fmt::Display for Less {
 
 /// A fault that was injected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Strike {
+pub struct InjectedFault {
     pub number: u64,
     pub at_us: u64,
     pub kind: String,
 }
 
 /// The result of one run with one seed. Both simulators use this type.
-pub struct Life<C> {
+pub struct RunResult<C> {
     /// The random settings of this run, as text. They depend only on the seed.
     pub plan: String,
     pub violation: Option<String>,
     pub coverage: C,
-    pub strikes: Vec<Strike>,
+    pub injected_faults: Vec<InjectedFault>,
     pub clients: u32,
     pub steps: u64,
     pub acknowledged: u64,
     pub virtual_us: u64,
-    pub calm_us: u64,
+    pub recovery_us: u64,
     /// The last lines of the trace, if the caller requested them.
     pub trace: Vec<String>,
 }
@@ -122,18 +122,18 @@ pub struct Life<C> {
 struct Total<C> {
     coverage: C,
     failed: Vec<u64>,
-    lives: u64,
+    runs: u64,
     steps: u64,
     acknowledged: u64,
     virtual_us: u64,
-    calm_us_max: (u64, u64),
+    recovery_us_max: (u64, u64),
     wall: Duration,
 }
 
 /// Runs a simulation and returns its panic message, if any. A node panics when it detects a
 /// violated invariant.
-pub fn panic_of(live: impl FnOnce()) -> Option<String> {
-    let payload = catch_unwind(AssertUnwindSafe(live)).err()?;
+pub fn catch_panic(simulate: impl FnOnce()) -> Option<String> {
+    let payload = catch_unwind(AssertUnwindSafe(simulate)).err()?;
     let text = payload.downcast_ref::<String>().cloned();
     let text = text.or_else(|| payload.downcast_ref::<&str>().map(|text| (*text).to_owned()));
     Some(format!("a node panicked: {}", text.unwrap_or_default()))
@@ -143,9 +143,9 @@ pub fn panic_of(live: impl FnOnce()) -> Option<String> {
 pub struct Simulator<R: 'static> {
     pub name: &'static str,
     pub package: &'static str,
-    pub traits: &'static [&'static str],
+    pub features: &'static [&'static str],
     /// Runs a seed. The last argument is the number of trace lines to keep; `None` means no trace.
-    pub run: fn(u64, &Less, Option<usize>) -> Life<Counters<R>>,
+    pub run: fn(u64, &Omissions, Option<usize>) -> RunResult<Counters<R>>,
     /// Rare events that this simulator is not required to produce.
     pub too_rare: &'static [R],
 }
@@ -159,11 +159,13 @@ impl<R: Event + Sync> Simulator<R> {
         let from = number("FROM").unwrap_or(0);
         let seeds: Vec<u64> = (from..from + count).collect();
         let run = self.run;
-        let total = run_all(self.name, &seeds, |seed| run(seed, &Less::default(), None));
+        let total = run_all(self.name, &seeds, |seed| run(seed, &Omissions::default(), None));
         eprintln!("{} from {from}: {}\n{}", self.name, total.summary(), total.coverage.table());
         for seed in &total.failed {
-            if let Some((less, life)) = shrink(self.traits, |less| run(*seed, less, None)) {
-                eprintln!("{}", describe(self.package, *seed, &less, &life));
+            if let Some((omissions, result)) =
+                shrink(self.features, |omissions| run(*seed, omissions, None))
+            {
+                eprintln!("{}", describe(self.package, *seed, &omissions, &result));
             }
         }
         assert!(total.failed.is_empty(), "{} seeds failed, see above", total.failed.len());
@@ -185,7 +187,7 @@ impl<R: Event + Sync> Simulator<R> {
         let asked = number("SEED");
         let seed = asked.unwrap_or(1);
         let lines = number("LINES").map_or(lines, |lines| lines as usize);
-        let again = || (self.run)(seed, &Less::from_environment(), Some(lines));
+        let again = || (self.run)(seed, &Omissions::from_environment(), Some(lines));
         let first = again();
         if asked.is_some() {
             eprintln!("seed {seed}: {}", first.plan);
@@ -200,30 +202,30 @@ impl<R: Event + Sync> Simulator<R> {
 fn run_all<R: Event>(
     name: &str,
     seeds: &[u64],
-    run: impl Fn(u64) -> Life<Counters<R>> + Sync,
+    run: impl Fn(u64) -> RunResult<Counters<R>> + Sync,
 ) -> Total<Counters<R>> {
     let next = AtomicU64::new(0);
     let total = Mutex::new(Total::<Counters<R>>::default());
     let progress = Progress::new(name, seeds.len() as u64);
-    let began = Instant::now();
+    let started = Instant::now();
     let work = || {
         while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
             if total.lock().expect("the lock is not poisoned").failed.len() >= FAILED_MAX {
                 return;
             }
-            let life = run(seed);
+            let result = run(seed);
             let mut total = total.lock().expect("the lock is not poisoned");
-            total.coverage.merge(&life.coverage);
-            total.lives += 1;
-            total.steps += life.steps;
-            total.acknowledged += life.acknowledged;
-            total.virtual_us += life.virtual_us;
-            total.calm_us_max = total.calm_us_max.max((life.calm_us, seed));
-            if let Some(violation) = life.violation {
-                progress.say(&format!("seed {seed}: {}", first_line(&violation)));
+            total.coverage.merge(&result.coverage);
+            total.runs += 1;
+            total.steps += result.steps;
+            total.acknowledged += result.acknowledged;
+            total.virtual_us += result.virtual_us;
+            total.recovery_us_max = total.recovery_us_max.max((result.recovery_us, seed));
+            if let Some(violation) = result.violation {
+                progress.print_line(&format!("seed {seed}: {}", first_line(&violation)));
                 total.failed.push(seed);
             }
-            progress.done(total.lives, total.failed.len());
+            progress.done(total.runs, total.failed.len());
         }
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
@@ -234,7 +236,7 @@ fn run_all<R: Event>(
     });
     progress.end();
     let mut total = total.into_inner().expect("the lock is not poisoned");
-    total.wall = began.elapsed();
+    total.wall = started.elapsed();
     total
 }
 
@@ -246,15 +248,15 @@ impl<C> Total<C> {
             "{} seeds, {} failed: {} steps, {} acknowledged, {virtual_hours:.2} virtual hours in \
              {wall_seconds:.0} s ({:.1} wall minutes): {:.4} virtual hours per second, {:.1} seeds \
              per second; longest recovery {} ms (seed {})",
-            self.lives,
+            self.runs,
             self.failed.len(),
             self.steps,
             self.acknowledged,
             wall_seconds / 60.0,
             virtual_hours / wall_seconds,
-            self.lives as f64 / wall_seconds,
-            self.calm_us_max.0 / 1_000,
-            self.calm_us_max.1,
+            self.runs as f64 / wall_seconds,
+            self.recovery_us_max.0 / 1_000,
+            self.recovery_us_max.1,
         )
     }
 }
@@ -265,7 +267,7 @@ struct Progress {
     name: String,
     seeds: u64,
     is_terminal: bool,
-    began: Instant,
+    started: Instant,
     last_line: Mutex<Instant>,
 }
 
@@ -276,24 +278,24 @@ impl Progress {
             name: name.to_owned(),
             seeds,
             is_terminal: std::io::stderr().is_terminal(),
-            began: now,
+            started: now,
             last_line: Mutex::new(now),
         }
     }
 
-    fn done(&self, lives: u64, failed: usize) {
+    fn done(&self, runs: u64, failed: usize) {
         let mut last = self.last_line.lock().expect("the lock is not poisoned");
-        let every = if self.is_terminal { REDRAW_EVERY } else { LINE_EVERY };
+        let every = if self.is_terminal { REDRAW_INTERVAL } else { LOG_INTERVAL };
         if last.elapsed() >= every {
             *last = Instant::now();
-            let (name, seeds, seconds) = (&self.name, self.seeds, self.began.elapsed().as_secs());
+            let (name, seeds, seconds) = (&self.name, self.seeds, self.started.elapsed().as_secs());
             let end = if self.is_terminal { "" } else { "\n" };
             let clear = self.clear();
-            eprint!("{clear}{name}: {lives} of {seeds} seeds in {seconds} s, {failed} failed{end}");
+            eprint!("{clear}{name}: {runs} of {seeds} seeds in {seconds} s, {failed} failed{end}");
         }
     }
 
-    fn say(&self, text: &str) {
+    fn print_line(&self, text: &str) {
         eprintln!("{}{text}", self.clear());
     }
 
@@ -309,104 +311,114 @@ impl Progress {
 }
 
 /// Shrinks a failed run for as long as the same check keeps failing. Omits kinds of faults, then
-/// `traits` (features such as message loss), then individual faults, then clients.
-pub fn shrink<C>(traits: &[&str], run: impl Fn(&Less) -> Life<C>) -> Option<(Less, Life<C>)> {
-    let life = run(&Less::default());
-    let wanted = check(life.violation.as_ref()?);
-    let mut shrink = Shrink { run, wanted, less: Less::default(), best: life, runs: 0 };
-    let strikes = shrink.best.strikes.iter();
-    let kinds: BTreeSet<String> = strikes.map(|strike| strike.kind.clone()).collect();
-    for name in kinds.into_iter().chain(traits.iter().map(|name| (*name).to_owned())) {
-        let mut fewer = shrink.less.clone();
+/// `features` (features such as message loss), then individual faults, then clients.
+pub fn shrink<C>(
+    features: &[&str],
+    run: impl Fn(&Omissions) -> RunResult<C>,
+) -> Option<(Omissions, RunResult<C>)> {
+    let result = run(&Omissions::default());
+    let wanted = violation_kind(result.violation.as_ref()?);
+    let mut shrink = Shrink { run, wanted, omissions: Omissions::default(), best: result, runs: 0 };
+    let injected_faults = shrink.best.injected_faults.iter();
+    let kinds: BTreeSet<String> = injected_faults.map(|fault| fault.kind.clone()).collect();
+    for name in kinds.into_iter().chain(features.iter().map(|name| (*name).to_owned())) {
+        let mut fewer = shrink.omissions.clone();
         fewer.without.insert(name);
-        shrink.try_out(fewer);
+        shrink.try_omitting(fewer);
     }
-    let mut chunk = shrink.best.strikes.len();
+    let mut chunk = shrink.best.injected_faults.len();
     while chunk > 0 {
-        shrink.thin(chunk);
+        shrink.omit_fault_chunks(chunk);
         chunk /= 2;
     }
     for clients in 1..shrink.best.clients {
-        if shrink.try_out(Less { clients: Some(clients), ..shrink.less.clone() }) {
+        if shrink.try_omitting(Omissions { clients: Some(clients), ..shrink.omissions.clone() }) {
             break;
         }
     }
     // Once the run is limited to a list of individual faults, excluding entire kinds of faults is
     // redundant. Drop those exclusions to shorten the printed command.
-    if shrink.less.faults.is_some() {
-        let without = shrink.less.without.iter().filter(|name| traits.contains(&name.as_str()));
+    if shrink.omissions.faults.is_some() {
+        let without =
+            shrink.omissions.without.iter().filter(|name| features.contains(&name.as_str()));
         let without = without.cloned().collect();
-        shrink.try_out(Less { without, ..shrink.less.clone() });
+        shrink.try_omitting(Omissions { without, ..shrink.omissions.clone() });
     }
-    while shrink.thin(1) {}
-    Some((shrink.less, shrink.best))
+    while shrink.omit_fault_chunks(1) {}
+    Some((shrink.omissions, shrink.best))
 }
 
 struct Shrink<C, R> {
     run: R,
     wanted: String,
     /// The parts omitted from the smallest failing run so far.
-    less: Less,
-    best: Life<C>,
+    omissions: Omissions,
+    best: RunResult<C>,
     runs: u32,
 }
 
-impl<C, R: Fn(&Less) -> Life<C>> Shrink<C, R> {
+impl<C, R: Fn(&Omissions) -> RunResult<C>> Shrink<C, R> {
     /// Tries a run without the parts in `fewer`. Keeps this run, and returns true, if the same
     /// check still fails and the run does not have more faults than before.
-    fn try_out(&mut self, fewer: Less) -> bool {
+    fn try_omitting(&mut self, fewer: Omissions) -> bool {
         if self.runs >= SHRINK_RUNS_MAX {
             return false;
         }
         self.runs += 1;
-        let life = (self.run)(&fewer);
-        let is_same = life.violation.as_ref().is_some_and(|text| check(text) == self.wanted);
-        if !is_same || life.strikes.len() > self.best.strikes.len() {
+        let result = (self.run)(&fewer);
+        let is_same =
+            result.violation.as_ref().is_some_and(|text| violation_kind(text) == self.wanted);
+        if !is_same || result.injected_faults.len() > self.best.injected_faults.len() {
             return false;
         }
-        (self.less, self.best) = (fewer, life);
+        (self.omissions, self.best) = (fewer, result);
         true
     }
 
     /// Tries omitting each group of `chunk` consecutive faults. Returns true if at least one group
     /// could be omitted.
-    fn thin(&mut self, chunk: usize) -> bool {
-        let before = self.best.strikes.len();
+    fn omit_fault_chunks(&mut self, chunk: usize) -> bool {
+        let before = self.best.injected_faults.len();
         let mut at = 0;
-        while at < self.best.strikes.len() {
-            let numbers = self.best.strikes.iter().map(|strike| strike.number).enumerate();
+        while at < self.best.injected_faults.len() {
+            let numbers = self.best.injected_faults.iter().map(|fault| fault.number).enumerate();
             let kept = numbers.filter(|(place, _)| *place < at || *place >= at + chunk);
             let faults = Some(kept.map(|(_, number)| number).collect());
-            let length = self.best.strikes.len();
-            self.try_out(Less { faults, ..self.less.clone() });
-            if self.best.strikes.len() == length {
+            let length = self.best.injected_faults.len();
+            self.try_omitting(Omissions { faults, ..self.omissions.clone() });
+            if self.best.injected_faults.len() == length {
                 at += chunk;
             }
         }
-        self.best.strikes.len() < before
+        self.best.injected_faults.len() < before
     }
 }
 
 /// Returns the start of a violation message without digits. This identifies the check, because it
 /// is the same for all violations that the check reports.
-pub fn check(violation: &str) -> String {
+pub fn violation_kind(violation: &str) -> String {
     let head = violation.split(':').next().unwrap_or(violation);
     head.chars().filter(|c| !c.is_ascii_digit()).take(60).collect()
 }
 
 /// Describes the shrunk run and the command that reproduces it.
-pub fn describe<C>(package: &str, seed: u64, less: &Less, life: &Life<C>) -> String {
-    let violation = life.violation.as_deref().unwrap_or_default();
+pub fn describe<C>(
+    package: &str,
+    seed: u64,
+    omissions: &Omissions,
+    result: &RunResult<C>,
+) -> String {
+    let violation = result.violation.as_deref().unwrap_or_default();
     let mut text = format!("seed {seed}: {}\n", violation.chars().take(1_000).collect::<String>());
-    for Strike { at_us, kind, number } in &life.strikes {
+    for InjectedFault { at_us, kind, number } in &result.injected_faults {
         text.push_str(&format!("  {at_us:>10} us  {kind} (fault {number})\n"));
     }
-    let less = match less.to_string() {
+    let omissions = match omissions.to_string() {
         nothing if nothing.is_empty() => String::new(),
-        less => format!("SHRUNK='{less}' "),
+        omissions => format!("SHRUNK='{omissions}' "),
     };
     text.push_str(&format!(
-        "  SEED={seed} {less}cargo test -p {package} --test simulator -- replay --nocapture"
+        "  SEED={seed} {omissions}cargo test -p {package} --test simulator -- replay --nocapture"
     ));
     text
 }

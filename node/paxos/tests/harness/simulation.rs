@@ -7,8 +7,8 @@
 //! a time limit: it has a single leader, it makes progress, all members have the same log, and
 //! every client has received its reply.
 
-mod calm;
 mod changes;
+mod fault_free;
 mod faults;
 mod plan;
 
@@ -18,15 +18,15 @@ use paxos::{Envelope, NodeId, Settings};
 
 use plan::Plan;
 
-pub use plan::TRAITS;
+pub use plan::FEATURES;
 
 use super::chance::Chance;
 use super::clock::{Clock, TRUE_SPEED_PPM};
-use super::cluster::{Cluster, Look};
+use super::cluster::{Cluster, LeasedRead};
 use super::coverage::{Coverage, Rare};
 use super::disk::Snapshot;
 use super::harness_bug::HarnessBug;
-use super::seeds::{Less, Life, Strike, panic_of};
+use super::seeds::{InjectedFault, Omissions, RunResult, catch_panic};
 
 /// Clock speeds in ppm. The slowest clock is 20% slower than the fastest one, which is the drift
 /// bound.
@@ -35,9 +35,9 @@ const MS: u64 = 1_000;
 const SECOND: u64 = 1_000_000;
 const TICK_US: u64 = 5 * MS;
 /// Time limit for recovery after the last fault.
-const CALM_US_MAX: u64 = 15 * SECOND;
+const RECOVERY_US_MAX: u64 = 15 * SECOND;
 /// How long the recovered cluster is observed. Its leader must not be replaced during this time.
-const WATCH_US: u64 = 600 * MS;
+const OBSERVATION_US: u64 = 600 * MS;
 
 #[derive(Debug)]
 enum Event {
@@ -47,12 +47,12 @@ enum Event {
         node: NodeId,
         incarnation: u64,
     },
-    SyncEnds {
+    SyncCompleted {
         node: NodeId,
         incarnation: u64,
         end: usize,
     },
-    SnapshotBegins(NodeId),
+    StartSnapshot(NodeId),
     SnapshotSynced {
         node: NodeId,
         incarnation: u64,
@@ -71,7 +71,7 @@ enum Event {
     Read,
     /// Second step of a leased read: the leader has already read its store, and now checks that it
     /// still holds the lease.
-    Check(Look),
+    CheckLease(LeasedRead),
     Fault,
     Change,
     /// An operator gives the address of a current voter to nodes that know only removed members.
@@ -89,29 +89,29 @@ enum Event {
 }
 
 /// The result of a run with one seed.
-pub type Outcome = Life<Coverage>;
+pub type Outcome = RunResult<Coverage>;
 
 /// The arguments of a simulation run.
 #[derive(Clone, Debug, Default)]
 pub struct Run {
     pub seed: u64,
     pub bug: Option<HarnessBug>,
-    pub less: Less,
+    pub omissions: Omissions,
     pub trace_lines_max: Option<usize>,
 }
 
 pub fn run(run: Run) -> Outcome {
     let mut simulation = Simulation::new(run);
-    let panicked = panic_of(|| simulation.live());
+    let panicked = catch_panic(|| simulation.simulate());
     Outcome {
         violation: simulation.cluster.checker.violation.take().or(panicked),
         trace: simulation.cluster.trace.lines.iter().cloned().collect(),
         steps: simulation.steps,
-        strikes: simulation.strikes,
+        injected_faults: simulation.injected_faults,
         clients: 1,
         virtual_us: simulation.cluster.time_us,
         acknowledged: simulation.cluster.checker.acknowledged_count() as u64,
-        calm_us: simulation.calm_us,
+        recovery_us: simulation.recovery_us,
         plan: format!("{:?}", simulation.plan),
         coverage: simulation.cluster.coverage,
     }
@@ -123,12 +123,12 @@ struct Simulation {
     settings_chance: Chance,
     /// If true, a node ticks only when it has something to do, like the real event loop. If false,
     /// all nodes tick at short intervals.
-    sleeps: bool,
-    less: Less,
+    ticks_on_demand: bool,
+    omissions: Omissions,
     /// Number of faults drawn so far, including omitted ones.
     faults_drawn: u64,
     /// The faults that were injected.
-    strikes: Vec<Strike>,
+    injected_faults: Vec<InjectedFault>,
     cluster: Cluster,
     queue: BTreeMap<(u64, u64), Event>,
     sequence: u64,
@@ -142,17 +142,17 @@ struct Simulation {
     /// For each disk with an fsync in progress, the time at which it started.
     syncing_since_us: BTreeMap<NodeId, u64>,
     hung: BTreeSet<NodeId>,
-    calm: bool,
-    clients_work: bool,
+    fault_free: bool,
+    are_clients_active: bool,
     proposed: u64,
-    calm_us: u64,
+    recovery_us: u64,
 }
 
 impl Simulation {
     fn new(run: Run) -> Simulation {
         let mut chance = Chance::new(run.seed);
         let mut plan = Plan::draw(&mut chance, run.seed);
-        plan.leave_out(&run.less);
+        plan.omit(&run.omissions);
         let window = *chance.pick(&[1, 4, 32, 256]);
         let chunk_bytes = *chance.pick(&[1, 100, 256 << 10]);
         let priorities = chance.one_in(4);
@@ -191,10 +191,10 @@ impl Simulation {
             plan,
             chance,
             settings_chance: Chance::new(seed ^ 0x7a11),
-            sleeps: seed % 2 == 1,
-            less: run.less,
+            ticks_on_demand: seed % 2 == 1,
+            omissions: run.omissions,
             faults_drawn: 0,
-            strikes: Vec::new(),
+            injected_faults: Vec::new(),
             cluster,
             queue: BTreeMap::new(),
             sequence: 0,
@@ -205,19 +205,19 @@ impl Simulation {
             suspended: BTreeMap::new(),
             syncing_since_us: BTreeMap::new(),
             hung: BTreeSet::new(),
-            calm: false,
-            clients_work: true,
+            fault_free: false,
+            are_clients_active: true,
             proposed: 0,
-            calm_us: 0,
+            recovery_us: 0,
         }
     }
 
-    fn live(&mut self) {
+    fn simulate(&mut self) {
         for id in self.cluster.ids() {
             self.start(id);
             if self.plan.snapshot_every_us > 0 {
                 let phase_us = self.chance.below(self.plan.snapshot_every_us);
-                self.after(phase_us, Event::SnapshotBegins(id));
+                self.after(phase_us, Event::StartSnapshot(id));
             }
         }
         self.after(0, Event::Propose);
@@ -230,23 +230,23 @@ impl Simulation {
         }
         let end_us = self.plan.faults_us;
         self.run_while(|simulation| simulation.cluster.time_us < end_us);
-        self.calm_down();
-        if self.is_broken() {
+        self.stop_faults();
+        if self.has_violation() {
             return;
         }
         self.expect_progress();
-        self.expect_level();
-        self.expect_peace();
+        self.expect_convergence();
+        self.expect_stable_leader();
     }
 
-    fn is_broken(&self) -> bool {
+    fn has_violation(&self) -> bool {
         self.cluster.checker.violation.is_some()
     }
 
-    /// Runs until `go_on` returns false or there is a violation.
-    fn run_while(&mut self, mut go_on: impl FnMut(&Simulation) -> bool) {
+    /// Runs until `should_continue` returns false or there is a violation.
+    fn run_while(&mut self, mut should_continue: impl FnMut(&Simulation) -> bool) {
         self.collect();
-        while !self.is_broken() && go_on(self) {
+        while !self.has_violation() && should_continue(self) {
             let Some(((at_us, _), event)) = self.queue.pop_first() else { return };
             self.cluster.time_us = self.cluster.time_us.max(at_us);
             self.steps += 1;
@@ -265,16 +265,16 @@ impl Simulation {
     /// Returns the time to the next tick. In half of the seeds, a node ticks only when it has
     /// something to do, like the real event loop. The other seeds show that more frequent ticks
     /// also work.
-    fn tick_pause_us(&self, node: NodeId) -> u64 {
+    fn tick_delay_us(&self, node: NodeId) -> u64 {
         let (now, replica) = (self.cluster.now(node), self.cluster.replica(node));
-        match replica.filter(|_| self.sleeps) {
+        match replica.filter(|_| self.ticks_on_demand) {
             Some(replica) => replica.next_due_us(now).saturating_sub(now.mono_us).max(TICK_US),
             None => TICK_US,
         }
     }
 
     fn handle(&mut self, event: Event) {
-        if let Some(node) = event.needs_awake()
+        if let Some(node) = event.handling_node()
             && let Some(&until_us) = self.paused_until.get(&node)
         {
             if until_us > self.cluster.time_us {
@@ -296,11 +296,13 @@ impl Simulation {
                 if self.incarnation(node) == Some(incarnation) {
                     self.watch_disk(node);
                     self.cluster.tick(node);
-                    self.after(self.tick_pause_us(node), Event::Tick { node, incarnation });
+                    self.after(self.tick_delay_us(node), Event::Tick { node, incarnation });
                 }
             }
-            Event::SyncEnds { node, incarnation, end } => self.sync_ends(node, incarnation, end),
-            Event::SnapshotBegins(node) => self.snapshot_begins(node),
+            Event::SyncCompleted { node, incarnation, end } => {
+                self.complete_sync(node, incarnation, end)
+            }
+            Event::StartSnapshot(node) => self.start_snapshot(node),
             Event::SnapshotSynced { node, incarnation, snapshot } => {
                 if self.incarnation(node) == Some(incarnation) {
                     self.cluster.snapshot_synced(node, snapshot);
@@ -320,9 +322,9 @@ impl Simulation {
             }
             Event::Propose => self.propose(),
             Event::Read => self.read(),
-            Event::Check(look) => {
-                if !self.cluster.check(look) && self.clients_work {
-                    self.cluster.read_by_quorum(look.node);
+            Event::CheckLease(leased_read) => {
+                if !self.cluster.finish_leased_read(leased_read) && self.are_clients_active {
+                    self.cluster.read_by_quorum(leased_read.node);
                 }
             }
             Event::Fault => self.fault(),
@@ -350,7 +352,7 @@ impl Simulation {
     /// transfer.
     fn collect(&mut self) {
         for envelope in std::mem::take(&mut self.cluster.outbox) {
-            self.carry(envelope);
+            self.transmit(envelope);
         }
         for (from, to) in std::mem::take(&mut self.cluster.snapshots_wanted) {
             if let Some(snapshot) = self.cluster.nodes[&from].disk.snapshots.last().cloned()
@@ -365,9 +367,9 @@ impl Simulation {
         }
     }
 
-    fn carry(&mut self, envelope: Envelope) {
+    fn transmit(&mut self, envelope: Envelope) {
         let link = (envelope.from, envelope.to);
-        let lossy = !self.calm;
+        let lossy = !self.fault_free;
         if self.cut.contains(&link) || (lossy && self.chance.ppm(self.plan.loss_ppm)) {
             return;
         }
@@ -375,7 +377,7 @@ impl Simulation {
             let delay_us = self.chance.below(300 * MS);
             self.after(delay_us, Event::Deliver(envelope.clone()));
         }
-        let (low, high) = if self.calm { (40, 300) } else { self.plan.delay_us };
+        let (low, high) = if self.fault_free { (40, 300) } else { self.plan.delay_us };
         let mut delay_us = self.chance.between(low, high);
         if lossy && self.chance.ppm(self.plan.slow_ppm) {
             delay_us += self.chance.below(SECOND);
@@ -396,13 +398,13 @@ impl Simulation {
             return;
         }
         let end = disk.end();
-        let (low, high) = if self.calm { (80, 200) } else { self.plan.sync_us };
+        let (low, high) = if self.fault_free { (80, 200) } else { self.plan.sync_us };
         let mut delay_us = self.chance.between(low, high);
-        if !self.calm && self.chance.ppm(self.plan.stall_ppm) {
+        if !self.fault_free && self.chance.ppm(self.plan.stall_ppm) {
             delay_us += self.chance.below(2 * SECOND);
         }
         self.syncing_since_us.insert(node, self.cluster.time_us);
-        self.after(delay_us, Event::SyncEnds { node, incarnation, end });
+        self.after(delay_us, Event::SyncCompleted { node, incarnation, end });
     }
 
     /// Tells the node that it cannot accept entries once an fsync has taken 500 ms, and that it can
@@ -422,15 +424,15 @@ impl Simulation {
         }
     }
 
-    fn sync_ends(&mut self, node: NodeId, incarnation: u64, end: usize) {
+    fn complete_sync(&mut self, node: NodeId, incarnation: u64, end: usize) {
         if self.incarnation(node) == Some(incarnation) {
             self.syncing_since_us.remove(&node);
             self.cluster.sync(node, end);
         }
     }
 
-    fn snapshot_begins(&mut self, node: NodeId) {
-        self.after(self.plan.snapshot_every_us, Event::SnapshotBegins(node));
+    fn start_snapshot(&mut self, node: NodeId) {
+        self.after(self.plan.snapshot_every_us, Event::StartSnapshot(node));
         let newest = self.cluster.nodes[&node].disk.snapshots.last().map(|snapshot| snapshot.below);
         if let Some(snapshot) = self.cluster.snapshot(node)
             && newest.is_none_or(|newest| snapshot.below > newest)
@@ -444,7 +446,7 @@ impl Simulation {
     // ---- clients ------------------------------------------------------------------------------
 
     /// Returns the node that a client contacts: usually a leader, sometimes any node.
-    fn someone(&mut self) -> NodeId {
+    fn pick_client_target(&mut self) -> NodeId {
         let leaders = self.cluster.leaders();
         if leaders.is_empty() || self.chance.one_in(8) {
             let ids = self.cluster.ids();
@@ -456,10 +458,10 @@ impl Simulation {
     fn propose(&mut self) {
         let delay_us = self.chance.between(1, 2 * self.plan.propose_every_us);
         self.after(delay_us, Event::Propose);
-        if !self.clients_work && !self.somebody_waits() {
+        if !self.are_clients_active && !self.has_undecided_batch() {
             return;
         }
-        let node = self.someone();
+        let node = self.pick_client_target();
         for _ in 0..self.chance.between(1, 4) {
             if !self.paused_until.contains_key(&node) {
                 self.proposed += 1;
@@ -472,18 +474,18 @@ impl Simulation {
     fn read(&mut self) {
         let delay_us = self.chance.between(1, 2 * self.plan.read_every_us);
         self.after(delay_us, Event::Read);
-        let node = self.someone();
-        if !self.clients_work || self.paused_until.contains_key(&node) {
+        let node = self.pick_client_target();
+        if !self.are_clients_active || self.paused_until.contains_key(&node) {
             return;
         }
         let follows = self.cluster.replica(node).is_some_and(|replica| replica.leading().is_none());
         if follows && self.chance.one_in(2) {
             self.cluster.read_at_follower(node);
         } else if self.chance.one_in(2)
-            && let Some(look) = self.cluster.look(node)
+            && let Some(leased_read) = self.cluster.leased_read(node)
         {
             let delay_us = self.chance.below(150 * MS);
-            self.after(delay_us, Event::Check(look));
+            self.after(delay_us, Event::CheckLease(leased_read));
         } else {
             self.cluster.read(node);
         }
@@ -498,7 +500,7 @@ impl Simulation {
         if let Some(incarnation) = self.incarnation(node) {
             self.after(phase_us, Event::Tick { node, incarnation });
         }
-        if self.plan.hints {
+        if self.plan.reports_connection_changes {
             for peer in self.cluster.ids() {
                 if peer != node {
                     let delay_us = self.chance.below(3 * MS);
@@ -513,17 +515,17 @@ impl Simulation {
 impl Event {
     /// Returns the node that handles this event, or `None` if no single node does. If this node is
     /// paused, the event is deferred.
-    fn needs_awake(&self) -> Option<NodeId> {
+    fn handling_node(&self) -> Option<NodeId> {
         match self {
             Event::Deliver(envelope) => Some(envelope.to),
             Event::Tick { node, .. }
-            | Event::SyncEnds { node, .. }
-            | Event::SnapshotBegins(node)
+            | Event::SyncCompleted { node, .. }
+            | Event::StartSnapshot(node)
             | Event::SnapshotSynced { node, .. }
             | Event::Disconnected { node, .. }
             | Event::Connected { node, .. }
             | Event::CanAcceptAgain(node) => Some(*node),
-            Event::Check(look) => Some(look.node),
+            Event::CheckLease(leased_read) => Some(leased_read.node),
             Event::SnapshotArrives { to, .. } | Event::Install { to, .. } => Some(*to),
             Event::Propose
             | Event::Read

@@ -12,7 +12,7 @@ pub struct Bounds {
     pub name: &'static str,
     /// Fixed events that run before the search starts. They set up states that are too many events
     /// deep for the search to reach.
-    pub opening: &'static [Action],
+    pub prelude: &'static [Action],
     pub voters: &'static [u32],
     pub learners: &'static [u32],
     /// Nodes that may start elections. A leader that stays in office after a configuration change
@@ -47,7 +47,7 @@ pub struct Bounds {
 }
 
 /// The bound for events that may happen any number of times.
-pub const ENDLESS: u8 = u8::MAX;
+pub const UNBOUNDED: u8 = u8::MAX;
 
 /// Bounds for a model with leases. Leases depend on time, which a model advances in discrete steps.
 /// Each step moves all nodes' clocks forward.
@@ -61,21 +61,21 @@ pub struct Leases {
     /// How many of each ballot's most recent heartbeats can still arrive. All older ones are lost.
     pub heartbeats: u64,
     /// Maximum number of heartbeats, in addition to the first heartbeat of each ballot.
-    pub beats: u8,
+    pub heartbeats_max: u8,
     /// Maximum number of time steps.
-    pub passes: u8,
+    pub time_steps_max: u8,
     /// Maximum number of leadership transfers.
     pub releases: u8,
     /// Whether a grant may arrive after its leader has sent newer heartbeats. If `false`, every
     /// grant arrives immediately. In correct code, this gives the longest possible leases.
     pub late_grants: bool,
     /// Whether a leader may read its store at one moment and check its lease at a later one.
-    pub torn_reads: bool,
+    pub delayed_lease_checks: bool,
 }
 
-pub(super) const NOTHING: Bounds = Bounds {
+pub(super) const BASE: Bounds = Bounds {
     name: "",
-    opening: &[],
+    prelude: &[],
     voters: &[1, 2, 3],
     learners: &[],
     proposers: &[1, 2],
@@ -96,11 +96,11 @@ pub(super) const NO_DRIFT: Leases = Leases {
     steps: 1,
     rates: &[],
     heartbeats: 1,
-    beats: ENDLESS,
-    passes: ENDLESS,
+    heartbeats_max: UNBOUNDED,
+    time_steps_max: UNBOUNDED,
     releases: 0,
     late_grants: false,
-    torn_reads: false,
+    delayed_lease_checks: false,
 };
 
 impl Bounds {
@@ -115,63 +115,68 @@ impl Bounds {
     }
 
     /// Returns a description of the bounds.
-    pub fn words(&self) -> String {
+    pub fn description(&self) -> String {
         let ids = |ids: &[u32]| {
             let ids: Vec<String> = ids.iter().map(u32::to_string).collect();
             format!("{{{}}}", ids.join(","))
         };
-        let mut words = vec![format!("voters {}", ids(self.voters))];
+        let mut description = vec![format!("voters {}", ids(self.voters))];
         if !self.learners.is_empty() {
-            words.push(format!("learners {}", ids(self.learners)));
+            description.push(format!("learners {}", ids(self.learners)));
         }
-        words.push(match self.order {
+        description.push(match self.order {
             [] => format!("{} ballots started by any of {}", self.ballots, ids(self.proposers)),
             order => format!("{} ballots, started in this order by {order:?}", self.ballots),
         });
         if self.batches > 0 {
-            words.push(format!("{} batches up to slot {}", self.batches, self.last_slot));
+            description.push(format!("{} batches up to slot {}", self.batches, self.last_slot));
         }
         for voters in self.changes {
-            words.push(format!("a change to voters {}, then the leader continues", ids(voters)));
+            description
+                .push(format!("a change to voters {}, then the leader continues", ids(voters)));
         }
         if self.crashes > 0 {
-            words.push(format!("{} power failures, any unsynced record may be lost", self.crashes));
+            description
+                .push(format!("{} power failures, any unsynced record may be lost", self.crashes));
         }
         if self.reads > 0 {
-            words.push(format!("{} quorum reads", self.reads));
+            description.push(format!("{} quorum reads", self.reads));
         }
         if self.hints {
-            words.push("reports of chosen slots at any time".to_owned());
+            description.push("reports of chosen slots at any time".to_owned());
         }
         if self.learning {
-            words.push("any node may learn chosen entries at any time, in slot order".to_owned());
+            description
+                .push("any node may learn chosen entries at any time, in slot order".to_owned());
         }
         if let Some(leases) = &self.leases {
-            words.push(format!("leases of {} steps", leases.steps));
-            words.push(match (leases.beats, leases.passes) {
-                (ENDLESS, ENDLESS) => "unlimited heartbeats and time".to_owned(),
-                (beats, passes) => format!("{beats} heartbeats after the first, {passes} steps"),
+            description.push(format!("leases of {} steps", leases.steps));
+            description.push(match (leases.heartbeats_max, leases.time_steps_max) {
+                (UNBOUNDED, UNBOUNDED) => "unlimited heartbeats and time".to_owned(),
+                (heartbeats_max, time_steps_max) => {
+                    format!("{heartbeats_max} heartbeats after the first, {time_steps_max} steps")
+                }
             });
             if !leases.rates.is_empty() {
-                words.push(format!("clock speeds {:?} (10 is accurate)", leases.rates));
+                description.push(format!("clock speeds {:?} (10 is accurate)", leases.rates));
             }
             if leases.releases > 0 {
-                words.push(format!("{} leadership transfers to any node", leases.releases));
+                description.push(format!("{} leadership transfers to any node", leases.releases));
             }
             if leases.late_grants {
-                words.push("grants may arrive late".to_owned());
+                description.push("grants may arrive late".to_owned());
             }
-            words
+            description
                 .push(format!("the newest {} heartbeats of a ballot in flight", leases.heartbeats));
-            if leases.torn_reads {
-                words.push("one read whose lease is checked at any later time".to_owned());
+            if leases.delayed_lease_checks {
+                description.push("one read whose lease is checked at any later time".to_owned());
             }
         }
-        if !self.opening.is_empty() {
-            words.push(format!("the first {} events are fixed", self.opening.len()));
+        if !self.prelude.is_empty() {
+            description.push(format!("the first {} events are fixed", self.prelude.len()));
         }
-        words.push("messages may be lost, delayed, duplicated or reordered".to_owned());
-        words.join("; ")
+        description.push("messages may be lost, delayed, duplicated or reordered".to_owned());
+        description.join("; ")
     }
 }
 
@@ -191,25 +196,20 @@ pub const PAXOS: &[Model] = &[
 ];
 
 pub(super) const HINTS: Bounds =
-    Bounds { name: "paxos: hints", batches: 2, learning: true, hints: true, ..NOTHING };
+    Bounds { name: "paxos: hints", batches: 2, learning: true, hints: true, ..BASE };
 pub(super) const CRASH: Bounds =
-    Bounds { name: "paxos: a power failure", batches: 2, crashes: 1, ..NOTHING };
+    Bounds { name: "paxos: a power failure", batches: 2, crashes: 1, ..BASE };
 pub(super) const ALL_FAULTS: Bounds = Bounds {
     name: "paxos: hints and a power failure",
     batches: 1,
     crashes: 1,
     learning: true,
     hints: true,
-    ..NOTHING
+    ..BASE
 };
-pub(super) const THREE_BALLOTS: Bounds = Bounds {
-    name: "paxos: three ballots",
-    proposers: &[1, 2, 3],
-    ballots: 3,
-    batches: 1,
-    ..NOTHING
-};
-pub(super) const READS: Bounds = Bounds { name: "paxos: quorum reads", reads: 2, ..NOTHING };
+pub(super) const THREE_BALLOTS: Bounds =
+    Bounds { name: "paxos: three ballots", proposers: &[1, 2, 3], ballots: 3, batches: 1, ..BASE };
+pub(super) const READS: Bounds = Bounds { name: "paxos: quorum reads", reads: 2, ..BASE };
 
 pub const MEMBERSHIP: &[Model] = &[
     Model { bounds: SHRINK, states_max: 0 },
@@ -227,7 +227,7 @@ pub(super) const SHRINK: Bounds = Bounds {
     last_slot: 4,
     changes: &[&[1, 2]],
     learning: true,
-    ..NOTHING
+    ..BASE
 };
 pub(super) const SHRINK_CRASH: Bounds = Bounds {
     name: "membership: {1,2,3} to {1,2}, a power failure",
@@ -244,7 +244,7 @@ pub(super) const SMALL_GROUP: Bounds = Bounds {
     last_slot: 4,
     changes: &[&[1, 3, 4]],
     learning: true,
-    ..NOTHING
+    ..BASE
 };
 /// Replaces two of three voters. The old leader makes the change and remains leader, and then a new
 /// voter starts a ballot.
@@ -254,7 +254,7 @@ pub(super) const REPLACE: Bounds = Bounds {
     order: &[1, 4],
     changes: &[&[1, 4, 5]],
     learning: true,
-    ..NOTHING
+    ..BASE
 };
 /// Replaces voters 2 and 3 with 4 and 5. Node 1 starts the first ballot and makes the change. Node
 /// 2, which the change removes, starts the second ballot.
@@ -272,7 +272,7 @@ pub(super) const TWO_CHANGES: Bounds = Bounds {
     ballots: 1,
     changes: &[&[1, 2, 4], &[1, 4]],
     learning: true,
-    ..NOTHING
+    ..BASE
 };
 
 pub const LEASES: &[Model] = &[
@@ -285,20 +285,20 @@ pub const LEASES: &[Model] = &[
     Model { bounds: LEASE_DRIFT, states_max: 0 },
     Model { bounds: LEASE_DRIFT_TWO_STEPS, states_max: 0 },
     Model { bounds: LEASE_LATE, states_max: 0 },
-    Model { bounds: LEASE_TORN, states_max: 30_000_000 },
+    Model { bounds: LEASE_DELAYED_CHECK, states_max: 30_000_000 },
     Model { bounds: LEASE_CHANGE, states_max: 30_000_000 },
     Model { bounds: LEASE_SHRINK, states_max: 30_000_000 },
 ];
 
-pub(super) const LEASE: Bounds = Bounds { name: "leases", leases: Some(NO_DRIFT), ..NOTHING };
+pub(super) const LEASE: Bounds = Bounds { name: "leases", leases: Some(NO_DRIFT), ..BASE };
 pub(super) const LEASE_TWO_STEPS: Bounds =
-    Bounds { name: "leases: two steps", leases: Some(Leases { steps: 2, ..NO_DRIFT }), ..NOTHING };
+    Bounds { name: "leases: two steps", leases: Some(Leases { steps: 2, ..NO_DRIFT }), ..BASE };
 pub(super) const LEASE_RESTART: Bounds =
-    Bounds { name: "leases: a power failure", crashes: 1, leases: Some(NO_DRIFT), ..NOTHING };
+    Bounds { name: "leases: a power failure", crashes: 1, leases: Some(NO_DRIFT), ..BASE };
 pub(super) const LEASE_TRANSFER: Bounds = Bounds {
     name: "leases: a leadership transfer",
     leases: Some(Leases { releases: 1, ..NO_DRIFT }),
-    ..NOTHING
+    ..BASE
 };
 /// The leader transfers leadership and then becomes leader again while its Release message is still
 /// in flight.
@@ -313,7 +313,7 @@ pub(super) const LEASE_TRANSFER_RESTART: Bounds = Bounds {
 pub(super) const LEASE_DRIFT: Bounds = Bounds {
     name: "leases: drift at the bound",
     leases: Some(Leases { rates: &[8], ..NO_DRIFT }),
-    ..NOTHING
+    ..BASE
 };
 /// The leader's clock is as slow as the 20% drift bound allows: it advances 16 ms while the other
 /// clocks advance 20 ms. The leader may therefore rely on a 20 ms lease for only 15 ms by its own
@@ -321,21 +321,21 @@ pub(super) const LEASE_DRIFT: Bounds = Bounds {
 pub(super) const LEASE_DRIFT_TWO_STEPS: Bounds = Bounds {
     name: "leases: drift at the bound, two steps",
     leases: Some(Leases { steps: 2, rates: &[8], ..NO_DRIFT }),
-    ..NOTHING
+    ..BASE
 };
 pub(super) const LEASE_LATE: Bounds = Bounds {
     name: "leases: late grants",
     leases: Some(Leases { heartbeats: 2, late_grants: true, ..NO_DRIFT }),
-    ..NOTHING
+    ..BASE
 };
 /// A leader reads its store, loses its lease, and gets a new one under another ballot. Only then
 /// does it check the lease for its read.
-pub(super) const LEASE_TORN: Bounds = Bounds {
+pub(super) const LEASE_DELAYED_CHECK: Bounds = Bounds {
     name: "leases: a read with a delayed lease check",
     order: &[1, 2, 1],
     ballots: 3,
-    leases: Some(Leases { torn_reads: true, ..NO_DRIFT }),
-    ..NOTHING
+    leases: Some(Leases { delayed_lease_checks: true, ..NO_DRIFT }),
+    ..BASE
 };
 /// A configuration change while the leader holds a lease. The new configuration has a quorum
 /// without any node that has granted this lease.
@@ -347,7 +347,7 @@ pub(super) const LEASE_CHANGE: Bounds = Bounds {
     changes: &[&[1, 3, 4]],
     learning: true,
     leases: Some(NO_DRIFT),
-    ..NOTHING
+    ..BASE
 };
 pub(super) const LEASE_SHRINK: Bounds = Bounds {
     name: "leases: {1,2,3} to {1,2}",
@@ -355,7 +355,7 @@ pub(super) const LEASE_SHRINK: Bounds = Bounds {
     changes: &[&[1, 2]],
     learning: true,
     leases: Some(NO_DRIFT),
-    ..NOTHING
+    ..BASE
 };
 
 /// Models small enough for the full search, which ignores no state. A test compares its result with
@@ -365,28 +365,34 @@ pub const COMPARED: &[Bounds] = &[
         name: "compared: one ballot",
         order: &[1],
         ballots: 1,
-        leases: Some(Leases { beats: 1, passes: 2, ..NO_DRIFT }),
-        ..NOTHING
+        leases: Some(Leases { heartbeats_max: 1, time_steps_max: 2, ..NO_DRIFT }),
+        ..BASE
     },
     Bounds {
         name: "compared: two ballots",
         voters: &[1, 2],
-        leases: Some(Leases { beats: 1, passes: 2, ..NO_DRIFT }),
-        ..NOTHING
+        leases: Some(Leases { heartbeats_max: 1, time_steps_max: 2, ..NO_DRIFT }),
+        ..BASE
     },
     Bounds {
         name: "compared: a leadership transfer",
         voters: &[1, 2],
         order: &[1, 2],
-        leases: Some(Leases { beats: 0, passes: 1, releases: 1, ..NO_DRIFT }),
-        ..NOTHING
+        leases: Some(Leases { heartbeats_max: 0, time_steps_max: 1, releases: 1, ..NO_DRIFT }),
+        ..BASE
     },
     Bounds {
         name: "compared: late grants",
         voters: &[1, 2],
         order: &[1],
         ballots: 1,
-        leases: Some(Leases { beats: 2, passes: 2, heartbeats: 2, late_grants: true, ..NO_DRIFT }),
-        ..NOTHING
+        leases: Some(Leases {
+            heartbeats_max: 2,
+            time_steps_max: 2,
+            heartbeats: 2,
+            late_grants: true,
+            ..NO_DRIFT
+        }),
+        ..BASE
     },
 ];

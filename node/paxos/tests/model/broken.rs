@@ -7,7 +7,7 @@
 use paxos::Rule;
 
 use super::bounds::{
-    Bounds, CRASH, HINTS, LEASE, LEASE_DRIFT, LEASE_LATE, LEASE_RESTART, LEASE_TRANSFER, NOTHING,
+    BASE, Bounds, CRASH, HINTS, LEASE, LEASE_DRIFT, LEASE_LATE, LEASE_RESTART, LEASE_TRANSFER,
     READS, SHRINK, SMALL_GROUP,
 };
 use super::world::Action;
@@ -15,14 +15,14 @@ use super::world::Action;
 /// Maximum number of states in the search for one broken rule.
 pub const STATES_MAX: usize = 600_000;
 
-const DUEL: Bounds = Bounds { name: "paxos: two ballots", batches: 2, ..NOTHING };
-const LEADER_GOES_ON: Bounds = Bounds {
+const DUEL: Bounds = Bounds { name: "paxos: two ballots", batches: 2, ..BASE };
+const LEADER_CONTINUES: Bounds = Bounds {
     name: "membership: {1,2} to {1,3,4}, one ballot",
     order: &[1],
     ballots: 1,
     ..SMALL_GROUP
 };
-const CANDIDATE_GOES_ON: Bounds = Bounds {
+const CANDIDATE_CONTINUES: Bounds = Bounds {
     name: "membership: {1,2,3} to {1,2}, n3 starts a ballot",
     order: &[1, 3],
     batches: 0,
@@ -39,7 +39,7 @@ const OLD_QUORUM: Bounds = Bounds {
     ballots: 3,
     changes: &[&[1, 2, 3], &[2, 3]],
     learning: true,
-    ..NOTHING
+    ..BASE
 };
 /// Schedule `b` of `harness/schedules.rs`: entries above a configuration change are chosen before
 /// the change itself. They need the votes of the new voters, but the old voters have chosen them.
@@ -50,7 +50,7 @@ const CHANGE_OVERTAKEN: Bounds = Bounds {
     batches: 1,
     last_slot: 3,
     changes: &[&[2, 3]],
-    ..NOTHING
+    ..BASE
 };
 /// Schedule `a` of `harness/schedules.rs`: a leader loses its newest entries in a power failure,
 /// and then proposes a configuration in one of these slots. Its old Accepts are still in flight and
@@ -58,7 +58,7 @@ const CHANGE_OVERTAKEN: Bounds = Bounds {
 /// the search.
 const OLD_ACCEPT: Bounds = Bounds {
     name: "membership: {3} to {1,2,3}, old Accepts in flight",
-    opening: &[
+    prelude: &[
         Action::TakeOver(2),
         Action::Hang(2),
         Action::Propose(2),
@@ -77,7 +77,7 @@ const OLD_ACCEPT: Bounds = Bounds {
     crashes: 1,
     changes: &[&[1, 2, 3]],
     learning: true,
-    ..NOTHING
+    ..BASE
 };
 const LEARNER: Bounds =
     Bounds { name: "leases: a learner", learners: &[4], order: &[1, 2], ..LEASE };
@@ -121,8 +121,8 @@ pub fn model_for(rule: Rule) -> Option<&'static Bounds> {
         Rule::BallotNeedsCurrentQuorum => &OLD_QUORUM,
         Rule::SlotsAreChosenInOrder => &CHANGE_OVERTAKEN,
         Rule::ConfigurationOutranksRound => &OLD_ACCEPT,
-        Rule::ConfigurationEndsLeadership => &LEADER_GOES_ON,
-        Rule::ConfigurationEndsCandidacy => &CANDIDATE_GOES_ON,
+        Rule::ConfigurationEndsLeadership => &LEADER_CONTINUES,
+        Rule::ConfigurationEndsCandidacy => &CANDIDATE_CONTINUES,
         Rule::CandidacyWaitsForGrant
         | Rule::GrantBlocksOtherNodes
         | Rule::LeasedReadWaitsForOwnEntry => &ORDERED,

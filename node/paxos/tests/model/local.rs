@@ -12,8 +12,8 @@ use paxos::{
 };
 
 use super::bounds::Bounds;
-use super::network::{Network, canonical, content};
-use super::print::{Print, Printed, Quick};
+use super::fingerprint::{FastHash, Fingerprint, IdentityHasher};
+use super::network::{Network, canonical, healthy_heartbeat};
 
 /// Length of a time step.
 const STEP_US: u64 = 10_000;
@@ -40,37 +40,37 @@ pub enum Call {
     /// The node stops, and restarts with this many of its unsynced records.
     Crash(u8),
     /// The node sends a heartbeat to all peers.
-    Beat,
+    SendHeartbeat,
     /// One time step passes.
-    Pass,
+    AdvanceTime,
     TransferLeadership(u32),
     /// No more power failures will happen, so the search ignores the contents of the node's disk.
     ForgetDisk,
     /// Tells the node that no ballot higher than this one will start.
-    Last(Ballot),
+    SetLastBallot(Ballot),
 }
 
 /// The effect of a call.
 #[derive(Debug, Default)]
 pub struct Step {
-    /// The node's state after the call, as an index into `Lab`'s node states.
+    /// The node's state after the call, as an index into `StateTable`'s node states.
     pub node: u32,
     /// The messages that the node sent during the call, as indices into `Network`.
     pub sent: Vec<u16>,
-    /// Slots that the node declared chosen, each with an index into `Lab`'s values.
+    /// Slots that the node declared chosen, each with an index into `StateTable`'s values.
     pub declared: Vec<(Slot, u16)>,
     /// Quorum reads that can be served now, each with the slot that must be applied first.
     pub served: Vec<(u8, Slot)>,
     /// Number of elections that the node started. The new ballot that a leader starts after a
     /// configuration change does not count as one.
-    pub begun: u8,
+    pub elections_started: u8,
     /// Slots for which the leader has just counted a quorum of votes, each with the configuration
     /// number of the leader's ballot.
     pub tallied: Vec<(Slot, u32)>,
     /// Whether the node sent a heartbeat that requests a lease. The search numbers a leader's
     /// heartbeats backward, starting with 1 for the newest. If this field is true, it increments
     /// the numbers of the leader's older heartbeats.
-    pub beats: bool,
+    pub sent_heartbeat: bool,
 }
 
 /// Frequently needed properties of a node's state, computed once per state.
@@ -90,7 +90,7 @@ pub struct View {
     pub leased: Option<Ballot>,
     /// Whether the node has already sent a heartbeat at the current time, in which case the search
     /// does not let it send another.
-    pub beaten: bool,
+    pub has_just_sent_heartbeat: bool,
 }
 
 /// The state that a restart would find on disk.
@@ -103,7 +103,7 @@ struct Disk {
 
 impl Disk {
     /// Applies a record in the same way as `Replica::start`.
-    fn take(&mut self, record: &Record) {
+    fn apply(&mut self, record: &Record) {
         match record {
             Record::Promised(ballot) => self.promised = self.promised.max(*ballot),
             Record::Accepted { slot, ballot, value } => {
@@ -168,23 +168,23 @@ struct Node {
 /// Interns everything that the search has found: node states, messages, values, and the effects of
 /// calls.
 #[derive(Debug)]
-pub struct Lab {
+pub struct StateTable {
     pub bounds: Bounds,
     pub network: Network,
     nodes: Vec<Node>,
-    by_print: HashMap<u128, u32, BuildHasherDefault<Printed>>,
+    by_fingerprint: HashMap<u128, u32, BuildHasherDefault<IdentityHasher>>,
     values: Vec<Value>,
-    known: HashMap<(u32, Call), u32, Quick>,
+    known: HashMap<(u32, Call), u32, FastHash>,
     steps: Vec<Option<Result<Step, String>>>,
 }
 
-impl Lab {
-    pub fn new(bounds: Bounds) -> Lab {
-        Lab {
+impl StateTable {
+    pub fn new(bounds: Bounds) -> StateTable {
+        StateTable {
             bounds,
             network: Network::default(),
             nodes: Vec::new(),
-            by_print: HashMap::default(),
+            by_fingerprint: HashMap::default(),
             values: Vec::new(),
             known: HashMap::default(),
             steps: Vec::new(),
@@ -208,12 +208,12 @@ impl Lab {
     }
 
     /// Returns how many of a ballot's most recent heartbeats may be in flight.
-    pub fn oldest(&self) -> u64 {
+    pub fn heartbeats_in_flight_max(&self) -> u64 {
         self.bounds.leases.as_ref().map_or(1, |leases| leases.heartbeats)
     }
 
     /// Returns the index of this node's initial state.
-    pub fn fresh(&mut self, id: NodeId) -> u32 {
+    pub fn initial_state(&mut self, id: NodeId) -> u32 {
         let disk = (self.bounds.crashes > 0).then(Disk::default);
         let node = self.start(id, disk, 1, START_US);
         self.intern(node)
@@ -243,9 +243,10 @@ impl Lab {
             Err(_) => return Some(Err("the replica panicked".to_owned())),
             Ok(step) => step?,
         };
-        let went_back = !matches!(call, Call::Crash(_)) && node.replica.promised() < promised;
+        let promise_decreased =
+            !matches!(call, Call::Crash(_)) && node.replica.promised() < promised;
         let mut step = match step {
-            Ok(_) if went_back => {
+            Ok(_) if promise_decreased => {
                 return Some(Err(format!("the promise decreased from {promised}")));
             }
             Ok(step) => step,
@@ -268,7 +269,7 @@ impl Lab {
                     // The node has promised a higher ballot, so it would reject this heartbeat. But
                     // its disk is hung, so it may forget the promise when it restarts. Only then
                     // can the heartbeat have an effect, so deliver it after the restart.
-                    Message::Heartbeat(Heartbeat { leading, asks_grant: true, .. })
+                    Message::Heartbeat(Heartbeat { leading, requests_grant: true, .. })
                         if node.hung && leading.unwrap_or_default() < node.view.promised =>
                     {
                         return None;
@@ -309,13 +310,13 @@ impl Lab {
             Call::Hang => node.hung = true,
             Call::Crash(kept) => {
                 let mut disk = node.disk.take().unwrap_or_default();
-                node.unsynced.iter().take(usize::from(kept)).for_each(|record| disk.take(record));
+                node.unsynced.iter().take(usize::from(kept)).for_each(|record| disk.apply(record));
                 let last = node.last;
                 node = self.start(id, Some(disk), node.incarnation + 1, node.now_us);
                 node.last = last;
             }
-            Call::Beat => node.replica.tick(now, &mut output),
-            Call::Pass => {
+            Call::SendHeartbeat => node.replica.tick(now, &mut output),
+            Call::AdvanceTime => {
                 let rates = self.bounds.leases.as_ref().map_or(&[][..], |leases| leases.rates);
                 let rate = rates.get(id.0 as usize - 1).copied().unwrap_or(10);
                 node.now_us += STEP_US * rate / 10;
@@ -324,18 +325,18 @@ impl Lab {
                 node.replica.transfer_leadership(now, Some(NodeId(to)), &mut output).ok()?;
             }
             Call::ForgetDisk => node.disk = None,
-            Call::Last(ballot) => node.last = Some(ballot),
+            Call::SetLastBallot(ballot) => node.last = Some(ballot),
         }
-        let step = self.settle(&mut node, output);
+        let step = self.process_output(&mut node, output);
         Some((node, step))
     }
 
     /// Handles the output of one replica call, as a real node's event loop does. Messages that need
     /// no fsync are sent first. Then the records are synced, and the messages that depend on them
     /// are sent. If the disk is hung, the records stay unsynced and those messages are withheld.
-    fn settle(&mut self, node: &mut Node, mut output: Output) -> Result<Step, String> {
+    fn process_output(&mut self, node: &mut Node, mut output: Output) -> Result<Step, String> {
         let mut step = Step::default();
-        let mut goes_on = false;
+        let mut is_after_change = false;
         let mut leads = node.view.leading.unwrap_or_default().configuration;
         let mut is_synced = false;
         loop {
@@ -345,15 +346,15 @@ impl Lab {
             step.served.extend(output.reads.drain(..).map(|(read, slot)| (read.0 as u8, slot)));
             for note in output.notes.drain(..) {
                 match note {
-                    Note::ConfigurationKnown { .. } => goes_on = true,
-                    Note::Preparing { .. } if !goes_on => step.begun += 1,
+                    Note::ConfigurationKnown { .. } => is_after_change = true,
+                    Note::Preparing { .. } if !is_after_change => step.elections_started += 1,
                     Note::Elected { ballot, .. } => leads = ballot.configuration,
                     Note::Tallied { slot, .. } => step.tallied.push((slot, leads)),
                     _ => {}
                 }
             }
             for envelope in output.now.drain(..) {
-                self.leave(node, envelope, &mut step)?;
+                self.send(node, envelope, &mut step)?;
             }
             let records = std::mem::take(&mut output.records);
             if is_synced && records.is_empty() {
@@ -365,7 +366,7 @@ impl Lab {
                 break;
             }
             if let Some(disk) = &mut node.disk {
-                records.iter().for_each(|record| disk.take(record));
+                records.iter().for_each(|record| disk.apply(record));
             }
             node.replica.durable(node.now(), Position(node.written), &mut output);
             is_synced = true;
@@ -376,12 +377,7 @@ impl Lab {
         Ok(step)
     }
 
-    fn leave(
-        &mut self,
-        node: &mut Node,
-        envelope: Envelope,
-        step: &mut Step,
-    ) -> Result<(), String> {
+    fn send(&mut self, node: &mut Node, envelope: Envelope, step: &mut Step) -> Result<(), String> {
         match &envelope.message {
             Message::Promise { ballot, .. } => {
                 let known = node.replica.configuration().number;
@@ -394,9 +390,9 @@ impl Lab {
             }
             Message::Heartbeat(heartbeat) => {
                 node.sequence = node.sequence.max(heartbeat.sequence);
-                if heartbeat.asks_grant {
+                if heartbeat.requests_grant {
                     node.beat_us = node.now_us;
-                    step.beats = true;
+                    step.sent_heartbeat = true;
                 }
             }
             _ => {}
@@ -427,7 +423,7 @@ impl Lab {
                 _ => Slot::ZERO,
             };
             if chosen_below > Slot::FIRST {
-                self.leave(&mut node, envelope, step)?;
+                self.send(&mut node, envelope, step)?;
             }
         }
         Ok(())
@@ -470,7 +466,7 @@ impl Lab {
             });
             let Some(echo) = sent_sequence else { continue };
             sequence = echo;
-            let heartbeat = Heartbeat { sequence: 1, echo, lease_us, ..content(peer) };
+            let heartbeat = Heartbeat { sequence: 1, echo, lease_us, ..healthy_heartbeat(peer) };
             let message = Message::Heartbeat(heartbeat);
             replica.step(now, Envelope { from: peer, to: id, message }, &mut output);
         }
@@ -492,25 +488,25 @@ impl Lab {
     }
 
     fn intern(&mut self, mut node: Node) -> u32 {
-        let mut print = Print::default();
-        node.replica.id().hash(&mut print);
+        let mut fingerprint = Fingerprint::default();
+        node.replica.id().hash(&mut fingerprint);
         let reduced = self.bounds.reduced;
-        node.replica.hash_state(node.last.is_none(), &mut print);
-        (&node.disk, &node.unsynced, node.hung, node.last).hash(&mut print);
-        if self.names_batches() || !reduced {
-            node.incarnation.hash(&mut print);
+        node.replica.hash_state(node.last.is_none(), &mut fingerprint);
+        (&node.disk, &node.unsynced, node.hung, node.last).hash(&mut fingerprint);
+        if self.uses_batch_ids() || !reduced {
+            node.incarnation.hash(&mut fingerprint);
         }
         match &self.bounds.leases {
             Some(leases) if reduced => {
-                let hands_over = leases.releases > 0;
-                node.replica.hash_leases(node.now(), node.last, hands_over, &mut print);
+                let has_transfers = leases.releases > 0;
+                node.replica.hash_leases(node.now(), node.last, has_transfers, &mut fingerprint);
             }
-            Some(_) => node.replica.hash_leases_in_full(node.now(), &mut print),
+            Some(_) => node.replica.hash_leases_in_full(node.now(), &mut fingerprint),
             None => {}
         }
         let nodes = &mut self.nodes;
-        *self.by_print.entry(print.wide()).or_insert_with(|| {
-            node.view = node.look();
+        *self.by_fingerprint.entry(fingerprint.finish_u128()).or_insert_with(|| {
+            node.view = node.compute_view();
             nodes.push(node);
             nodes.len() as u32 - 1
         })
@@ -518,7 +514,7 @@ impl Lab {
 
     /// Returns true if the messages of this model can contain batch ids, because it has client
     /// batches or configuration changes. A batch id includes the incarnation of the process.
-    fn names_batches(&self) -> bool {
+    fn uses_batch_ids(&self) -> bool {
         self.bounds.batches > 0 || !self.bounds.changes.is_empty()
     }
 
@@ -537,9 +533,9 @@ impl Node {
         paxos::Now { mono_us: self.now_us, wall_ms: 1 }
     }
 
-    fn look(&self) -> View {
+    fn compute_view(&self) -> View {
         let replica = &self.replica;
-        let reads_under = replica.reads_under();
+        let reads_under = replica.lease_read_ballot();
         View {
             promised: replica.promised(),
             preparing: replica.preparing(),
@@ -551,7 +547,7 @@ impl Node {
             unsynced: self.unsynced.len() as u8,
             reads_under,
             leased: reads_under.filter(|ballot| replica.holds_lease(self.now(), *ballot)),
-            beaten: self.beat_us == self.now_us,
+            has_just_sent_heartbeat: self.beat_us == self.now_us,
         }
     }
 }

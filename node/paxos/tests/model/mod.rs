@@ -17,7 +17,7 @@
 //!
 //! Two cluster states are equivalent if every later event has the same effect in both. The search
 //! therefore ignores state that can no longer have an effect (`Replica::hash_state`,
-//! `Replica::hash_leases`, `World::forget_dead`):
+//! `Replica::hash_leases`, `World::drop_dead_messages`):
 //! - *Absolute time.* No rule depends on the value of a clock, only on time differences. All times
 //!   are taken relative to the node's own clock. Once a deadline has passed, it does not matter how
 //!   long ago.
@@ -81,8 +81,8 @@
 pub mod bounds;
 #[cfg(debug_assertions)]
 pub mod broken;
+mod fingerprint;
 mod local;
 mod network;
-mod print;
 pub mod search;
 mod world;

@@ -14,14 +14,14 @@ use std::collections::HashMap;
 
 use paxos::{Envelope, Heartbeat, Message, NodeId, Slot};
 
-use super::print::Quick;
+use super::fingerprint::FastHash;
 
 /// All messages that were sent in any state, with their numbers.
 #[derive(Debug, Default)]
 pub struct Network {
-    numbers: HashMap<Envelope, u16, Quick>,
+    numbers: HashMap<Envelope, u16, FastHash>,
     envelopes: Vec<Envelope>,
-    aged: HashMap<u16, Option<u16>, Quick>,
+    aged: HashMap<u16, Option<u16>, FastHash>,
 }
 
 impl Network {
@@ -76,11 +76,11 @@ pub fn canonical(mut envelope: Envelope, newest: u64, leases: bool) -> Option<En
                 promised: ballot,
                 leading: Some(ballot),
                 chosen_below,
-                asks_grant: leases && heartbeat.asks_grant,
+                requests_grant: leases && heartbeat.requests_grant,
                 lease_us: heartbeat.lease_us,
-                ..content(from)
+                ..healthy_heartbeat(from)
             };
-            if leases && !heartbeat.asks_grant {
+            if leases && !heartbeat.requests_grant {
                 return None;
             }
         }
@@ -107,9 +107,9 @@ pub fn canonical(mut envelope: Envelope, newest: u64, leases: bool) -> Option<En
 /// Returns the heartbeat of a healthy node that has a working leader. A node that receives only
 /// such heartbeats never starts an election on its own, so only the search decides when an election
 /// starts.
-pub fn content(node: NodeId) -> Heartbeat {
+pub fn healthy_heartbeat(node: NodeId) -> Heartbeat {
     Heartbeat {
-        happy_with: Some(node),
+        working_leader: Some(node),
         can_accept: true,
         quorum_connected: true,
         // The models never trim slots, so a leader may transfer leadership to this node even if it

@@ -6,8 +6,8 @@ use std::hash::BuildHasherDefault;
 use std::time::{Duration, Instant};
 
 use super::bounds::Bounds;
-use super::local::Lab;
-use super::print::{Print, Printed};
+use super::fingerprint::{Fingerprint, IdentityHasher};
+use super::local::StateTable;
 use super::world::{Action, World, describe};
 
 #[derive(Debug, Default)]
@@ -55,20 +55,24 @@ pub fn search(bounds: &Bounds, states_max: usize) -> Report {
     explore(bounds, states_max, |_, _| {})
 }
 
-/// Like [`search`], but calls `show` with every state.
-pub fn explore(bounds: &Bounds, states_max: usize, mut show: impl FnMut(&World, &Lab)) -> Report {
+/// Like [`search`], but calls `visit` with every state.
+pub fn explore(
+    bounds: &Bounds,
+    states_max: usize,
+    mut visit: impl FnMut(&World, &StateTable),
+) -> Report {
     let started = Instant::now();
-    let mut lab = Lab::new(bounds.clone());
+    let mut table = StateTable::new(bounds.clone());
     let mut report = Report::default();
-    let mut seen: HashSet<u128, BuildHasherDefault<Printed>> = HashSet::default();
+    let mut seen: HashSet<u128, BuildHasherDefault<IdentityHasher>> = HashSet::default();
     // For each state: the number of the state from which it was first reached, and the action.
-    let mut trail: Vec<(u32, Action)> = vec![(0, Action::Pass)];
-    let mut first = World::new(&mut lab);
-    for action in bounds.opening {
-        let next = first.step(*action, &mut lab).expect("each prelude action is possible");
+    let mut trail: Vec<(u32, Action)> = vec![(0, Action::AdvanceTime)];
+    let mut first = World::new(&mut table);
+    for action in bounds.prelude {
+        let next = first.step(*action, &mut table).expect("each prelude action is possible");
         first = next.expect("the prelude causes no violation");
     }
-    seen.insert(Print::of(&first));
+    seen.insert(Fingerprint::of(&first));
     let mut frontier: VecDeque<World> = [first].into();
     let (mut level_end, mut actions) = (1, Vec::new());
     while let Some(world) = frontier.pop_front() {
@@ -81,23 +85,23 @@ pub fn explore(bounds: &Bounds, states_max: usize, mut show: impl FnMut(&World, 
             break;
         }
         report.states += 1;
-        show(&world, &lab);
-        report.two_leaders += usize::from(world.leaders(&lab) > 1);
-        report.leased += usize::from(world.leased(&lab) > 0);
+        visit(&world, &table);
+        report.two_leaders += usize::from(world.leaders(&table) > 1);
+        report.leased += usize::from(world.leased(&table) > 0);
         report.declared_max = report.declared_max.max(world.declared());
-        world.actions(&lab, &mut actions);
+        world.actions(&table, &mut actions);
         for &action in &actions {
-            let Some(outcome) = world.step(action, &mut lab) else { continue };
+            let Some(outcome) = world.step(action, &mut table) else { continue };
             report.transitions += 1;
             match outcome {
                 Ok(next) => {
-                    if seen.insert(Print::of(&next)) {
+                    if seen.insert(Fingerprint::of(&next)) {
                         trail.push((number as u32, action));
                         frontier.push_back(next);
                     }
                 }
                 Err(violation) => {
-                    let steps = schedule(&trail, number, action, &lab);
+                    let steps = schedule(&trail, number, action, &table);
                     report.violation = Some(format!("{steps}\n=> {violation}"));
                     frontier.clear();
                     break;
@@ -107,20 +111,25 @@ pub fn explore(bounds: &Bounds, states_max: usize, mut show: impl FnMut(&World, 
     }
     report.exhausted =
         report.violation.is_none() && frontier.is_empty() && report.states == trail.len();
-    report.nodes = lab.node_count();
-    report.calls = lab.call_count();
+    report.nodes = table.node_count();
+    report.calls = table.call_count();
     report.wall = started.elapsed();
     report
 }
 
-fn schedule(trail: &[(u32, Action)], mut number: usize, last: Action, lab: &Lab) -> String {
-    let mut steps = vec![describe(last, lab)];
+fn schedule(
+    trail: &[(u32, Action)],
+    mut number: usize,
+    last: Action,
+    table: &StateTable,
+) -> String {
+    let mut steps = vec![describe(last, table)];
     while number > 0 {
         let (before, action) = trail[number];
-        steps.push(describe(action, lab));
+        steps.push(describe(action, table));
         number = before as usize;
     }
-    steps.extend(lab.bounds.opening.iter().rev().map(|action| describe(*action, lab)));
+    steps.extend(table.bounds.prelude.iter().rev().map(|action| describe(*action, table)));
     let lines = steps.iter().rev().enumerate().map(|(at, step)| format!("{}. {step}", at + 1));
     lines.collect::<Vec<_>>().join("\n")
 }

@@ -3,9 +3,9 @@
 
 use paxos::{Ballot, Envelope, Message, NodeId, Slot, Value};
 
-use super::bounds::ENDLESS;
-use super::local::{Call, Lab, Step};
-use super::print::Print;
+use super::bounds::UNBOUNDED;
+use super::fingerprint::Fingerprint;
+use super::local::{Call, StateTable, Step};
 
 const NODES_MAX: usize = 5;
 const SLOTS_MAX: usize = 10;
@@ -27,12 +27,12 @@ pub enum Action {
     Read(u8),
     Hang(u8),
     Crash(u8, u8),
-    Beat(u8),
+    SendHeartbeat(u8),
     /// One time step passes.
-    Pass,
+    AdvanceTime,
     TransferLeadership(u8, u8),
     /// The node reads its store now and checks its lease later.
-    Peek(u8),
+    ReadStore(u8),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -45,7 +45,7 @@ pub struct World {
     /// A node that has read its store for a client, and will check its lease later: the index of
     /// the node, and the ballot under which it read. Recorded only if the store was missing a
     /// chosen entry, because only then can the read be stale.
-    peeked: Option<(u8, Ballot)>,
+    pending_read: Option<(u8, Ballot)>,
     ballots: u8,
     batches: u8,
     changes: u8,
@@ -53,31 +53,31 @@ pub struct World {
     crashes: u8,
     releases: u8,
     /// Number of heartbeats sent. Always 0 if the model does not limit them.
-    beats: u8,
-    passes: u8,
+    heartbeats: u8,
+    time_steps: u8,
     hung: u8,
 }
 
 impl World {
-    pub fn new(lab: &mut Lab) -> World {
+    pub fn new(table: &mut StateTable) -> World {
         let mut nodes = [0; NODES_MAX];
-        for id in 1..=lab.bounds.nodes() {
-            nodes[id as usize - 1] = lab.fresh(NodeId(id));
+        for id in 1..=table.bounds.nodes() {
+            nodes[id as usize - 1] = table.initial_state(NodeId(id));
         }
         World {
             nodes,
             sent: Vec::new(),
             declared: [OPEN; SLOTS_MAX],
             floors: [IDLE; READS_MAX],
-            peeked: None,
+            pending_read: None,
             ballots: 0,
             batches: 0,
             changes: 0,
             reads: 0,
             crashes: 0,
             releases: 0,
-            beats: 0,
-            passes: 0,
+            heartbeats: 0,
+            time_steps: 0,
             hung: IDLE,
         }
     }
@@ -91,177 +91,181 @@ impl World {
         self.declared.iter().filter(|value| **value != OPEN).count()
     }
 
-    pub fn leaders(&self, lab: &Lab) -> usize {
-        self.places(lab).filter(|at| lab.view(self.nodes[*at]).leading.is_some()).count()
+    pub fn leaders(&self, table: &StateTable) -> usize {
+        self.node_indices(table).filter(|at| table.view(self.nodes[*at]).leading.is_some()).count()
     }
 
-    pub fn leased(&self, lab: &Lab) -> usize {
-        self.places(lab).filter(|at| lab.view(self.nodes[*at]).leased.is_some()).count()
+    pub fn leased(&self, table: &StateTable) -> usize {
+        self.node_indices(table).filter(|at| table.view(self.nodes[*at]).leased.is_some()).count()
     }
 
     /// Returns a hash of the part of the state that clients and other nodes can see. A test uses it
     /// to compare the results of two searches.
-    pub fn seen_from_outside(&self, lab: &Lab) -> u128 {
-        let nodes = self.places(lab).map(|at| lab.view(self.nodes[at]));
+    pub fn visible_state_hash(&self, table: &StateTable) -> u128 {
+        let nodes = self.node_indices(table).map(|at| table.view(self.nodes[at]));
         let nodes: Vec<_> = nodes
             .map(|v| (v.promised, v.preparing, v.leading, v.leased, v.first_unchosen))
             .collect();
         let declared = self.declared.iter().filter(|value| **value != OPEN);
-        let declared: Vec<&Value> = declared.map(|value| lab.value(*value)).collect();
+        let declared: Vec<&Value> = declared.map(|value| table.value(*value)).collect();
         let counted = (self.ballots, self.releases);
-        Print::of(&(nodes, declared, counted))
+        Fingerprint::of(&(nodes, declared, counted))
     }
 
-    fn places(&self, lab: &Lab) -> std::ops::Range<usize> {
-        0..lab.bounds.nodes() as usize
+    fn node_indices(&self, table: &StateTable) -> std::ops::Range<usize> {
+        0..table.bounds.nodes() as usize
     }
 
-    pub fn actions(&self, lab: &Lab, actions: &mut Vec<Action>) {
-        let bounds = &lab.bounds;
+    pub fn actions(&self, table: &StateTable, actions: &mut Vec<Action>) {
+        let bounds = &table.bounds;
         actions.clear();
         actions.extend(self.sent.iter().map(|number| Action::Deliver(*number)));
-        for at in self.places(lab) {
-            let view = lab.view(self.nodes[at]);
-            let place = at as u8;
+        for at in self.node_indices(table) {
+            let view = table.view(self.nodes[at]);
+            let index = at as u8;
             let slot = view.first_unchosen.0;
             if bounds.learning && self.declared[slot as usize - 1] != OPEN {
-                actions.push(Action::Learn(place, slot as u8));
+                actions.push(Action::Learn(index, slot as u8));
             }
             let proposes = match bounds.order.get(usize::from(self.ballots)) {
                 Some(next) => *next == at as u32 + 1,
                 None => bounds.order.is_empty() && bounds.proposers.contains(&(at as u32 + 1)),
             };
             if self.ballots < bounds.ballots && view.is_voter && proposes {
-                actions.push(Action::TakeOver(place));
+                actions.push(Action::TakeOver(index));
             }
             if self.crashes < bounds.crashes && self.hung == IDLE {
-                actions.push(Action::Hang(place));
+                actions.push(Action::Hang(index));
             }
-            if self.hung == place {
-                actions.extend((0..=view.unsynced).map(|kept| Action::Crash(place, kept)));
+            if self.hung == index {
+                actions.extend((0..=view.unsynced).map(|kept| Action::Crash(index, kept)));
             }
             if view.leading.is_none() {
                 continue;
             }
             if self.batches < bounds.batches && view.last_slot.0 < bounds.last_slot {
-                actions.push(Action::Propose(place));
+                actions.push(Action::Propose(index));
             }
             if usize::from(self.changes) < bounds.changes.len() {
-                actions.push(Action::Change(place));
+                actions.push(Action::Change(index));
             }
             if self.reads < bounds.reads {
-                actions.push(Action::Read(place));
+                actions.push(Action::Read(index));
             }
             let Some(leases) = &bounds.leases else { continue };
-            if !view.beaten && (leases.beats == ENDLESS || self.beats < leases.beats) {
-                actions.push(Action::Beat(place));
+            if !view.has_just_sent_heartbeat
+                && (leases.heartbeats_max == UNBOUNDED || self.heartbeats < leases.heartbeats_max)
+            {
+                actions.push(Action::SendHeartbeat(index));
             }
             if self.releases < leases.releases {
-                let others = self.places(lab).filter(|to| *to != at);
-                actions.extend(others.map(|to| Action::TransferLeadership(place, to as u8)));
+                let others = self.node_indices(table).filter(|to| *to != at);
+                actions.extend(others.map(|to| Action::TransferLeadership(index, to as u8)));
             }
             let misses = view.reads_under.is_some() && view.first_unchosen <= self.last_declared();
-            if leases.torn_reads && self.peeked.is_none() && misses {
-                actions.push(Action::Peek(place));
+            if leases.delayed_lease_checks && self.pending_read.is_none() && misses {
+                actions.push(Action::ReadStore(index));
             }
         }
-        let passes = bounds.leases.as_ref().map_or(0, |leases| leases.passes);
-        if passes == ENDLESS || self.passes < passes {
-            actions.push(Action::Pass);
+        let time_steps = bounds.leases.as_ref().map_or(0, |leases| leases.time_steps_max);
+        if time_steps == UNBOUNDED || self.time_steps < time_steps {
+            actions.push(Action::AdvanceTime);
         }
     }
 
     /// Performs one action. Returns `None` if the action is not possible or exceeds a bound.
-    pub fn step(&self, action: Action, lab: &mut Lab) -> Option<Result<World, String>> {
+    pub fn step(&self, action: Action, table: &mut StateTable) -> Option<Result<World, String>> {
         let mut world = self.clone();
         let outcome = match action {
             Action::Deliver(number) => {
-                let at = lab.network.get(number).to.0 as usize - 1;
-                world.call(at, Call::Deliver(number), lab)
+                let at = table.network.get(number).to.0 as usize - 1;
+                world.call(at, Call::Deliver(number), table)
             }
             Action::Learn(at, slot) => {
                 let value = self.declared[usize::from(slot) - 1];
-                world.call(usize::from(at), Call::Learn(u64::from(slot), value), lab)
+                world.call(usize::from(at), Call::Learn(u64::from(slot), value), table)
             }
-            Action::TakeOver(at) => world.call(usize::from(at), Call::TakeOver, lab),
+            Action::TakeOver(at) => world.call(usize::from(at), Call::TakeOver, table),
             Action::Propose(at) => {
                 world.batches += 1;
-                world.call(usize::from(at), Call::Propose(self.batches), lab)
+                world.call(usize::from(at), Call::Propose(self.batches), table)
             }
             Action::Change(at) => {
                 world.changes += 1;
-                world.call(usize::from(at), Call::Change(self.changes), lab)
+                world.call(usize::from(at), Call::Change(self.changes), table)
             }
             Action::Read(at) => {
                 world.reads += 1;
                 world.floors[usize::from(self.reads)] = self.last_declared().0 as u8;
-                world.call(usize::from(at), Call::Read(self.reads), lab)
+                world.call(usize::from(at), Call::Read(self.reads), table)
             }
             Action::Hang(at) => {
                 world.hung = at;
-                let hangs = world.call(usize::from(at), Call::Hang, lab);
+                let hangs = world.call(usize::from(at), Call::Hang, table);
                 // This is the model's last power failure. The other nodes will never read their
                 // disks again, so their disk contents no longer matter.
-                if self.crashes + 1 == lab.bounds.crashes {
-                    world.forget_disks(Some(usize::from(at)), lab)?;
+                if self.crashes + 1 == table.bounds.crashes {
+                    world.forget_disks(Some(usize::from(at)), table)?;
                 }
                 hangs
             }
             Action::Crash(at, kept) => {
                 world.crashes += 1;
                 world.hung = IDLE;
-                let crashed = world.call(usize::from(at), Call::Crash(kept), lab);
-                if world.crashes == lab.bounds.crashes {
-                    world.forget_disks(None, lab)?;
+                let crashed = world.call(usize::from(at), Call::Crash(kept), table);
+                if world.crashes == table.bounds.crashes {
+                    world.forget_disks(None, table)?;
                 }
                 crashed
             }
-            Action::Beat(at) => {
-                let is_counted = lab.bounds.leases.as_ref().is_some_and(|l| l.beats != ENDLESS);
-                world.beats += u8::from(is_counted);
-                world.call(usize::from(at), Call::Beat, lab)
+            Action::SendHeartbeat(at) => {
+                let is_counted =
+                    table.bounds.leases.as_ref().is_some_and(|l| l.heartbeats_max != UNBOUNDED);
+                world.heartbeats += u8::from(is_counted);
+                world.call(usize::from(at), Call::SendHeartbeat, table)
             }
-            Action::Pass => {
-                let is_counted = lab.bounds.leases.as_ref().is_some_and(|l| l.passes != ENDLESS);
-                world.passes += u8::from(is_counted);
-                world.pass(lab)
+            Action::AdvanceTime => {
+                let is_counted =
+                    table.bounds.leases.as_ref().is_some_and(|l| l.time_steps_max != UNBOUNDED);
+                world.time_steps += u8::from(is_counted);
+                world.advance_time(table)
             }
             Action::TransferLeadership(at, to) => {
                 world.releases += 1;
-                world.call(usize::from(at), Call::TransferLeadership(u32::from(to) + 1), lab)
+                world.call(usize::from(at), Call::TransferLeadership(u32::from(to) + 1), table)
             }
-            Action::Peek(at) => {
-                let ballot = lab.view(self.nodes[usize::from(at)]).reads_under?;
-                world.peeked = Some((at, ballot));
+            Action::ReadStore(at) => {
+                let ballot = table.view(self.nodes[usize::from(at)]).reads_under?;
+                world.pending_read = Some((at, ballot));
                 Some(Ok(()))
             }
         };
         if let Err(violation) = outcome? {
             return Some(Err(violation));
         }
-        if world.ballots > lab.bounds.ballots {
+        if world.ballots > table.bounds.ballots {
             return None;
         }
         // Once the last ballot has started, some state no longer has an effect and can be ignored.
         // This does not apply with configuration changes, because leaders then start additional,
         // uncounted ballots.
-        let is_last = world.ballots == lab.bounds.ballots && self.ballots < world.ballots;
-        if is_last && lab.bounds.changes.is_empty() && lab.bounds.reduced {
-            world.close(lab)?;
+        let is_last = world.ballots == table.bounds.ballots && self.ballots < world.ballots;
+        if is_last && table.bounds.changes.is_empty() && table.bounds.reduced {
+            world.set_last_ballot(table)?;
         }
-        if let Err(violation) = world.check_leases(lab) {
+        if let Err(violation) = world.check_leases(table) {
             return Some(Err(violation));
         }
-        if lab.bounds.reduced {
-            world.forget_dead(lab);
+        if table.bounds.reduced {
+            world.drop_dead_messages(table);
         }
         Some(Ok(world))
     }
 
-    fn pass(&mut self, lab: &mut Lab) -> Option<Result<(), String>> {
+    fn advance_time(&mut self, table: &mut StateTable) -> Option<Result<(), String>> {
         let before = self.nodes;
-        for at in self.places(lab) {
-            if let Err(violation) = self.call(at, Call::Pass, lab)? {
+        for at in self.node_indices(table) {
+            if let Err(violation) = self.call(at, Call::AdvanceTime, table)? {
                 return Some(Err(violation));
             }
         }
@@ -270,32 +274,39 @@ impl World {
 
     /// Tells all nodes that no other ballot will start. From then on, the exact numbers of their
     /// earlier ballots no longer matter.
-    fn close(&mut self, lab: &mut Lab) -> Option<()> {
-        let promised = self.places(lab).map(|at| lab.view(self.nodes[at]).promised);
+    fn set_last_ballot(&mut self, table: &mut StateTable) -> Option<()> {
+        let promised = self.node_indices(table).map(|at| table.view(self.nodes[at]).promised);
         let last = promised.max()?;
-        for at in self.places(lab) {
-            self.call(at, Call::Last(last), lab)?.ok()?;
+        for at in self.node_indices(table) {
+            self.call(at, Call::SetLastBallot(last), table)?.ok()?;
         }
         Some(())
     }
 
-    fn forget_disks(&mut self, but: Option<usize>, lab: &mut Lab) -> Option<()> {
-        if !lab.bounds.reduced {
+    fn forget_disks(&mut self, except: Option<usize>, table: &mut StateTable) -> Option<()> {
+        if !table.bounds.reduced {
             return Some(());
         }
-        for at in self.places(lab).filter(|at| Some(*at) != but) {
-            self.call(at, Call::ForgetDisk, lab)?.ok()?;
+        for at in self.node_indices(table).filter(|at| Some(*at) != except) {
+            self.call(at, Call::ForgetDisk, table)?.ok()?;
         }
         Some(())
     }
 
-    fn call(&mut self, at: usize, call: Call, lab: &mut Lab) -> Option<Result<(), String>> {
-        let step = match lab.call(self.nodes[at], call)? {
+    fn call(
+        &mut self,
+        at: usize,
+        call: Call,
+        table: &mut StateTable,
+    ) -> Option<Result<(), String>> {
+        let step = match table.call(self.nodes[at], call)? {
             Ok(step) => step,
             Err(violation) => return Some(Err(format!("n{}: {violation}", at + 1))),
         };
-        let Step { node, sent, declared, served, tallied, begun, beats } = step;
-        let (node, begun, beats) = (*node, *begun, *beats);
+        let Step { node, sent, declared, served, tallied, elections_started, sent_heartbeat } =
+            step;
+        let (node, elections_started, sent_heartbeat) =
+            (*node, *elections_started, *sent_heartbeat);
         let (sent, declared, tallied) = (sent.clone(), declared.clone(), tallied.clone());
         for (read, slot) in served {
             let floor = std::mem::replace(&mut self.floors[usize::from(*read)], IDLE);
@@ -306,77 +317,77 @@ impl World {
             }
         }
         self.nodes[at] = node;
-        self.ballots += begun;
+        self.ballots += elections_started;
         for (slot, value) in declared {
             let held = &mut self.declared[slot.0 as usize - 1];
             if *held != OPEN && *held != value {
-                let (held, value) = (lab.value(*held), lab.value(value));
+                let (held, value) = (table.value(*held), table.value(value));
                 return Some(Err(format!("slot {slot}: {held:?} was chosen, then {value:?}")));
             }
             *held = value;
         }
         for (slot, configuration) in tallied {
-            let needed = self.configuration_at(slot, lab);
+            let needed = self.configuration_at(slot, table);
             if configuration != needed {
                 return Some(Err(format!(
                     "slot {slot} needs a ballot of configuration {needed}, not of {configuration}"
                 )));
             }
         }
-        if beats {
-            self.age(at, lab);
+        if sent_heartbeat {
+            self.age(at, table);
         }
-        self.send(&sent, lab)
+        self.send(&sent, table)
     }
 
     /// Returns the configuration that is in effect for this slot.
-    fn configuration_at(&self, slot: Slot, lab: &Lab) -> u32 {
+    fn configuration_at(&self, slot: Slot, table: &StateTable) -> u32 {
         let below = self.declared.iter().take(slot.0 as usize - 1).filter(|value| **value != OPEN);
-        let is_stop = |value: &&u16| matches!(lab.value(**value), Value::Configuration { .. });
+        let is_stop = |value: &&u16| matches!(table.value(**value), Value::Configuration { .. });
         below.filter(is_stop).count() as u32
     }
 
     /// Ages a leader's earlier heartbeats, and the grants for them, by one heartbeat.
-    fn age(&mut self, at: usize, lab: &mut Lab) {
-        let (own, oldest) = (NodeId(at as u32 + 1), lab.oldest());
+    fn age(&mut self, at: usize, table: &mut StateTable) {
+        let (own, oldest) = (NodeId(at as u32 + 1), table.heartbeats_in_flight_max());
         let mut sent = Vec::with_capacity(self.sent.len());
         for number in &self.sent {
-            let Envelope { from, to, message } = lab.network.get(*number);
+            let Envelope { from, to, message } = table.network.get(*number);
             let is_own = match message {
                 Message::Heartbeat(_) => *from == own,
                 Message::Grant { .. } => *to == own,
                 _ => false,
             };
-            sent.extend(if is_own { lab.network.aged(*number, oldest) } else { Some(*number) });
+            sent.extend(if is_own { table.network.aged(*number, oldest) } else { Some(*number) });
         }
         sent.sort_unstable();
         self.sent = sent;
     }
 
-    fn send(&mut self, sent: &[u16], lab: &mut Lab) -> Option<Result<(), String>> {
-        let at_once = lab.bounds.leases.as_ref().is_some_and(|leases| !leases.late_grants);
+    fn send(&mut self, sent: &[u16], table: &mut StateTable) -> Option<Result<(), String>> {
+        let at_once = table.bounds.leases.as_ref().is_some_and(|leases| !leases.late_grants);
         for &number in sent {
-            let Envelope { to, message, .. } = lab.network.get(number);
+            let Envelope { to, message, .. } = table.network.get(number);
             let (to, is_grant) = (to.0 as usize - 1, matches!(message, Message::Grant { .. }));
             if is_grant && at_once {
-                if let Some(Err(violation)) = self.call(to, Call::Deliver(number), lab) {
+                if let Some(Err(violation)) = self.call(to, Call::Deliver(number), table) {
                     return Some(Err(violation));
                 }
                 continue;
             }
-            let Err(place) = self.sent.binary_search(&number) else { continue };
-            if let Err(violation) = self.check_accept(number, lab) {
+            let Err(index) = self.sent.binary_search(&number) else { continue };
+            if let Err(violation) = self.check_accept(number, table) {
                 return Some(Err(violation));
             }
-            self.sent.insert(place, number);
+            self.sent.insert(index, number);
         }
         Some(Ok(()))
     }
 
     /// Checks a new Accept. A ballot proposes only one value in a slot. It proposes a new
     /// configuration only if no lower slot is open, and then proposes nothing above it.
-    fn check_accept(&self, number: u16, lab: &Lab) -> Result<(), String> {
-        let Message::Accept { ballot, slot, value, .. } = &lab.network.get(number).message else {
+    fn check_accept(&self, number: u16, table: &StateTable) -> Result<(), String> {
+        let Message::Accept { ballot, slot, value, .. } = &table.network.get(number).message else {
             return Ok(());
         };
         let stops = |value: &Value| match value {
@@ -391,7 +402,7 @@ impl World {
         }
         for other in &self.sent {
             let Message::Accept { ballot: under, slot: held, value: other, .. } =
-                &lab.network.get(*other).message
+                &table.network.get(*other).message
             else {
                 continue;
             };
@@ -414,14 +425,14 @@ impl World {
 
     /// Checks that at most one node holds a lease, and that this node knows all chosen entries.
     /// Also checks that the lease does not confirm an earlier read that missed a chosen entry.
-    fn check_leases(&self, lab: &Lab) -> Result<(), String> {
-        if lab.bounds.leases.is_none() {
+    fn check_leases(&self, table: &StateTable) -> Result<(), String> {
+        if table.bounds.leases.is_none() {
             return Ok(());
         }
         let last = self.last_declared();
         let mut holder = None;
-        for at in self.places(lab) {
-            let view = lab.view(self.nodes[at]);
+        for at in self.node_indices(table) {
+            let view = table.view(self.nodes[at]);
             let Some(ballot) = view.leased else { continue };
             if view.first_unchosen <= last {
                 let id = at + 1;
@@ -432,8 +443,8 @@ impl World {
             if let Some(other) = holder.replace(ballot) {
                 return Err(format!("two leases at the same time: under {other} and {ballot}"));
             }
-            if let Some((place, under)) = self.peeked
-                && usize::from(place) == at
+            if let Some((index, under)) = self.pending_read
+                && usize::from(index) == at
                 && under == ballot
             {
                 return Err(format!("n{} returned stale data for a read under {under}", at + 1));
@@ -444,18 +455,18 @@ impl World {
 
     /// Removes messages that can no longer have an effect, so that states that differ only in such
     /// messages compare equal.
-    fn forget_dead(&mut self, lab: &mut Lab) {
+    fn drop_dead_messages(&mut self, table: &mut StateTable) {
         let mut sent = std::mem::take(&mut self.sent);
         let held = sent.clone();
-        sent.retain(|number| !self.is_dead(*number, &held, lab));
+        sent.retain(|number| !self.is_dead(*number, &held, table));
         self.sent = sent;
     }
 
-    fn is_dead(&self, number: u16, sent: &[u16], lab: &mut Lab) -> bool {
-        let Envelope { from, to, message } = lab.network.get(number);
+    fn is_dead(&self, number: u16, sent: &[u16], table: &mut StateTable) -> bool {
+        let Envelope { from, to, message } = table.network.get(number);
         let (from, to) = (from.0 as usize - 1, to.0 as usize - 1);
-        let receiver = lab.view(self.nodes[to]);
-        let sender = lab.view(self.nodes[from]);
+        let receiver = table.view(self.nodes[to]);
+        let sender = table.view(self.nodes[from]);
         match message {
             // A Prepare has no effect if the acceptor has promised a higher ballot, or if the
             // candidate has stopped preparing. One exception: a Prepare that names a released
@@ -465,20 +476,20 @@ impl World {
                 let is_over = sender.preparing != Some(*ballot);
                 let has_released = release.is_some();
                 (promised > *ballot || promised == *ballot && is_over)
-                    && (!has_released || !hung && self.does_nothing(number, sent, lab))
+                    && (!has_released || !hung && self.does_nothing(number, sent, table))
             }
             Message::Promise { ballot, .. } => {
-                receiver.preparing != Some(*ballot) || self.does_nothing(number, sent, lab)
+                receiver.preparing != Some(*ballot) || self.does_nothing(number, sent, table)
             }
             // An Accept has no effect if the acceptor has promised a higher ballot or already holds
             // the entry. But if the disk is hung, a power failure may still lose that entry.
             Message::Accept { ballot, .. } => {
                 let (promised, hung) = (receiver.promised, receiver.hung);
                 promised > *ballot
-                    || promised == *ballot && !hung && self.does_nothing(number, sent, lab)
+                    || promised == *ballot && !hung && self.does_nothing(number, sent, table)
             }
             Message::Accepted { ballot, .. } | Message::Confirmed { ballot, .. } => {
-                receiver.leading != Some(*ballot) || self.does_nothing(number, sent, lab)
+                receiver.leading != Some(*ballot) || self.does_nothing(number, sent, table)
             }
             Message::Confirm { ballot, .. } => {
                 receiver.promised > *ballot || sender.leading != Some(*ballot)
@@ -491,14 +502,14 @@ impl World {
                 let ballot = heartbeat.leading.unwrap_or_default();
                 let (promised, hung) = (receiver.promised, receiver.hung);
                 let known =
-                    !heartbeat.asks_grant && receiver.first_unchosen >= heartbeat.chosen_below;
+                    !heartbeat.requests_grant && receiver.first_unchosen >= heartbeat.chosen_below;
                 known
                     || promised > ballot
                         && !hung
-                        && (heartbeat.asks_grant || self.does_nothing(number, sent, lab))
+                        && (heartbeat.requests_grant || self.does_nothing(number, sent, table))
             }
             Message::Grant { ballot, .. } => {
-                receiver.leading != Some(*ballot) || self.does_nothing(number, sent, lab)
+                receiver.leading != Some(*ballot) || self.does_nothing(number, sent, table)
             }
             Message::Release { ballot, .. } => receiver.promised > *ballot,
             _ => false,
@@ -506,9 +517,9 @@ impl World {
     }
 
     /// Returns whether delivering this message would change nothing and produce no new message.
-    fn does_nothing(&self, number: u16, sent: &[u16], lab: &mut Lab) -> bool {
-        let to = lab.network.get(number).to.0 as usize - 1;
-        match lab.call(self.nodes[to], Call::Deliver(number)) {
+    fn does_nothing(&self, number: u16, sent: &[u16], table: &mut StateTable) -> bool {
+        let to = table.network.get(number).to.0 as usize - 1;
+        match table.call(self.nodes[to], Call::Deliver(number)) {
             None => false,
             Some(Err(_)) => false,
             Some(Ok(step)) => {
@@ -520,11 +531,11 @@ impl World {
     }
 }
 
-pub fn describe(action: Action, lab: &Lab) -> String {
+pub fn describe(action: Action, table: &StateTable) -> String {
     let name = |at: u8| format!("n{}", at + 1);
     match action {
         Action::Deliver(number) => {
-            let Envelope { from, to, message } = lab.network.get(number);
+            let Envelope { from, to, message } = table.network.get(number);
             format!("{from} -> {to} {message:?}")
         }
         Action::Learn(at, slot) => format!("{} learns what is chosen in slot {slot}", name(at)),
@@ -536,11 +547,11 @@ pub fn describe(action: Action, lab: &Lab) -> String {
         Action::Crash(at, kept) => {
             format!("{} restarts with {kept} of its unsynced records", name(at))
         }
-        Action::Beat(at) => format!("{} sends heartbeats", name(at)),
-        Action::Pass => "time advances by one step".to_owned(),
+        Action::SendHeartbeat(at) => format!("{} sends heartbeats", name(at)),
+        Action::AdvanceTime => "time advances by one step".to_owned(),
         Action::TransferLeadership(at, to) => {
             format!("{} transfers leadership to {}", name(at), name(to))
         }
-        Action::Peek(at) => format!("{} reads its store", name(at)),
+        Action::ReadStore(at) => format!("{} reads its store", name(at)),
     }
 }

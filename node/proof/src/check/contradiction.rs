@@ -8,17 +8,17 @@ use super::{Verdict, objects};
 use crate::history::{Action, History, Operation, Outcome};
 
 /// Time limit for shrinking. If it runs out, the counterexample is longer than necessary.
-const WITHIN: Duration = Duration::from_secs(5);
+const TIME_LIMIT: Duration = Duration::from_secs(5);
 /// Maximum number of search states for one attempt.
 const CONFIGURATIONS_MAX: usize = 20_000;
 
 /// A counterexample this short is easy to explain, so the search stops.
-const FEW: usize = 3;
+const SHORT_ENOUGH: usize = 3;
 
 /// Returns operations whose responses contradict each other, in invocation order. If several keys
 /// have violations, returns the shortest list. Returns an empty list if there is no violation.
 pub fn contradiction(history: &History) -> Vec<Operation> {
-    let deadline = Instant::now() + WITHIN;
+    let deadline = Instant::now() + TIME_LIMIT;
     let done = history.operations.iter().filter(|operation| operation.outcome != Outcome::Failed);
     let mut shortest = Vec::new();
     for (_, operations) in objects(done.collect()) {
@@ -26,11 +26,11 @@ pub fn contradiction(history: &History) -> Vec<Operation> {
         if !is_violated(&operations, deadline) {
             continue;
         }
-        let found = shorten(operations, deadline);
+        let found = shrink(operations, deadline);
         if shortest.is_empty() || found.len() < shortest.len() {
             shortest = found;
         }
-        if shortest.len() <= FEW {
+        if shortest.len() <= SHORT_ENOUGH {
             break;
         }
     }
@@ -40,7 +40,7 @@ pub fn contradiction(history: &History) -> Vec<Operation> {
 /// Marks operations as *unknown* for as long as the history remains a violation, and returns the
 /// unmarked ones. An unknown operation may or may not have happened, so marking cannot introduce a
 /// violation.
-fn shorten(mut operations: Vec<Operation>, deadline: Instant) -> Vec<Operation> {
+fn shrink(mut operations: Vec<Operation>, deadline: Instant) -> Vec<Operation> {
     // Start with the reads: without them, many of the unknown writes have the same effect, which
     // makes the search fast.
     operations.sort_by_key(|operation| (operation.action != Action::Get, operation.invoked_ns));

@@ -41,7 +41,7 @@ struct Definite<'a> {
 }
 
 /// Operations with an unknown outcome that all have the same effect.
-struct Maybe {
+struct Indeterminate {
     steps: Vec<Step>,
     /// The invocation times of these operations, in ascending order.
     invoked_ns: Vec<u64>,
@@ -53,8 +53,8 @@ struct Configuration {
     first_open: usize,
     /// Indexes of the operations after `first_open` that are already linearized, sorted.
     beyond: Vec<usize>,
-    /// Maps the index of a group in `Search::maybes` to the number of its linearized operations.
-    /// Groups with none are omitted.
+    /// Maps the index of a group in `Search::indeterminate_groups` to the number of its linearized
+    /// operations. Groups with none are omitted.
     used: BTreeMap<usize, usize>,
     /// The value of each key after the linearized operations.
     values: Vec<Value>,
@@ -82,7 +82,7 @@ pub(super) struct Search<'a> {
     keys: Vec<&'a Bytes>,
     /// The operations with a known outcome, sorted by invocation time.
     definite: Vec<Definite<'a>>,
-    maybes: Vec<Maybe>,
+    indeterminate_groups: Vec<Indeterminate>,
     /// Total number of operations, including those with an unknown outcome.
     operations_count: usize,
 }
@@ -105,8 +105,8 @@ impl<'a> Search<'a> {
             }
         }
         definite.sort_by_key(|definite| definite.operation.invoked_ns);
-        let maybes = maybes(&keys, operations, unknown);
-        Search { keys, definite, maybes, operations_count: operations.len() }
+        let maybes = indeterminate_groups(&keys, operations, unknown);
+        Search { keys, definite, indeterminate_groups: maybes, operations_count: operations.len() }
     }
 
     pub(super) fn run(&self, bound: Bound) -> Verdict {
@@ -160,7 +160,9 @@ impl<'a> Search<'a> {
             }
             successors.push(from.place(index, values));
         }
-        for (kind, Maybe { steps, invoked_ns }) in self.maybes.iter().enumerate() {
+        for (kind, Indeterminate { steps, invoked_ns }) in
+            self.indeterminate_groups.iter().enumerate()
+        {
             let used = from.used.get(&kind).copied().unwrap_or(0);
             if invoked_ns.get(used).is_some_and(|at| *at <= horizon_ns)
                 && let Some(values) = apply(&from.values, steps, None)
@@ -247,43 +249,48 @@ fn steps(keys: &[&Bytes], operation: &Operation) -> Vec<Step> {
 }
 
 /// Groups operations with an unknown outcome by their effect.
-fn maybes(keys: &[&Bytes], all: &[&Operation], mut unknown: Vec<&Operation>) -> Vec<Maybe> {
+fn indeterminate_groups(
+    keys: &[&Bytes],
+    all: &[&Operation],
+    mut unknown: Vec<&Operation>,
+) -> Vec<Indeterminate> {
     unknown.sort_by_key(|operation| operation.invoked_ns);
     // All values that a client read or compared with `SET … IFEQ`.
-    let mut told_apart: HashSet<&Bytes> = HashSet::new();
+    let mut observed: HashSet<&Bytes> = HashSet::new();
     // The keys that an INCR or APPEND changes.
     let mut counted: HashSet<&Bytes> = HashSet::new();
     for operation in all {
         if let Outcome::Ok(response) = &operation.outcome {
-            told_apart.extend(read(response));
+            observed.extend(read(response));
         }
         for (key, action) in operation.steps() {
             match action {
-                Action::SetIfEq(expected, _) => drop(told_apart.insert(expected)),
+                Action::SetIfEq(expected, _) => drop(observed.insert(expected)),
                 Action::Incr | Action::Append(_) => drop(counted.insert(key)),
                 _ => {}
             }
         }
     }
-    let mut maybes: Vec<Maybe> = Vec::new();
+    let mut indeterminate_groups: Vec<Indeterminate> = Vec::new();
     for operation in unknown {
         let mut steps = steps(keys, operation);
         for (key, action) in &mut steps {
             if let Action::Set(value) | Action::SetIfEq(_, value) = action
                 && !counted.contains(keys[*key])
-                && !told_apart.contains(value)
+                && !observed.contains(value)
             {
                 // No response depends on this value. Replace it with a placeholder, so that
                 // operations differing only in such values fall into one group.
                 *value = Bytes::from_static(b"\0 any value that no read has seen");
             }
         }
-        match maybes.iter_mut().find(|maybe| maybe.steps == steps) {
-            Some(maybe) => maybe.invoked_ns.push(operation.invoked_ns),
-            None => maybes.push(Maybe { steps, invoked_ns: vec![operation.invoked_ns] }),
+        match indeterminate_groups.iter_mut().find(|group| group.steps == steps) {
+            Some(group) => group.invoked_ns.push(operation.invoked_ns),
+            None => indeterminate_groups
+                .push(Indeterminate { steps, invoked_ns: vec![operation.invoked_ns] }),
         }
     }
-    maybes
+    indeterminate_groups
 }
 
 fn read(response: &Response) -> Vec<&Bytes> {

@@ -50,7 +50,7 @@ fn violated(operations: Vec<Operation>) {
 }
 
 #[test]
-fn one_after_another() {
+fn sequential_history_is_accepted() {
     holds(vec![get(1, None, 0, 1), set(1, "a", 2, 3), get(2, Some("a"), 4, 5)]);
 }
 
@@ -94,7 +94,7 @@ fn contradiction_names_only_the_operations_that_matter() {
 /// PITFALLS 62: one read returns the new value, and a later read returns the old value. The checker
 /// must report a violation.
 #[test]
-fn reads_that_go_back_are_rejected() {
+fn non_monotonic_reads_are_rejected() {
     let write = set(1, "b", 2, 20);
     violated(vec![set(1, "a", 0, 1), write, get(2, Some("b"), 3, 4), get(3, Some("a"), 5, 6)]);
 }
@@ -121,7 +121,7 @@ fn a_double_apply_is_rejected() {
 /// PITFALLS 102: the server executes an old write again, after a newer write has replaced its
 /// value. The checker must report a violation.
 #[test]
-fn a_write_that_comes_back_is_rejected() {
+fn a_replayed_write_is_rejected() {
     violated(vec![
         set(1, "a", 0, 1),
         get(2, Some("a"), 2, 3),
@@ -132,7 +132,7 @@ fn a_write_that_comes_back_is_rejected() {
 }
 
 #[test]
-fn an_unknown_write_may_happen_never_at_once_or_late() {
+fn an_unknown_write_may_take_effect_immediately_late_or_never() {
     let lost = || unknown(set(1, "a", 0, 1));
     holds(vec![lost(), get(2, None, 2, 3)]);
     holds(vec![lost(), get(2, Some("a"), 2, 3)]);
@@ -161,7 +161,7 @@ fn an_observed_failed_write_is_rejected() {
 }
 
 #[test]
-fn deletes_and_appends_are_understood() {
+fn deletes_and_appends_are_checked() {
     let del = |n, from, to| op(1, Action::Del, from, to, Outcome::Ok(Response::Number(n)));
     let append = |token: &str, length, from, to| {
         op(1, Action::Append(value(token)), from, to, Outcome::Ok(Response::Number(length)))
@@ -228,17 +228,17 @@ fn on(key: &str, operation: Operation) -> Operation {
 /// A transaction increments two keys. Then a client reads the new value of one key and the old
 /// value of the other. The checker must report a violation, although each key alone looks correct.
 #[test]
-fn a_transaction_that_is_seen_half_done_is_rejected() {
+fn a_partially_visible_transaction_is_rejected() {
     let both = [("a", Action::Incr), ("b", Action::Incr)];
     let one = Response::Number(1);
     let write = all(1, &both, 0, 9, &[one.clone(), one]);
-    let look = |key, seen, from| on(key, get(2, seen, from, from + 1));
-    holds(vec![write.clone(), look("a", None, 2), look("b", Some("1"), 4)]);
-    holds(vec![write.clone(), look("a", Some("1"), 2), look("b", Some("1"), 4)]);
-    violated(vec![write.clone(), look("a", Some("1"), 2), look("b", None, 4)]);
+    let read = |key, seen, from| on(key, get(2, seen, from, from + 1));
+    holds(vec![write.clone(), read("a", None, 2), read("b", Some("1"), 4)]);
+    holds(vec![write.clone(), read("a", Some("1"), 2), read("b", Some("1"), 4)]);
+    violated(vec![write.clone(), read("a", Some("1"), 2), read("b", None, 4)]);
     let unsure = unknown(write);
-    holds(vec![unsure.clone(), look("a", Some("1"), 20), look("b", Some("1"), 22)]);
-    violated(vec![unsure, look("a", Some("1"), 20), look("b", None, 22)]);
+    holds(vec![unsure.clone(), read("a", Some("1"), 20), read("b", Some("1"), 22)]);
+    violated(vec![unsure, read("a", Some("1"), 20), read("b", None, 22)]);
 }
 
 /// A transaction succeeds although another client changed the key it watches. The checker must
@@ -253,7 +253,7 @@ fn a_transaction_that_missed_a_change_is_rejected() {
 }
 
 #[test]
-fn compare_and_set_is_understood() {
+fn compare_and_set_is_checked() {
     let swap = |stored: bool, from_value: &str, to_value: &str, from, to| {
         let response = if stored { Response::Stored } else { Response::Value(None) };
         let action = Action::SetIfEq(value(from_value), value(to_value));
@@ -285,7 +285,7 @@ fn many_unknown_transactions_are_cheap() {
         let both = [("x", Action::Set(value(text))), ("y", Action::Set(value(text)))];
         all(i, &both, from, to, &[Response::Stored, Response::Stored])
     };
-    let look = |seen: [&str; 2], from| {
+    let read = |seen: [&str; 2], from| {
         let both = [("x", Action::Get), ("y", Action::Get)];
         let responses = seen.map(|text| Response::Value(Some(value(text))));
         all(99, &both, from, from + 1, &responses)
@@ -294,16 +294,16 @@ fn many_unknown_transactions_are_cheap() {
         (0..100).map(|i| unknown(write(i, &format!("lost{i}"), 0, 1))).collect();
     for i in 0..50 {
         operations.push(write(98, &format!("{i}"), 10 * i + 2, 10 * i + 3));
-        operations.push(look([&format!("{i}"), &format!("{i}")], 10 * i + 4));
+        operations.push(read([&format!("{i}"), &format!("{i}")], 10 * i + 4));
     }
     holds(operations.clone());
-    operations.push(look(["49", "48"], 1_000));
+    operations.push(read(["49", "48"], 1_000));
     violated(operations);
 }
 
 /// Creates the history of a correct server: each operation takes effect at a time between its
 /// invocation and its return.
-fn honest(seed: Vec<(u8, u64, u64, u8)>) -> Vec<Operation> {
+fn correct_history(seed: Vec<(u8, u64, u64, u8)>) -> Vec<Operation> {
     let mut planned: Vec<(u64, u32, u64, u64, u8, u8)> = Vec::new();
     let mut clock = [0u64; 6];
     for (index, (kind, before, after, result)) in seed.into_iter().enumerate() {
@@ -374,8 +374,8 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn honest_histories_hold(seed in prop::collection::vec((0u8..4, 0u64..9, 0u64..9, 0u8..12), 1..120)) {
-        let verdict = check(honest(seed));
+    fn correct_histories_are_accepted(seed in prop::collection::vec((0u8..4, 0u64..9, 0u64..9, 0u8..12), 1..120)) {
+        let verdict = check(correct_history(seed));
         prop_assert!(!matches!(verdict, Verdict::Violated(_)), "{}", verdict);
     }
 
@@ -387,7 +387,7 @@ proptest! {
         victim in 0usize..7,
         lie in 0u8..7,
     ) {
-        let mut operations = honest(seed);
+        let mut operations = correct_history(seed);
         let victim = victim % operations.len();
         if let Outcome::Ok(Response::Value(seen)) = &mut operations[victim].outcome {
             *seen = (lie > 0).then(|| value(&(lie - 1).to_string()));

@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use redis_client::resp::Reply;
-use redis_client::{Command, may_pass, word_of};
+use redis_client::{Command, error_code_of, is_transient};
 
 use super::{
     Attempt, CHANNELS, Element, Outcome, Pop, Publish, Push, Queue, Record, Round, Subscriber,
     Subscription,
 };
+use crate::random_commands::RandomBelow;
 use crate::routes::IncidentKind;
-use crate::variety::Below;
 
 /// The [`Actor::stay_ms`] of an actor that does not disconnect early.
 const LONG_STAY_MS: u64 = 30_000;
@@ -65,7 +65,7 @@ enum Step {
 
 /// A command awaiting its reply, with its position in the record.
 #[derive(Clone, Copy, Debug)]
-enum Asked {
+enum Pending {
     Push {
         round: usize,
         index: usize,
@@ -92,19 +92,19 @@ pub struct Actor {
     /// After this time, the actor closes its connection if [`Actor::may_leave`] allows it.
     pub stay_ms: u64,
     pipelines: VecDeque<Vec<Step>>,
-    asked: VecDeque<Asked>,
+    asked: VecDeque<Pending>,
     /// Whether it sends requests after [`Record::end`].
     is_last: bool,
     has_failed: bool,
 }
 
-fn pick<T: Copy>(below: Below<'_>, items: &[T]) -> T {
+fn pick<T: Copy>(below: RandomBelow<'_>, items: &[T]) -> T {
     items[below(items.len() as u64) as usize]
 }
 
 impl Record {
     /// Starts a round and returns its actors. The caller connects each one to a random node.
-    pub fn begin_round(&mut self, below: Below<'_>) -> Vec<Actor> {
+    pub fn begin_round(&mut self, below: RandomBelow<'_>) -> Vec<Actor> {
         let (round, kinds_of_pops) = (self.rounds.len(), pick(below, &ROUNDS));
         self.rounds.push(Round::default());
         if kinds_of_pops[0] != [Queue::Stream] && below(6) == 0 {
@@ -136,26 +136,27 @@ impl Record {
         Actor { is_last: true, ..Actor::new(vec![steps], 0, LONG_STAY_MS) }
     }
 
-    /// Returns the commands that read all queues. Pass their replies to [`Record::note_left`].
+    /// Returns the commands that read all queues. Pass their replies to
+    /// [`Record::record_remaining`].
     pub fn reads(&self) -> Vec<Command> {
         let mut commands = Vec::new();
         for (round, queue) in self.used_queues() {
             let key = queue.key(round);
             match queue {
-                Queue::Sorted => commands.push(words(&format!("ZRANGE {key} 0 -1"))),
+                Queue::Sorted => commands.push(parse_command(&format!("ZRANGE {key} 0 -1"))),
                 Queue::Stream => {
-                    commands.push(words(&format!("XRANGE {key} - +")));
-                    commands.push(words(&format!("XPENDING {key} workers - + 1000")));
+                    commands.push(parse_command(&format!("XRANGE {key} - +")));
+                    commands.push(parse_command(&format!("XPENDING {key} workers - + 1000")));
                 }
-                _ => commands.push(words(&format!("LRANGE {key} 0 -1"))),
+                _ => commands.push(parse_command(&format!("LRANGE {key} 0 -1"))),
             }
         }
         commands
     }
 
     /// Records what is left in the queues, from the replies to [`Record::reads`].
-    pub fn note_left(&mut self, replies: &[Reply]) {
-        self.rounds.iter_mut().for_each(|round| round.left.clear());
+    pub fn record_remaining(&mut self, replies: &[Reply]) {
+        self.rounds.iter_mut().for_each(|round| round.remaining.clear());
         let mut replies = replies.iter();
         let mut next = || items(replies.next().expect("each read has a reply"));
         for (round, queue) in self.used_queues() {
@@ -168,8 +169,11 @@ impl Record {
             }
             for reply in left {
                 match element(round, reply) {
-                    Some(element) => self.rounds[round].left.push((queue, element)),
-                    None => self.strange = Some(format!("{} holds {reply:?}", queue.key(round))),
+                    Some(element) => self.rounds[round].remaining.push((queue, element)),
+                    None => {
+                        self.impossible_reply =
+                            Some(format!("{} holds {reply:?}", queue.key(round)))
+                    }
                 }
             }
         }
@@ -191,7 +195,7 @@ impl Record {
 
 impl Round {
     /// Whether more elements may have entered a queue than clients have popped from it.
-    fn may_be_filled(&self, queue: Queue) -> bool {
+    fn may_be_nonempty(&self, queue: Queue) -> bool {
         let pushes = self.pushes.iter().filter(|it| it.queue == queue && !it.request.is_rejected());
         let moved = if queue == Queue::First { self.taken_from(Queue::Source).count() } else { 0 };
         pushes.count() + moved > self.taken_from(queue).count()
@@ -204,7 +208,7 @@ impl Actor {
         Actor { think_ms, stay_ms, pipelines, asked, is_last: false, has_failed: false }
     }
 
-    fn worker(round: usize, queues: &'static [Queue], below: Below<'_>) -> Actor {
+    fn worker(round: usize, queues: &'static [Queue], below: RandomBelow<'_>) -> Actor {
         let mut pipelines = Vec::new();
         if queues == [Queue::Stream] {
             pipelines.push(vec![Step::CreateGroup { round }]);
@@ -228,7 +232,7 @@ impl Actor {
         Actor::new(pipelines.into(), 0, LONG_STAY_MS)
     }
 
-    fn producer(round: usize, queues: &[Queue], below: Below<'_>) -> Actor {
+    fn producer(round: usize, queues: &[Queue], below: RandomBelow<'_>) -> Actor {
         let mut pipelines = Vec::new();
         for _ in 0..1 + below(2) {
             let mut steps = vec![Step::Publish(pick(below, &CHANNELS))];
@@ -254,7 +258,7 @@ impl Actor {
     }
 
     pub fn is_subscribed(&self, record: &Record) -> bool {
-        let Some(Asked::Subscribe(index)) = self.asked.front() else { return false };
+        let Some(Pending::Subscribe(index)) = self.asked.front() else { return false };
         record.subscribers[*index].request.is_done()
     }
 
@@ -263,7 +267,7 @@ impl Actor {
     pub(super) fn is_owed_a_reply(&self, record: &Record) -> bool {
         match self.asked.front() {
             _ if self.stay_ms < LONG_STAY_MS => false,
-            Some(&Asked::Pop { round, index }) => record.rounds[round].pops[index].timeout_ms > 0,
+            Some(&Pending::Pop { round, index }) => record.rounds[round].pops[index].timeout_ms > 0,
             _ => self.waits() && !self.is_subscribed(record),
         }
     }
@@ -271,8 +275,8 @@ impl Actor {
     /// Returns the kind of incident that losing the connection now would be.
     pub(super) fn incident_if_closed(&self) -> IncidentKind {
         match self.asked.front() {
-            Some(Asked::Pop { .. }) => IncidentKind::WaiterClosed,
-            Some(Asked::Subscribe(_)) => IncidentKind::SubscriberClosed,
+            Some(Pending::Pop { .. }) => IncidentKind::WaiterClosed,
+            Some(Pending::Subscribe(_)) => IncidentKind::SubscriberClosed,
             _ => IncidentKind::UnknownOutcome,
         }
     }
@@ -281,10 +285,10 @@ impl Actor {
     pub fn may_leave(&self, record: &Record) -> bool {
         match self.asked.front() {
             _ if self.stay_ms < LONG_STAY_MS => true,
-            Some(&Asked::Pop { round, index }) => {
+            Some(&Pending::Pop { round, index }) => {
                 let round = &record.rounds[round];
                 let mut queues = round.pops[index].queues.iter();
-                !record.is_ending && !queues.any(|queue| round.may_be_filled(*queue))
+                !record.is_ending && !queues.any(|queue| round.may_be_nonempty(*queue))
             }
             _ => !(record.is_ending && self.is_subscribed(record)),
         }
@@ -299,11 +303,11 @@ impl Actor {
         for step in self.pipelines.pop_front()? {
             let (asked, text) = record.begin(step, node, now_ns);
             if let Step::Transaction { .. } = step {
-                self.asked.extend([Asked::Queueing, Asked::Queueing, asked]);
-                commands.extend(["MULTI", text.as_str(), "EXEC"].map(words));
+                self.asked.extend([Pending::Queueing, Pending::Queueing, asked]);
+                commands.extend(["MULTI", text.as_str(), "EXEC"].map(parse_command));
             } else {
                 self.asked.push_back(asked);
-                commands.push(words(&text));
+                commands.push(parse_command(&text));
             }
         }
         Some(commands)
@@ -311,17 +315,19 @@ impl Actor {
 
     pub fn receive(&mut self, record: &mut Record, now_ns: u64, reply: &Reply) {
         let Some(asked) = self.asked.pop_front() else {
-            record.strange.get_or_insert(format!("a client got {reply:?} without a request"));
+            record
+                .impossible_reply
+                .get_or_insert(format!("a client got {reply:?} without a request"));
             return;
         };
         if rejection(reply).is_some() {
             self.has_failed = true;
             record.fail(asked, now_ns, true);
         } else if record.record_reply(asked, now_ns, reply).is_none() {
-            record.strange.get_or_insert(format!("{asked:?} got the reply {reply:?}"));
+            record.impossible_reply.get_or_insert(format!("{asked:?} got the reply {reply:?}"));
             self.has_failed = true;
             record.fail(asked, now_ns, false);
-        } else if let Asked::Subscribe(_) = asked {
+        } else if let Pending::Subscribe(_) = asked {
             self.asked.push_front(asked);
         }
     }
@@ -345,7 +351,7 @@ impl<T> Attempt<T> {
 
 impl Record {
     /// Records a request, and returns its command.
-    fn begin(&mut self, step: Step, node: usize, now_ns: u64) -> (Asked, String) {
+    fn begin(&mut self, step: Step, node: usize, now_ns: u64) -> (Pending, String) {
         match step {
             Step::Push { round, queue } | Step::Transaction { round, queue } => {
                 let pushes = &mut self.rounds[round].pushes;
@@ -356,22 +362,22 @@ impl Record {
                     Queue::Stream => format!("XADD {key} * element {round}.{index}"),
                     _ => format!("RPUSH {key} {round}.{index}"),
                 };
-                (Asked::Push { round, index }, text)
+                (Pending::Push { round, index }, text)
             }
             Step::Pop { round, queues, timeout_ms } => {
                 let pops = &mut self.rounds[round].pops;
                 pops.push(Pop { queues, timeout_ms, request: Attempt::new(node, now_ns) });
-                (Asked::Pop { round, index: pops.len() - 1 }, pop_text(round, queues, timeout_ms))
+                (Pending::Pop { round, index: pops.len() - 1 }, pop_text(round, queues, timeout_ms))
             }
             Step::CreateGroup { round } => {
                 let key = Queue::Stream.key(round);
-                (Asked::CreateGroup, format!("XGROUP CREATE {key} workers 0 MKSTREAM"))
+                (Pending::CreateGroup, format!("XGROUP CREATE {key} workers 0 MKSTREAM"))
             }
-            Step::Read => (Asked::Read, "EXISTS w:nothing".to_owned()),
+            Step::Read => (Pending::Read, "EXISTS w:nothing".to_owned()),
             Step::Publish(channel) => {
                 let index = self.publishes.len();
                 self.publishes.push(Publish { channel, request: Attempt::new(node, now_ns) });
-                (Asked::Publish(index), format!("PUBLISH {channel} {index}"))
+                (Pending::Publish(index), format!("PUBLISH {channel} {index}"))
             }
             Step::Subscribe(subscription) => {
                 self.subscribers.push(Subscriber {
@@ -383,38 +389,38 @@ impl Record {
                 });
                 let name = if subscription.is_pattern { "PSUBSCRIBE" } else { "SUBSCRIBE" };
                 let text = format!("{name} {}", subscription.names);
-                (Asked::Subscribe(self.subscribers.len() - 1), text)
+                (Pending::Subscribe(self.subscribers.len() - 1), text)
             }
         }
     }
 
-    fn fail(&mut self, asked: Asked, now_ns: u64, is_rejected: bool) {
+    fn fail(&mut self, asked: Pending, now_ns: u64, is_rejected: bool) {
         match asked {
-            Asked::Push { round, index } => {
+            Pending::Push { round, index } => {
                 self.rounds[round].pushes[index].request.fail(now_ns, is_rejected);
             }
-            Asked::Pop { round, index } => {
+            Pending::Pop { round, index } => {
                 self.rounds[round].pops[index].request.fail(now_ns, is_rejected);
             }
-            Asked::Publish(index) => self.publishes[index].request.fail(now_ns, is_rejected),
-            Asked::Subscribe(index) => {
+            Pending::Publish(index) => self.publishes[index].request.fail(now_ns, is_rejected),
+            Pending::Subscribe(index) => {
                 self.subscribers[index].request.fail(now_ns, is_rejected);
                 self.subscribers[index].is_connected = false;
             }
-            Asked::Queueing | Asked::CreateGroup | Asked::Read => {}
+            Pending::Queueing | Pending::CreateGroup | Pending::Read => {}
         }
     }
 
     /// Records a reply. Returns `None` if the reply is impossible for its command.
-    fn record_reply(&mut self, asked: Asked, now_ns: u64, reply: &Reply) -> Option<()> {
+    fn record_reply(&mut self, asked: Pending, now_ns: u64, reply: &Reply) -> Option<()> {
         match (asked, reply) {
-            (Asked::Push { round, index }, Reply::Integer(1..) | Reply::Bulk(_)) => {
+            (Pending::Push { round, index }, Reply::Integer(1..) | Reply::Bulk(_)) => {
                 self.rounds[round].pushes[index].request.end(now_ns, Outcome::Done(()));
             }
-            (Asked::Push { .. }, Reply::Array(replies)) if replies.len() == 1 => {
+            (Pending::Push { .. }, Reply::Array(replies)) if replies.len() == 1 => {
                 self.record_reply(asked, now_ns, &replies[0])?;
             }
-            (Asked::Pop { round, index }, reply) => {
+            (Pending::Pop { round, index }, reply) => {
                 let pop = &mut self.rounds[round].pops[index];
                 let result = match reply {
                     Reply::Nil => None,
@@ -422,20 +428,22 @@ impl Record {
                 };
                 pop.request.end(now_ns, Outcome::Done(result));
             }
-            (Asked::Publish(index), Reply::Integer(count @ 0..)) => {
+            (Pending::Publish(index), Reply::Integer(count @ 0..)) => {
                 self.publishes[index].request.end(now_ns, Outcome::Done(*count as usize));
             }
-            (Asked::Subscribe(index), Reply::Array(items)) => self.hear(index, now_ns, items)?,
-            (Asked::Queueing | Asked::CreateGroup, Reply::Simple(_))
-            | (Asked::Read, Reply::Integer(0)) => {}
-            (Asked::CreateGroup, _) if reply.error_word() == Some("BUSYGROUP") => {}
+            (Pending::Subscribe(index), Reply::Array(items)) => {
+                self.record_pubsub_reply(index, now_ns, items)?
+            }
+            (Pending::Queueing | Pending::CreateGroup, Reply::Simple(_))
+            | (Pending::Read, Reply::Integer(0)) => {}
+            (Pending::CreateGroup, _) if reply.error_code() == Some("BUSYGROUP") => {}
             _ => return None,
         }
         Some(())
     }
 
     /// Records a confirmation or a message for a subscriber.
-    fn hear(&mut self, index: usize, now_ns: u64, items: &[Reply]) -> Option<()> {
+    fn record_pubsub_reply(&mut self, index: usize, now_ns: u64, items: &[Reply]) -> Option<()> {
         let subscriber = &mut self.subscribers[index];
         match (text(items.first()?)?, items) {
             ("subscribe" | "psubscribe", _) if subscriber.messages.is_empty() => {
@@ -458,7 +466,7 @@ impl Record {
 
 /// Returns the error code if `reply` is an error that a fault can cause.
 pub(super) fn rejection(reply: &Reply) -> Option<&str> {
-    word_of(reply).filter(|word| may_pass(word) || *word == "EXECABORT")
+    error_code_of(reply).filter(|word| is_transient(word) || *word == "EXECABORT")
 }
 
 fn pop_text(round: usize, queues: &[Queue], timeout_ms: u64) -> String {
@@ -508,6 +516,6 @@ fn text(reply: &Reply) -> Option<&str> {
     }
 }
 
-fn words(text: &str) -> Command {
+fn parse_command(text: &str) -> Command {
     text.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
 }

@@ -16,21 +16,21 @@ const DRIFT_PERCENT: u64 = 10;
 pub enum Finding {
     /// No later reply can make the record correct.
     #[error("{0}")]
-    Wrong(String),
+    Violation(String),
     /// A reply or message is missing. This becomes a violation if it persists in the absence of
     /// faults.
     #[error("{0}")]
     Overdue(String),
 }
 
-use Finding::{Overdue, Wrong};
+use Finding::{Overdue, Violation};
 
 impl Record {
-    /// Checks the record. Call [`Record::note_left`] first. Each finding starts with the violated
-    /// guarantee, followed by a colon.
+    /// Checks the record. Call [`Record::record_remaining`] first. Each finding starts with the
+    /// violated guarantee, followed by a colon.
     pub fn check(&self) -> Result<(), Finding> {
-        if let Some(strange) = &self.strange {
-            return Err(Wrong(format!("impossible reply: {strange}")));
+        if let Some(strange) = &self.impossible_reply {
+            return Err(Violation(format!("impossible reply: {strange}")));
         }
         for (number, round) in self.rounds.iter().enumerate() {
             round.check_timeouts(number)?;
@@ -62,14 +62,17 @@ impl Record {
             let request = &self.publishes[message].request;
             let got = || format!("subscriber {number} got message {message}");
             if !seen.insert(message) {
-                return Err(Wrong(format!("a message was delivered twice: {}", got())));
+                return Err(Violation(format!("a message was delivered twice: {}", got())));
             }
             if request.is_rejected() {
-                return Err(Wrong(format!("a rejected message was delivered: {}", got())));
+                return Err(Violation(format!("a rejected message was delivered: {}", got())));
             }
             newest = newest.max(message);
             if request.is_done() && request.ended_ns < self.publishes[newest].request.invoked_ns {
-                return Err(Wrong(format!("messages are out of order: {} after {newest}", got())));
+                return Err(Violation(format!(
+                    "messages are out of order: {} after {newest}",
+                    got()
+                )));
             }
         }
         Ok(())
@@ -90,7 +93,7 @@ impl Record {
             for (_, other) in later.take_while(|(later, _)| later.start() <= span.end()) {
                 let (ours, theirs) = (self.shared(*one, *other), self.shared(*other, *one));
                 if let Some((our, their)) = first_difference(&ours, &theirs) {
-                    return Err(Wrong(format!(
+                    return Err(Violation(format!(
                         "subscribers have a gap or different orders: subscriber {one} got message \
                          {our} where subscriber {other} got {their}"
                     )));
@@ -123,7 +126,7 @@ impl Record {
             if let Outcome::Done(count) = publish.request.outcome
                 && count < *got
             {
-                return Err(Wrong(format!(
+                return Err(Violation(format!(
                     "PUBLISH counted too few subscribers: {count} for message {message}, but {got} \
                      got it"
                 )));
@@ -156,7 +159,7 @@ impl Record {
             }
             let missed = || format!("subscriber {number} missed message {message}");
             if request.is_done() && request.ended_ns < self.publishes[newest].request.invoked_ns {
-                return Err(Wrong(format!(
+                return Err(Violation(format!(
                     "a subscriber has a gap: {}, but got {newest}",
                     missed()
                 )));
@@ -190,7 +193,7 @@ impl Round {
             }
             let waited_ms = (request.ended_ns - request.invoked_ns).div_ceil(1_000_000);
             if *timeout_ms == 0 || waited_ms * (100 + DRIFT_PERCENT) / 100 + 1 < *timeout_ms {
-                return Err(Wrong(format!(
+                return Err(Violation(format!(
                     "a pop timed out too early: after {waited_ms} ms on {}, with a timeout of \
                      {timeout_ms} ms",
                     queues[0].key(number)
@@ -224,12 +227,18 @@ impl Round {
             }
             let key = queue.key(number);
             if let Some(element) = seen.difference(&entered).next() {
-                return Err(Wrong(format!("an unexpected element appeared: {element} in {key}")));
+                return Err(Violation(format!(
+                    "an unexpected element appeared: {element} in {key}"
+                )));
             }
             for element in &gone {
                 let Some(index) = unknown.iter().position(|pop| pop.queues.contains(&queue)) else {
                     let text = format!("an element was lost: {element} of {key}");
-                    return Err(if self.has_waiter(queue) { Overdue(text) } else { Wrong(text) });
+                    return Err(if self.has_waiter(queue) {
+                        Overdue(text)
+                    } else {
+                        Violation(text)
+                    });
                 };
                 unknown.remove(index);
             }
@@ -243,17 +252,17 @@ impl Round {
     /// Returns the elements that clients popped from a queue or that remain in it.
     fn seen_in(&self, queue: Queue, number: usize) -> Result<BTreeSet<Element>, Finding> {
         let mut seen = BTreeSet::new();
-        for element in self.taken_from(queue).chain(self.left_in(queue)) {
+        for element in self.taken_from(queue).chain(self.remaining_in(queue)) {
             if !seen.insert(element) {
                 let key = queue.key(number);
-                return Err(Wrong(format!("an element was doubled: {element} of {key}")));
+                return Err(Violation(format!("an element was doubled: {element} of {key}")));
             }
         }
         Ok(seen)
     }
 
     fn is_in(&self, queue: Queue, element: Element) -> bool {
-        self.taken_from(queue).chain(self.left_in(queue)).any(|other| other == element)
+        self.taken_from(queue).chain(self.remaining_in(queue)).any(|other| other == element)
     }
 
     fn has_waiter(&self, queue: Queue) -> bool {
@@ -261,7 +270,7 @@ impl Round {
     }
 
     fn check_waiters(&self, number: usize) -> Result<(), Finding> {
-        if let Some((queue, _)) = self.left.iter().find(|(queue, _)| self.has_waiter(*queue)) {
+        if let Some((queue, _)) = self.remaining.iter().find(|(queue, _)| self.has_waiter(*queue)) {
             let key = queue.key(number);
             return Err(Overdue(format!("a client is blocked on a non-empty queue: {key}")));
         }

@@ -119,17 +119,17 @@ impl Shared {
                 return false;
             }
         };
-        let talked = self.talk(actor, node, connection, &mut since_ns).await;
-        if let Err(lost) = &talked {
+        let exchanged = self.exchange(actor, node, connection, &mut since_ns).await;
+        if let Err(lost) = &exchanged {
             self.routes.record_incident(route, actor.incident_if_closed(), lost.word(), since_ns);
         }
         actor.close(&mut self.record(), self.routes.now_ns());
-        talked.is_ok() && !actor.has_failed()
+        exchanged.is_ok() && !actor.has_failed()
     }
 
     /// Sends the actor's requests and feeds it the replies. Updates `since_ns` on each successful
     /// reply.
-    async fn talk(
+    async fn exchange(
         &self,
         actor: &mut Actor,
         node: usize,
@@ -186,11 +186,11 @@ impl Shared {
             let mut record = self.record().clone();
             let is_late = Instant::now() >= deadline;
             if let Some(replies) = read_queues(&mut client, &record).await {
-                record.note_left(&replies);
+                record.record_remaining(&replies);
                 let Err(finding) = record.check() else { return Verdict::Holds };
                 // A `BLMOVE` may have run between two reads, so a finding only counts when it
                 // repeats.
-                let is_final = is_late || matches!(finding, Finding::Wrong(_));
+                let is_final = is_late || matches!(finding, Finding::Violation(_));
                 if is_final && previous.is_some_and(|previous| is_late || previous == finding) {
                     return Verdict::Violated(finding.to_string());
                 }

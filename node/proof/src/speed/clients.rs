@@ -37,7 +37,7 @@ pub enum Wait {
 
 impl Wait {
     /// Returns the command and its arguments, without the timeout.
-    pub fn words(self) -> Vec<String> {
+    pub fn args(self) -> Vec<String> {
         match self {
             Wait::Received(replicas) => vec!["WAIT".into(), replicas.to_string()],
             Wait::Synced(replicas) => vec!["WAITAOF".into(), "1".into(), replicas.to_string()],
@@ -192,9 +192,9 @@ pub async fn exchange(
     wait: Option<Wait>,
 ) -> Result<Reply> {
     if let Some(wait) = wait {
-        let mut words = wait.words();
-        words.push(WAIT_TIMEOUT_MS.into());
-        resp::encode(out, &words);
+        let mut args = wait.args();
+        args.push(WAIT_TIMEOUT_MS.into());
+        resp::encode(out, &args);
     }
     connection.send(out).await?;
     let mut outcome: Result<Reply> = Ok(Reply::Nil);

@@ -35,28 +35,28 @@ const RELEASE: Script = Script {
 struct Template {
     bytes: BytesMut,
     /// The placeholders for numbers, each a run of `#`.
-    places: Vec<Range<usize>>,
+    placeholders: Vec<Range<usize>>,
 }
 
 impl Template {
     fn new(words: &[&str]) -> Template {
         let mut bytes = BytesMut::new();
         resp::encode(&mut bytes, words);
-        let (mut places, mut start) = (Vec::new(), 0);
+        let (mut placeholders, mut start) = (Vec::new(), 0);
         for run in bytes.chunk_by(|a, b| a == b) {
             if run[0] == b'#' {
-                places.push(start..start + run.len());
+                placeholders.push(start..start + run.len());
             }
             start += run.len();
         }
-        Template { bytes, places }
+        Template { bytes, placeholders }
     }
 
     fn append(&self, out: &mut BytesMut, numbers: &[u32]) {
         let start = out.len();
         out.extend_from_slice(&self.bytes);
-        for (place, mut rest) in self.places.iter().zip(numbers.iter().copied()) {
-            for digit in out[start..][place.clone()].iter_mut().rev() {
+        for (placeholder, mut rest) in self.placeholders.iter().zip(numbers.iter().copied()) {
+            for digit in out[start..][placeholder.clone()].iter_mut().rev() {
                 *digit = b'0' + (rest % 10) as u8;
                 rest /= 10;
             }

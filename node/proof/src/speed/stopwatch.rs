@@ -60,13 +60,13 @@ impl Stopwatch {
         F: Future<Output = Result<()>> + 'static,
     {
         let began = Instant::now();
-        let count_from = began + WARM_UP_MAX.min(length.lasts / 4);
+        let count_from = began + WARM_UP_MAX.min(length.duration / 4);
         let mean_gap = |rate: f64| Duration::from_secs_f64(workload.pipeline as f64 / rate);
         let arrivals =
             workload.rate.map(|rate| Arrivals::new(began, mean_gap(rate))).transpose()?;
         let stopwatch = Rc::new(Stopwatch {
             count_from,
-            stop_at: Cell::new(count_from + length.lasts),
+            stop_at: Cell::new(count_from + length.duration),
             ends_early: length.ends_early,
             arrivals: arrivals.map(Mutex::new),
             measured: RefCell::default(),
@@ -202,7 +202,7 @@ mod tests {
     /// Measures a server that takes `stall` for its first request, and 10 ms for each later one.
     /// Any `rate` must overload this server, because the kernel timer does not advance Tokio's
     /// paused clock.
-    async fn measure(rate: Option<f64>, lasts: Duration, stall: Duration) -> Measured {
+    async fn measure(rate: Option<f64>, duration: Duration, stall: Duration) -> Measured {
         let workload = Workload { rate, ..Workload::ONE_CLIENT };
         let client = move |(), _, stopwatch: Rc<Stopwatch>| async move {
             let mut stall = Some(stall);
@@ -212,15 +212,15 @@ mod tests {
             }
             Ok(())
         };
-        let run = Stopwatch::run(workload, lasts.into(), vec![()], client);
+        let run = Stopwatch::run(workload, duration.into(), vec![()], client);
         tokio::task::LocalSet::new().run_until(run).await.expect("no error")
     }
 
     #[tokio::test(start_paused = true)]
-    async fn open_loop_counts_each_request_that_was_due_although_the_server_stalls() {
-        let (lasts, stall) = (Duration::from_millis(400), Duration::from_millis(700));
-        let steady = measure(Some(5_000.0), lasts, Duration::from_millis(10)).await.latencies;
-        let stalled = measure(Some(5_000.0), lasts, stall).await;
+    async fn open_loop_counts_every_scheduled_request_when_the_server_stalls() {
+        let (duration, stall) = (Duration::from_millis(400), Duration::from_millis(700));
+        let steady = measure(Some(5_000.0), duration, Duration::from_millis(10)).await.latencies;
+        let stalled = measure(Some(5_000.0), duration, stall).await;
         assert!((1_800..2_200).contains(&steady.count()), "{} requests", steady.count());
         assert_eq!((stalled.latencies.count(), stalled.per_second), (steady.count(), 0.0));
         assert!(stalled.latencies.percentile(1.0) >= Duration::from_millis(190));
@@ -234,13 +234,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn closed_loop_leaves_out_the_warm_up() {
+    async fn closed_loop_excludes_the_warm_up() {
         let measured = measure(None, Duration::from_millis(400), Duration::from_millis(110)).await;
         assert_eq!((measured.latencies.count(), measured.completed), (39, 40));
     }
 
     #[tokio::test]
-    async fn timer_of_the_kernel_wakes_its_client_each_time() {
+    async fn kernel_timer_fires_repeatedly() {
         let arrivals = Arrivals::new(Instant::now(), Duration::ZERO).expect("a timer");
         for _ in 0..3 {
             arrivals.sleep(Duration::from_micros(1)).await;

@@ -29,7 +29,7 @@ fn complete_requests_are_parsed() {
 }
 
 #[test]
-fn half_requests_wait() {
+fn incomplete_requests_wait_for_more_input() {
     for bytes in ["", "*", "*2", "*2\r", "*2\r\n", "*1\r\n$", "*1\r\n$4\r\nPING", "PING", "*1\r\nx"]
     {
         check(bytes, Ok(None));
@@ -37,7 +37,7 @@ fn half_requests_wait() {
 }
 
 #[test]
-fn errors_have_the_texts_of_redis() {
+fn error_messages_match_redis() {
     let check = |bytes: &str, text: &str| {
         let error = parse(bytes.as_bytes(), &LIMITS).unwrap_err();
         assert_eq!(String::from_utf8(error.reply()).unwrap(), text, "{bytes:?}");
@@ -56,7 +56,7 @@ fn errors_have_the_texts_of_redis() {
 }
 
 #[test]
-fn a_passed_limit_is_named_with_its_setting() {
+fn limit_error_names_the_setting() {
     let check = |bytes: &str, limits: &RequestLimits, text: &str| {
         let error = parse(bytes.as_bytes(), limits).unwrap_err();
         let reply = String::from_utf8(error.reply()).unwrap();
@@ -99,7 +99,7 @@ fn the_limit_is_exact() {
 }
 
 #[test]
-fn released_bytes_count_for_the_limit() {
+fn released_bytes_count_toward_the_limit() {
     let stream = format!("*20\r\n{}", format!("$99\r\n{}\r\n", "v".repeat(99)).repeat(20));
     let error = outcome(stream.as_bytes(), 50).1.expect("it is too long");
     assert!(error.to_string().contains("longer than 1024 bytes"));
@@ -111,7 +111,7 @@ fn command_may_have_millions_of_arguments() {
 }
 
 #[test]
-fn any_cut_gives_the_same_requests() {
+fn any_split_yields_the_same_requests() {
     let stream = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nv\r\nvv\r\nPING \"a b\"\r\n*1\r\n$4\r\nPING\r\n\r\n*0\r\n";
     let unsplit = outcome(stream, stream.len());
     assert_eq!((unsplit.0.len(), &unsplit.1, unsplit.2), (5, &None, 0));
@@ -167,7 +167,7 @@ fn headers_reserve_nothing() {
 
 /// A large value arrives in small pieces. Each call resumes where the previous one stopped.
 #[test]
-fn half_a_request_is_not_scanned_again() {
+fn incomplete_request_is_not_rescanned() {
     let mut parser = RequestParser::default();
     let limits = RequestLimits::authenticated(1 << 20);
     let mut buffer = b"*2\r\n$3\r\nSET\r\n$1000000\r\n".to_vec();
@@ -211,7 +211,7 @@ mod any_bytes {
         /// PITFALLS 67: no input causes a panic, and the result does not depend on how the network
         /// splits the stream.
         #[test]
-        fn result_does_not_depend_on_the_pieces(stream in stream(), piece in 1usize..20) {
+        fn result_does_not_depend_on_fragmentation(stream in stream(), piece in 1usize..20) {
             prop_assert_eq!(outcome(&stream, piece), outcome(&stream, stream.len().max(1)));
         }
     }

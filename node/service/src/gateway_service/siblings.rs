@@ -28,13 +28,13 @@ use tokio::time::timeout;
 
 const SOCKET_PREFIX: &str = "process-";
 /// The response is a [`Report`] as JSON.
-const ASK_REPORT: u8 = b'r';
+const REQUEST_REPORT: u8 = b'r';
 /// The response is one byte that carries the file descriptors of the [`Ports`]. A draining process
 /// sends nothing.
-const ASK_PORTS: u8 = b'p';
-const PORTS_WITHIN: Duration = Duration::from_secs(5);
-const REQUEST_WITHIN: Duration = Duration::from_secs(2);
-const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(10);
+const REQUEST_PORTS: u8 = b'p';
+const PORTS_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 pub(super) struct Ports {
     pub(super) clients: TcpListener,
@@ -107,7 +107,7 @@ impl DataDir {
         metrics: impl Fn() -> String + Send + Sync + 'static,
     ) -> io::Result<()> {
         for pid in self.other_pids() {
-            if UnixStream::connect(self.socket(pid)).await.is_err_and(|error| has_ended(&error)) {
+            if UnixStream::connect(self.socket(pid)).await.is_err_and(|error| has_exited(&error)) {
                 self.remove_socket(pid);
             }
         }
@@ -119,16 +119,16 @@ impl DataDir {
             loop {
                 match listener.accept().await {
                     Ok((stream, _)) => {
-                        _ = timeout(REQUEST_WITHIN, handle_request(stream, &offer, &metrics)).await
+                        _ = timeout(REQUEST_TIMEOUT, handle_request(stream, &offer, &metrics)).await
                     }
-                    Err(_) => tokio::time::sleep(PAUSE_AFTER_ERROR).await,
+                    Err(_) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
                 }
             }
         });
         Ok(())
     }
 
-    async fn ask(&self, pid: u32, request: u8) -> io::Result<UnixStream> {
+    async fn send_request(&self, pid: u32, request: u8) -> io::Result<UnixStream> {
         let mut stream = UnixStream::connect(self.socket(pid)).await?;
         stream.write_u8(request).await?;
         Ok(stream)
@@ -136,7 +136,7 @@ impl DataDir {
 
     pub(crate) async fn read(&self, pid: u32) -> io::Result<Report> {
         let mut json = Vec::new();
-        self.ask(pid, ASK_REPORT).await?.read_to_end(&mut json).await?;
+        self.send_request(pid, REQUEST_REPORT).await?.read_to_end(&mut json).await?;
         Ok(serde_json::from_slice(&json)?)
     }
 
@@ -148,9 +148,9 @@ impl DataDir {
         http: SocketAddr,
     ) -> Option<(Ports, u32)> {
         for pid in self.other_pids() {
-            let Ok(stream) = self.ask(pid, ASK_PORTS).await else { continue };
+            let Ok(stream) = self.send_request(pid, REQUEST_PORTS).await else { continue };
             let received = stream.async_io(Interest::READABLE, || receive_ports(&stream));
-            if let Ok(Ok(Some(ports))) = timeout(PORTS_WITHIN, received).await
+            if let Ok(Ok(Some(ports))) = timeout(PORTS_TIMEOUT, received).await
                 && ports.clients.local_addr().ok() == Some(clients)
                 && ports.http.local_addr().ok() == Some(http)
             {
@@ -162,7 +162,7 @@ impl DataDir {
 }
 
 /// Returns whether a request's error means that the sibling process is gone.
-pub(super) fn has_ended(error: &io::Error) -> bool {
+pub(super) fn has_exited(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound)
 }
 
@@ -173,13 +173,13 @@ async fn handle_request(
 ) -> io::Result<()> {
     let request = stream.read_u8().await?;
     let report = match (request, &*offer.borrow()) {
-        (ASK_REPORT, Offer { status, ports }) => Report {
+        (REQUEST_REPORT, Offer { status, ports }) => Report {
             status: status.clone(),
             is_draining: ports.is_none(),
             is_stale: false,
             metrics: metrics(),
         },
-        (ASK_PORTS, Offer { ports: Some(ports), .. }) => return send_ports(&stream, ports),
+        (REQUEST_PORTS, Offer { ports: Some(ports), .. }) => return send_ports(&stream, ports),
         _ => return Ok(()),
     };
     stream.write_all(&serde_json::to_vec(&report)?).await

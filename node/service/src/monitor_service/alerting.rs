@@ -14,9 +14,9 @@ use monitoring::monitor::{self, ALERTMANAGER_CONFIG, File};
 
 use super::deliveries::{self, Failures};
 use super::periodic::Periodic;
-use super::{own_alerts, read_local, web};
+use super::{direct_alerts, read_local, web};
 
-const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 const BLIND_ALERT_INTERVAL: Duration = Duration::from_secs(10);
 const BLIND_ALERT_DURATION: Duration = Duration::from_secs(45);
 
@@ -64,7 +64,7 @@ impl Alerting {
             needs_reload: false,
             to_receivers: Failures::default(),
             to_alertmanagers: Failures::default(),
-            heartbeat: Periodic::new(HEARTBEAT_EVERY),
+            heartbeat: Periodic::new(HEARTBEAT_INTERVAL),
             blind_alert: Periodic::new(BLIND_ALERT_INTERVAL),
         }
     }
@@ -97,7 +97,7 @@ impl Alerting {
     }
 
     /// Returns where alerts are sent, and which receivers are failing.
-    pub(super) async fn look(&mut self, access: &Access, runs_alertmanager: bool) -> AlertStatus {
+    pub(super) async fn poll(&mut self, access: &Access, runs_alertmanager: bool) -> AlertStatus {
         let mut status = AlertStatus::default();
         if runs_alertmanager
             && let Some(metrics) = read_local(self.settings.alertmanager, "/metrics").await
@@ -116,7 +116,7 @@ impl Alerting {
         status.failing.extend(self.to_receivers.failing().iter().cloned());
         for other in &access.alertmanagers {
             status.receivers.push(other.address.clone());
-            if self.to_alertmanagers.failing().contains(&other.url(own_alerts::PATH)) {
+            if self.to_alertmanagers.failing().contains(&other.url(direct_alerts::PATH)) {
                 status.failing.push(other.address.clone());
             }
         }
@@ -126,7 +126,11 @@ impl Alerting {
 
     /// Sends the heartbeat if it is due and an outage would result in a notification. Returns the
     /// reason if the heartbeat is withheld or fails.
-    pub(super) fn beat(&mut self, status: &AlertStatus, sees_nodes: bool) -> Option<String> {
+    pub(super) fn send_heartbeat(
+        &mut self,
+        status: &AlertStatus,
+        sees_nodes: bool,
+    ) -> Option<String> {
         let url = self.written.as_ref()?.heartbeat_url.clone()?;
         if !sees_nodes {
             return Some("Prometheus has no current samples".to_owned());
@@ -139,11 +143,12 @@ impl Alerting {
 
     /// Keeps the PaxosMonitorBlind alert firing. It resolves automatically once the calls stop.
     pub(super) fn report_blind(&mut self, access: &Access, problem: &str) {
-        let alert = own_alerts::monitor_blind(&self.cluster, problem);
+        let alert = direct_alerts::monitor_blind(&self.cluster, problem);
         let alertmanagers = self.alertmanagers(access);
         self.blind_alert.run(async move {
-            let sends =
-                alertmanagers.iter().map(|to| own_alerts::send(to, &alert, BLIND_ALERT_DURATION));
+            let sends = alertmanagers
+                .iter()
+                .map(|to| direct_alerts::send(to, &alert, BLIND_ALERT_DURATION));
             for error in join_all(sends).await.into_iter().filter_map(Result::err) {
                 tracing::warn!(
                     "cannot send the PaxosMonitorBlind alert to an Alertmanager: {error}"

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal
 use tokio::process::Child;
 use tokio::sync::watch;
 
-const START_EVERY: Duration = Duration::from_secs(5);
+const RESTART_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Component {
     command: CommandLine,
@@ -44,7 +44,7 @@ impl Component {
     }
 
     /// Removes the file at `path` before each start. `path` is relative to the monitor's directory.
-    pub(super) fn starting_without(self, path: &'static str) -> Component {
+    pub(super) fn remove_before_start(self, path: &'static str) -> Component {
         Component { stale_file: Some(path), ..self }
     }
 
@@ -77,7 +77,7 @@ impl Component {
             self.note_failure(format!("exited with {status}"));
         }
         if self.child.is_none() && Instant::now() >= self.starts_at {
-            self.starts_at = Instant::now() + START_EVERY;
+            self.starts_at = Instant::now() + RESTART_INTERVAL;
             match self.spawn(dir) {
                 Ok(child) => self.child = Some(child),
                 Err(error) => {

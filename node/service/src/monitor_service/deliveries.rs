@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn receiver_fails_until_its_next_success_also_after_a_restart() {
+    fn receiver_stays_failing_until_its_next_success_even_across_a_restart() {
         let mut failures = Failures::default();
         for (all, failed, is_failing) in [
             (0, 0, false),

@@ -14,7 +14,7 @@ pub(super) struct Samples {
     /// results.
     pub(super) are_current: bool,
     /// The addresses of the targets that Prometheus is scraping successfully.
-    pub(super) read_targets: BTreeSet<String>,
+    pub(super) scraped_targets: BTreeSet<String>,
     pub(super) critical_alerts: BTreeSet<String>,
 }
 
@@ -28,7 +28,7 @@ pub(super) async fn read(settings: &ComponentSettings) -> Option<Samples> {
     let critical = current("ALERTS{severity='critical',alertstate='firing'}");
     Some(Samples {
         are_current: !query(settings, &works, "cluster").await?.is_empty(),
-        read_targets: query(settings, &read, "instance").await?,
+        scraped_targets: query(settings, &read, "instance").await?,
         critical_alerts: query(settings, &critical, "alertname").await?,
     })
 }

@@ -10,16 +10,16 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use super::deliveries::{self, Attempts};
-use super::{MonitorService, own_alerts, web};
+use super::{MonitorService, direct_alerts, web};
 use crate::Runner;
 use crate::service::{Service, read_access};
 
 /// How long the test alert fires on an external Alertmanager. Longer than the usual `group_wait`,
 /// because Alertmanager drops an alert that resolves before then.
-const LASTS_ELSEWHERE: Duration = Duration::from_secs(360);
+const EXTERNAL_ALERT_DURATION: Duration = Duration::from_secs(360);
 /// After the last result, wait this long for a retry, or for another receiver in the operator's own
 /// configuration file.
-const SETTLES_IN: Duration = Duration::from_secs(2);
+const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) async fn send(
     runner: &Runner,
@@ -27,13 +27,13 @@ pub(crate) async fn send(
     within: Duration,
 ) -> Result<Vec<Delivery>> {
     // The monitor may not have loaded the secrets from the last `up` yet.
-    sleep(2 * MonitorService::LOOK_EVERY).await;
+    sleep(2 * MonitorService::POLL_INTERVAL).await;
     let access = read_access(&runner.access_file)?;
     let id = UNIX_EPOCH.elapsed()?.as_millis().to_string();
-    let alert = own_alerts::test(&runner.settings.cluster, &id);
+    let alert = direct_alerts::test(&runner.settings.cluster, &id);
     let mut results = Vec::new();
     for other in &access.alertmanagers {
-        let outcome = match own_alerts::send(other, &alert, LASTS_ELSEWHERE).await {
+        let outcome = match direct_alerts::send(other, &alert, EXTERNAL_ALERT_DURATION).await {
             Ok(()) => DeliveryOutcome::HandedOver,
             Err(error) => DeliveryOutcome::Failed { reason: error.to_string() },
         };
@@ -44,7 +44,7 @@ pub(crate) async fn send(
         return Ok(results);
     }
     let own = Alertmanager::from(settings.alertmanager);
-    let attempts = follow(&own, &alert, &expected, within).await?;
+    let attempts = send_and_track(&own, &alert, &expected, within).await?;
     let error = runner.read_status().await?.alerts.and_then(|alerts| alerts.last_error);
     for (receiver, attempts) in attempts {
         // Older Alertmanagers report success even if the mail server rejects the message body.
@@ -73,7 +73,7 @@ pub(crate) async fn send(
 
 /// Sends the alert, and returns the delivery attempts made since then. `expected` is empty if the
 /// receivers are unknown.
-async fn follow(
+async fn send_and_track(
     alertmanager: &Alertmanager,
     alert: &Value,
     expected: &[&str],
@@ -86,7 +86,7 @@ async fn follow(
         return Ok(BTreeMap::new());
     }
     let before = deliveries::of_alertmanager(&metrics);
-    own_alerts::send(alertmanager, alert, within + SETTLES_IN).await?;
+    direct_alerts::send(alertmanager, alert, within + SETTLE_TIME).await?;
     ensure_not_muted(alertmanager, alert).await?;
     let mut deadline = Instant::now() + within;
     let mut attempts = BTreeMap::new();
@@ -100,7 +100,7 @@ async fn follow(
         }
         attempts.retain(|name, it| *it != Attempts::default() || expected.contains(&name.as_str()));
         if !attempts.is_empty() && attempts.values().all(|it| *it != Attempts::default()) {
-            deadline = deadline.min(Instant::now() + SETTLES_IN);
+            deadline = deadline.min(Instant::now() + SETTLE_TIME);
         }
     }
     ensure!(
@@ -114,7 +114,7 @@ async fn follow(
 /// Fails if the alert is silenced or inhibited. Otherwise the delivery of a different alert could
 /// be counted as a success.
 async fn ensure_not_muted(alertmanager: &Alertmanager, alert: &Value) -> Result<()> {
-    let path = format!("{}?silenced=false&inhibited=false", own_alerts::PATH);
+    let path = format!("{}?silenced=false&inhibited=false", direct_alerts::PATH);
     let active: Vec<Value> = serde_json::from_str(&web::get(alertmanager.url(&path)).await?)?;
     let is_active = active.iter().any(|it| it["labels"] == alert["labels"]);
     ensure!(

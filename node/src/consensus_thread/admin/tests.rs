@@ -97,7 +97,7 @@ fn error_says_whether_a_retry_can_succeed() {
 /// Idle clients hold all admin socket connections but one. The node must still serve a request on
 /// the last connection.
 #[test]
-fn silent_connections_do_not_block_others() {
+fn idle_connections_do_not_block_others() {
     let dir = tempfile::tempdir().expect("temporary directory");
     with_server(dir.path(), |dir| {
         let connect = |_| std_net::UnixStream::connect(dir.join(ADMIN_SOCKET)).expect("connect");
@@ -113,10 +113,10 @@ fn socket_is_replaced_only_if_its_node_is_dead() {
     // A killed node leaves its socket file behind. Requests must fail while no node is running, and
     // a new node must replace the file.
     drop(std_net::UnixListener::bind(dir.path().join(ADMIN_SOCKET)).expect("bind"));
-    let nobody = ask(dir.path(), "status", &[]).expect_err("no listener").to_string();
+    let no_listener = ask(dir.path(), "status", &[]).expect_err("no listener").to_string();
     assert!(
-        nobody.contains("cannot connect to the node at") && nobody.contains("admin.sock"),
-        "{nobody}"
+        no_listener.contains("cannot connect to the node at") && no_listener.contains("admin.sock"),
+        "{no_listener}"
     );
     with_server(dir.path(), |dir| {
         ask(dir, "status", &[]).expect("a reply");
@@ -129,7 +129,7 @@ fn socket_is_replaced_only_if_its_node_is_dead() {
 }
 
 #[test]
-fn other_file_with_the_name_of_the_socket_is_kept() {
+fn regular_file_at_the_socket_path_is_kept() {
     let dir = tempfile::tempdir().expect("temporary directory");
     fs::write(dir.path().join(ADMIN_SOCKET), "precious").expect("write");
     let (sender, _receiver) = mpsc::channel(1);

@@ -14,7 +14,7 @@ impl ConsensusThread {
     pub(crate) fn meet(&mut self, node: admin::Node) -> Result<Value> {
         let (peer, member) = new_member(node)?;
         self.introduce([(peer, member)].into())?;
-        self.consensus.ask(peer);
+        self.consensus.request_entries(peer);
         Ok(json!({ "asks": peer.0 }))
     }
 
@@ -56,7 +56,9 @@ impl ConsensusThread {
         };
         let id = match self.consensus.change(now, &change) {
             Ok(id) => id,
-            Err(rejection) if rejection.passes() => return Err(try_again(rejection.to_string())),
+            Err(rejection) if rejection.is_transient() => {
+                return Err(try_again(rejection.to_string()));
+            }
             Err(rejection) => bail!(rejection),
         };
         self.membership.waiting.insert(id, reply.clone());

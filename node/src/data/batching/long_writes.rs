@@ -7,8 +7,8 @@
 use rand::RngCore;
 use store::Part;
 
-use super::{Batches, RequestKind, own_steps};
-use crate::data::clients::{ClientTable, NOBODY, RequestId};
+use super::{Batches, RequestKind, argument_steps};
+use crate::data::clients::{ClientTable, NO_CLIENT, RequestId};
 use crate::data::hold::Hold;
 use crate::log::batch::Mode;
 
@@ -69,7 +69,11 @@ impl Batches {
         let part = Part::command(write.write_id, encoded, write.added_bytes..end);
         self.add_command(mode, &[part.as_command().encoded()], may_grow);
         if end < total_bytes {
-            self.add_request(NOBODY, RequestKind::Write, own_steps(0, end - write.added_bytes));
+            self.add_request(
+                NO_CLIENT,
+                RequestKind::Write,
+                argument_steps(0, end - write.added_bytes),
+            );
             self.long_write = Some(LongWrite { added_bytes: end, ..write });
             return Err(Hold::LongWrite);
         }

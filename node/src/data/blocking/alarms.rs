@@ -14,20 +14,20 @@ pub(super) struct Alarms {
     by_key: BTreeMap<KeyId, u64>,
     by_time: BTreeSet<(u64, KeyId)>,
     /// The last log time that this node observed.
-    learned_ms: u64,
+    observed_ms: u64,
     /// Monotonic time of that observation.
-    learned_at_us: u64,
+    observed_at_us: u64,
 }
 
 impl Alarms {
-    pub(super) fn learn_time(&mut self, now_us: u64, log_ms: u64) {
-        self.learned_ms = log_ms;
-        self.learned_at_us = now_us;
+    pub(super) fn observe_log_time(&mut self, now_us: u64, log_ms: u64) {
+        self.observed_ms = log_ms;
+        self.observed_at_us = now_us;
     }
 
     /// Returns the estimated log time.
     pub(super) fn log_ms(&self, now_us: u64) -> u64 {
-        self.learned_ms.saturating_add(now_us.saturating_sub(self.learned_at_us) / 1_000)
+        self.observed_ms.saturating_add(now_us.saturating_sub(self.observed_at_us) / 1_000)
     }
 
     /// Replaces or removes the alarm of a key.
@@ -43,8 +43,8 @@ impl Alarms {
 
     /// Returns the monotonic time at which the first alarm is due.
     pub(super) fn next_due_us(&self) -> Option<u64> {
-        let left_ms = self.by_time.first()?.0.saturating_sub(self.learned_ms);
-        Some(self.learned_at_us.saturating_add(left_ms.saturating_mul(1_000)))
+        let left_ms = self.by_time.first()?.0.saturating_sub(self.observed_ms);
+        Some(self.observed_at_us.saturating_add(left_ms.saturating_mul(1_000)))
     }
 
     /// Removes an alarm that is due, and returns its key.

@@ -52,9 +52,9 @@ impl Clients {
         client_id: ClientId,
         command: Command<'_>,
     ) -> Option<RequestId> {
-        let id = self.add_own_request(client_id, Op::Local, request_bytes(command))?;
+        let id = self.add_internal_request(client_id, Op::Local, request_bytes(command))?;
         self.table.get_mut(client_id)?.deferred = Some(command.to_buf());
-        self.await_alone(id);
+        self.make_exclusive(id);
         Some(id)
     }
 
@@ -63,7 +63,7 @@ impl Clients {
     pub(in crate::data) fn end_barrier(&mut self, id: RequestId) -> Option<CommandBuf> {
         self.table.change(id.client_id, |client| {
             client.complete_verbatim(id.sequence, Vec::new());
-            client.alone = None;
+            client.exclusive = None;
             client.deferred.take().filter(|_| !client.closing)
         })?
     }

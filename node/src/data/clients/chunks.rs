@@ -35,7 +35,7 @@ impl Client {
         if let Some(announced) = self.chunk.as_mut().filter(|it| it.sequence.is_none()) {
             announced.sequence = Some(sequence);
             let bytes = announced.chunk.further.capacity();
-            self.count_for(sequence, bytes);
+            self.charge_memory(sequence, bytes);
         }
     }
 
@@ -53,7 +53,7 @@ impl Client {
 
     /// Whether `CLIENT REPLY SKIP` or `CLIENT CACHING` makes this request behave differently from
     /// the following ones.
-    pub(in crate::data) fn is_singled_out(&self, sequence: Sequence) -> bool {
+    pub(in crate::data) fn has_one_shot_mode(&self, sequence: Sequence) -> bool {
         let tracking = self.connection.tracking.as_ref();
         let may_cache_others = tracking.is_some_and(|it| it.mode != TrackingMode::OptIn);
         let wants_others = !self.connection.wants_no_replies;
@@ -146,7 +146,7 @@ impl ClientTable {
     pub(in crate::data) fn report_postponement(&mut self, id: ClientId) {
         let kind =
             self.get(id).and_then(|client| client.connection.upstream_kind).unwrap_or_default();
-        if rule!(PostponedChunkDropsNeighbours, kind == UpstreamKind::Shared) {
+        if rule!(PostponedChunkDropsNeighbors, kind == UpstreamKind::Shared) {
             self.update(id, Client::drop_further_commands);
         }
         if kind != UpstreamKind::Unstated {
@@ -155,7 +155,7 @@ impl ClientTable {
     }
 
     /// Sends the cached frames of a settled chunk.
-    pub(in crate::data) fn send_kept(&mut self, id: RequestId, pieces: &[Arc<SharedBytes>]) {
+    pub(in crate::data) fn send_cached(&mut self, id: RequestId, pieces: &[Arc<SharedBytes>]) {
         self.add_output(id.client_id, |client| {
             if client.can_send_frames(id.sequence) {
                 for frames in pieces {

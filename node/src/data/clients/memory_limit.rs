@@ -3,8 +3,8 @@
 //!
 //! At the limit, the node serves only clients below the *memory floor*, a small per-client
 //! allowance, and produces only short replies. Other clients wait until memory is freed
-//! (`relief.rs`). The floor depends on the number of clients, not on how much memory they use, so a
-//! few greedy clients cannot stall one that stays below it.
+//! (`memory_pressure.rs`). The floor depends on the number of clients, not on how much memory they
+//! use, so a few greedy clients cannot stall one that stays below it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -26,7 +26,7 @@ const UNAUTHENTICATED_BYTES: usize = 32 << 10;
 /// A reply of this length is always allowed.
 const SHORT_REPLY_BYTES: usize = 4 << 10;
 /// A subscriber, tracker or monitor with this many unread bytes is disconnected, as in Redis.
-const UNASKED_BYTES_MAX: usize = 32 << 20;
+const PUSH_BYTES_MAX: usize = 32 << 20;
 /// Bounds of [`MemoryLimit::floor_bytes`].
 const FLOOR_BYTES_MIN: usize = 8 << 10;
 const FLOOR_BYTES_MAX: usize = 256 << 10;
@@ -63,15 +63,15 @@ pub struct MemoryLimit {
 #[derive(Debug, Default)]
 pub(super) struct ClientMemory {
     /// Number of received bytes that belong to an incomplete request.
-    rest_bytes: usize,
+    partial_bytes: usize,
     /// Minimum number of bytes still missing from that request.
     announced_bytes: usize,
     /// This connection's contribution to `MemoryLimit::bytes`.
     pub(super) counted_bytes: usize,
     /// When bytes were last received from the client or sent to it.
     pub(super) progress_us: u64,
-    /// Like `progress_us`, but on the clock in `relief.rs`. Also advanced when the first unread
-    /// reply is produced.
+    /// Like `progress_us`, but on the clock in `memory_pressure.rs`. Also advanced when the first
+    /// unread reply is produced.
     pub(super) active_us: u64,
 }
 
@@ -83,7 +83,7 @@ impl Client {
 
     /// Length of the partially received command or transaction.
     pub(super) fn incomplete_bytes(&self) -> usize {
-        self.memory.rest_bytes + self.queue.as_ref().map_or(0, |queue| queue.bytes)
+        self.memory.partial_bytes + self.queue.as_ref().map_or(0, |queue| queue.bytes)
     }
 
     pub(super) fn sends_long_request(&self) -> bool {
@@ -94,7 +94,7 @@ impl Client {
     /// transaction.
     fn held_by_client_bytes(&self) -> usize {
         self.unread_bytes()
-            + self.memory.rest_bytes
+            + self.memory.partial_bytes
             + self.announced_chunk().map_or(0, |chunk| chunk.further.capacity())
             + self.transaction_bytes()
             + self.subscribed_bytes
@@ -112,11 +112,11 @@ impl Client {
     }
 
     pub fn has_partial_request(&self) -> bool {
-        self.memory.rest_bytes > 0
+        self.memory.partial_bytes > 0
     }
 
-    pub(super) fn why_it_holds(&self) -> &'static str {
-        let (unread, rest) = (self.unread_bytes(), self.memory.rest_bytes);
+    pub(super) fn memory_usage_reason(&self) -> &'static str {
+        let (unread, rest) = (self.unread_bytes(), self.memory.partial_bytes);
         match unread.max(rest).max(self.transaction_bytes()) {
             most if most < self.subscribed_bytes => "the client has many subscriptions",
             most if most < self.tracked_bytes => "the client tracks many keys",
@@ -133,7 +133,7 @@ impl ClientTable {
     pub fn room_for_reply_bytes(&self, id: ClientId) -> usize {
         match self.get(id).filter(|client| !client.drops_replies) {
             None => 0,
-            Some(_) if self.memory.is_far_above() => self.short_reply_bytes(id),
+            Some(_) if self.memory.is_far_above_limit() => self.short_reply_bytes(id),
             Some(client) => {
                 self.memory.bytes_max().saturating_mul(2).saturating_sub(client.reply_bytes())
             }
@@ -142,33 +142,31 @@ impl ClientTable {
 
     /// Checks whether about `len_bytes` of push data (output that is not a reply) may be sent.
     /// Disconnects a client that reads too slowly, because the sender cannot wait for it.
-    pub(in crate::data) fn admit_unasked(&mut self, id: ClientId, len_bytes: usize) -> bool {
+    pub(in crate::data) fn admit_push(&mut self, id: ClientId, len_bytes: usize) -> bool {
         let Some(client) = self.get(id).filter(|client| !client.is_closing()) else { return false };
-        let unread_max =
-            if self.memory.is_reached() { LONG_REPLY_BYTES } else { UNASKED_BYTES_MAX };
+        let unread_max = if self.memory.is_reached() { LONG_REPLY_BYTES } else { PUSH_BYTES_MAX };
         let is_short = || len_bytes <= self.short_reply_bytes(id);
         let takes =
-            client.reply_bytes() < unread_max && (!self.memory.is_far_above() || is_short());
+            client.reply_bytes() < unread_max && (!self.memory.is_far_above_limit() || is_short());
         if !takes {
-            self.cut_off(id, "new messages for it keep arriving");
+            self.disconnect_to_free_memory(id, "new messages for it keep arriving");
         }
         takes
     }
 
-    /// Sends push data. Returns false if [`ClientTable::admit_unasked`] rejects it.
-    pub(in crate::data) fn send_unasked(&mut self, id: ClientId, bytes: &[u8]) -> bool {
-        self.admit_unasked(id, bytes.len())
-            && self.change(id, |client| client.push_unasked(bytes)).is_some()
+    /// Sends push data. Returns false if [`ClientTable::admit_push`] rejects it.
+    pub(in crate::data) fn send_push(&mut self, id: ClientId, bytes: &[u8]) -> bool {
+        self.admit_push(id, bytes.len())
+            && self.change(id, |client| client.queue_push(bytes)).is_some()
     }
 
     /// Returns how many bytes of missed messages a subscriber may be sent at once, leaving room for
     /// new ones.
     pub(in crate::data) fn missed_bytes_max(&self, id: ClientId) -> usize {
-        self.room_for_reply_bytes(id).min(UNASKED_BYTES_MAX / 2)
+        self.room_for_reply_bytes(id).min(PUSH_BYTES_MAX / 2)
     }
 
-    /// Sends a message, without copying it if it is long. Call [`ClientTable::admit_unasked`]
-    /// first.
+    /// Sends a message, without copying it if it is long. Call [`ClientTable::admit_push`] first.
     pub(in crate::data) fn send_shared(
         &mut self,
         id: ClientId,
@@ -188,7 +186,7 @@ impl ClientTable {
 
     /// Whether the node reads only short requests from this client.
     pub fn limits_reading(&self, id: ClientId) -> bool {
-        self.memory.is_reached && !self.relief.lets_finish(id)
+        self.memory.is_reached && !self.pressure.is_finisher(id)
     }
 
     /// Records how many more bytes a client's incomplete request has announced.
@@ -239,8 +237,8 @@ impl ClientTable {
 
     /// Whether clients may be waiting because of the memory limit. If so, the event loop must run a
     /// tick soon, to evict connections or resume reading.
-    pub fn wait_for_tick(&self) -> bool {
-        self.memory.is_reached || self.relief.is_evicting() || self.memory.relieved
+    pub fn needs_tick(&self) -> bool {
+        self.memory.is_reached || self.pressure.is_evicting() || self.memory.relieved
     }
 
     /// Disconnects a client that has left a large backlog, or the final replies of a closing
@@ -250,24 +248,24 @@ impl ClientTable {
         let waited_us = now_us.saturating_sub(client.memory.progress_us);
         if client.is_ending() && waited_us >= CLOSING_US_MAX {
             client.close_now();
-        } else if !client.reads_replies() && waited_us >= UNREAD_US_MAX {
-            self.cut_off(id, "it has not read anything for a minute");
+        } else if !client.is_below_output_limit() && waited_us >= UNREAD_US_MAX {
+            self.disconnect_to_free_memory(id, "it has not read anything for a minute");
         }
     }
 
     /// Disconnects a client and frees the memory it held.
-    pub(in crate::data) fn cut_off(&mut self, id: ClientId, why_now: &str) {
+    pub(in crate::data) fn disconnect_to_free_memory(&mut self, id: ClientId, trigger: &str) {
         self.memory.evictions += 1;
         if self.get(id).is_some_and(|client| client.subscribed_bytes > 0) {
             self.memory.subscriber_evictions += 1;
         }
         self.change(id, |client| {
-            let because = client.why_it_holds();
+            let reason = client.memory_usage_reason();
             tracing::warn!(
                 client = %client.connection.address,
                 name = client.connection.name,
                 bytes = client.held_by_client_bytes(),
-                "disconnected a client to free memory: {because}, and {why_now}"
+                "disconnected a client to free memory: {reason}, and {trigger}"
             );
             (client.queue, client.watches) = Default::default();
             client.dismiss_now();
@@ -277,21 +275,21 @@ impl ClientTable {
     /// Records that the client made progress. Called after bytes are sent to it, and when its
     /// connection starts closing.
     pub fn progressed(&mut self, id: ClientId) {
-        let (now_us, clock_us) = (self.now_us, self.relief.clock_us());
+        let (now_us, clock_us) = (self.now_us, self.pressure.clock_us());
         self.update(id, |client| {
             client.memory.progress_us = now_us;
             client.memory.active_us = clock_us;
         });
     }
 
-    /// Records that the client made progress. Called after bytes are received from it. `rest_bytes`
-    /// is the length of its incomplete request.
-    pub fn received(&mut self, id: ClientId, rest_bytes: usize) {
-        let (now_us, clock_us) = (self.now_us, self.relief.clock_us());
+    /// Records that the client made progress. Called after bytes are received from it.
+    /// `partial_bytes` is the length of its incomplete request.
+    pub fn received(&mut self, id: ClientId, partial_bytes: usize) {
+        let (now_us, clock_us) = (self.now_us, self.pressure.clock_us());
         self.update(id, |client| {
             client.memory.progress_us = now_us;
             client.memory.active_us = clock_us;
-            client.memory.rest_bytes = rest_bytes;
+            client.memory.partial_bytes = partial_bytes;
         });
     }
 }
@@ -319,7 +317,7 @@ impl MemoryLimit {
     }
 
     /// Whether usage is far above the limit, which the replies to a single batch can cause.
-    pub fn is_far_above(&self) -> bool {
+    pub fn is_far_above_limit(&self) -> bool {
         self.bytes / 3 * 2 > self.bytes_max
     }
 
@@ -355,7 +353,7 @@ impl MemoryLimit {
     pub(super) fn floor_bytes(&self) -> usize {
         match (self.bytes_max / 4).saturating_sub(self.small_bytes) / self.holder_count.max(1) {
             share @ FLOOR_BYTES_MIN.. => 1 << share.min(FLOOR_BYTES_MAX).ilog2(),
-            _ if self.is_far_above() => 0,
+            _ if self.is_far_above_limit() => 0,
             _ => FLOOR_BYTES_MIN,
         }
     }

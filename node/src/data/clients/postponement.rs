@@ -12,7 +12,7 @@ use store::resp::{CommandBuf, Reply};
 use super::{Client, ClientRequest, Clients, RequestId, Sequence};
 use crate::data::hold::Hold;
 
-const HAS_GROWN: &str = "BUSY the request was not executed, because its work has grown since its dry run: send it again";
+const WORK_HAS_GROWN: &str = "BUSY the request was not executed, because its work has grown since its dry run: send it again";
 const IS_CLOSING: &str = "ERR the long request was not executed, because its connection is closing";
 
 #[derive(Clone, Copy, Debug)]
@@ -61,10 +61,10 @@ impl Client {
 
     pub(in crate::data) fn chunk_kind(&self, sequence: Sequence) -> ChunkKind {
         match (self.postponement_of(sequence), self.next_chunk_seed) {
-            _ if self.awaits_alone(sequence) => ChunkKind::MaySleep,
-            (Some(Postponement::Passed(run)), _) => ChunkKind::Tried(run),
-            (_, Some(seed)) => ChunkKind::Tried(DryRun { steps: 0, seed }),
-            (_, None) => ChunkKind::Untried,
+            _ if self.is_exclusive(sequence) => ChunkKind::MayBlock,
+            (Some(Postponement::Passed(run)), _) => ChunkKind::DryRun(run),
+            (_, Some(seed)) => ChunkKind::DryRun(DryRun { steps: 0, seed }),
+            (_, None) => ChunkKind::NoDryRun,
         }
     }
 
@@ -117,7 +117,7 @@ impl Clients {
     ) -> bool {
         let state = self.table.get(id.client_id).and_then(|it| it.postponement_of(id.sequence));
         if rule!(SecondPostponementIsRejected, matches!(state, Some(Postponement::Passed(_)))) {
-            self.complete(id, &Reply::error(HAS_GROWN));
+            self.complete(id, &Reply::error(WORK_HAS_GROWN));
             return false;
         }
         self.set_postponement(id, Postponement::InDryRun { seed });

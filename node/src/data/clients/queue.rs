@@ -126,7 +126,7 @@ impl Exec {
     }
 
     /// False if the transaction has neither data commands nor watched keys.
-    pub fn needs_the_log(&self) -> bool {
+    pub fn needs_log_entry(&self) -> bool {
         self.queue.command_count > 0 || self.watched().next().is_some()
     }
 
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_watched_from_the_first_time_on() {
+    fn watching_a_key_again_keeps_its_first_slot() {
         let mut watches = Watches::default();
         watches.add(0, b"k", 5);
         watches.add(0, b"k", 9);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_has_its_limit() {
+    fn queue_rejects_commands_beyond_its_size_limit() {
         let mut queue = Queue::default();
         let ping = CommandBuf::of(["PING"]);
         let ping = Call::of(ping.as_command()).expect("a known command");

@@ -122,19 +122,24 @@ impl Client {
     }
 
     /// Stops reading requests until this one has completed.
-    pub(in crate::data) fn pause_behind(&mut self, sequence: Sequence) {
+    pub(in crate::data) fn pause_after(&mut self, sequence: Sequence) {
         self.replies.resumes_at = Sequence(sequence.0 + 1);
     }
 
     pub(super) fn add_request(&mut self, op: Op, arrived_us: u64, bytes: usize) -> Sequence {
-        let sequence = self.add_own_request(op, arrived_us, bytes);
+        let sequence = self.add_internal_request(op, arrived_us, bytes);
         let request = self.replies.pending.back_mut().expect("the request was just added");
         request.wants_reply = self.connection.wants_next_reply();
         request.may_cache_reply = self.connection.may_cache_next_reply(self.queue.is_some());
         sequence
     }
 
-    pub(super) fn add_own_request(&mut self, op: Op, arrived_us: u64, bytes: usize) -> Sequence {
+    pub(super) fn add_internal_request(
+        &mut self,
+        op: Op,
+        arrived_us: u64,
+        bytes: usize,
+    ) -> Sequence {
         let queue = &mut self.replies;
         let sequence = Sequence(queue.front.0 + queue.pending.len() as u64);
         queue.request_bytes += bytes;
@@ -163,7 +168,7 @@ impl Client {
     }
 
     /// Charges additional memory to a request until it completes.
-    pub(in crate::data) fn count_for(&mut self, sequence: Sequence, bytes: usize) {
+    pub(in crate::data) fn charge_memory(&mut self, sequence: Sequence, bytes: usize) {
         let queue = &mut self.replies;
         let request = &mut queue.pending[(sequence.0 - queue.front.0) as usize];
         request.request_bytes += u32::try_from(bytes).expect("a request is smaller than 4 GiB");
@@ -189,7 +194,7 @@ impl Client {
     }
 
     /// Whether this node is executing one of this connection's requests.
-    pub fn is_at_work(&self) -> bool {
+    pub fn is_executing(&self) -> bool {
         self.count_in_batches() + self.count_in(Stage::Read) > 0
     }
 
@@ -234,14 +239,14 @@ impl Client {
     }
 
     /// Queues push data (output that is not a reply) after all replies produced so far.
-    pub(super) fn push_unasked(&mut self, bytes: &[u8]) {
+    pub(super) fn queue_push(&mut self, bytes: &[u8]) {
         if self.connection.is_upstream() {
             self.push_verbatim(&header(kind::PUSH, bytes.len()));
         }
         self.push_verbatim(bytes);
     }
 
-    /// Like [`Client::push_unasked`], but adds no header.
+    /// Like [`Client::queue_push`], but adds no header.
     pub(super) fn push_verbatim(&mut self, bytes: &[u8]) {
         if self.drops_replies {
             return;
@@ -256,7 +261,7 @@ impl Client {
         }
     }
 
-    /// Like [`Client::push_unasked`], but does not copy a long message that can be sent now.
+    /// Like [`Client::queue_push`], but does not copy a long message that can be sent now.
     pub(super) fn push_shared(&mut self, position: Option<Position>, message: &Arc<SharedBytes>) {
         if self.connection.is_upstream() {
             let Some(position) = position else { return };
@@ -326,7 +331,7 @@ impl Client {
         self.replies.pending.len() < PENDING_MAX
             && self.replies.request_bytes < REQUEST_BYTES_MAX
             && self.replies.front >= self.replies.resumes_at
-            && self.reads_replies()
+            && self.is_below_output_limit()
             && !self.is_ending()
     }
 
@@ -391,7 +396,7 @@ impl Client {
     /// because the client would mistake them for replies to earlier requests.
     pub fn close_now(&mut self) {
         self.replies.ready = ReplyBuffer::default();
-        self.close_behind(b"");
+        self.close_after(b"");
     }
 
     /// Like [`Client::close_now`], but requests that were already received are still executed.
@@ -402,7 +407,7 @@ impl Client {
     }
 
     /// Like [`Client::close_now`], but first sends the bytes that are ready, and then `last`.
-    pub(super) fn close_behind(&mut self, last: &[u8]) {
+    pub(super) fn close_after(&mut self, last: &[u8]) {
         self.replies.ready.copy(last);
         self.closing = true;
         self.drops_replies = true;

@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_leave_in_their_order_and_free_their_memory() {
+    fn bytes_are_sent_in_order_and_their_memory_is_freed() {
         let (mut buffer, total_bytes) = (ReplyBuffer::default(), Arc::default());
         let (mut expected, mut sent) = (Vec::new(), Vec::new());
         let mut random = SmallRng::seed_from_u64(1);

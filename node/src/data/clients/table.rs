@@ -5,7 +5,7 @@ use rustc_hash::FxHashMap;
 use store::commands::ConnectionState;
 
 use super::memory_limit::MemoryLimit;
-use super::relief::Relief;
+use super::memory_pressure::MemoryPressure;
 use super::{Client, ClientId};
 
 #[derive(Default)]
@@ -15,7 +15,7 @@ pub struct ClientTable {
     /// Connections with new bytes to send.
     dirty: Vec<ClientId>,
     pub memory: MemoryLimit,
-    pub(super) relief: Relief,
+    pub(super) pressure: MemoryPressure,
     /// When the data side was last called.
     pub(in crate::data) now_us: u64,
 }
@@ -109,7 +109,7 @@ impl ClientTable {
         {
             self.note_progress();
         }
-        let clock_us = self.relief.clock_us();
+        let clock_us = self.pressure.clock_us();
         self.change(id, |client| {
             // A client's read timeout starts with its first unread reply.
             if !client.has_unsent() {
@@ -138,7 +138,7 @@ impl ClientTable {
     /// so that their outcome is not left in doubt. Does not wait for a blocking command, which may
     /// never complete.
     pub(in crate::data) fn close_after_sent_writes(&mut self, id: ClientId) {
-        match self.get(id).is_some_and(|it| it.count_in_batches() > 0 && it.alone.is_none()) {
+        match self.get(id).is_some_and(|it| it.count_in_batches() > 0 && it.exclusive.is_none()) {
             true => self.close_after_replies(id),
             false => self.close_after_ready_replies(id),
         }

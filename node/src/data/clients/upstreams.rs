@@ -31,7 +31,7 @@ impl Client {
             if self.unread_bytes() > DISMISSED_BYTES_MAX {
                 self.replies.ready.truncate(rest_bytes);
             }
-            self.close_behind(&bytes_of(&Frame::Close));
+            self.close_after(&bytes_of(&Frame::Close));
         } else {
             self.close_now();
         }
@@ -41,13 +41,13 @@ impl Client {
 impl Clients {
     /// Like [`Clients::add_request`], for an internal request of the node or the gateway.
     /// `CLIENT REPLY` and `CLIENT CACHING` do not apply to it.
-    pub fn add_own_request(
+    pub fn add_internal_request(
         &mut self,
         client_id: ClientId,
         op: Op,
         bytes: usize,
     ) -> Option<RequestId> {
-        self.add_with(client_id, |client, now_us| client.add_own_request(op, now_us, bytes))
+        self.add_with(client_id, |client, now_us| client.add_internal_request(op, now_us, bytes))
     }
 
     /// Completes a request with already encoded frames. Long pieces are not copied.
@@ -64,7 +64,7 @@ impl Clients {
         let (now_us, frame) = (self.table.now_us, bytes_of(&Frame::Status(Box::new(status))));
         self.table.change(id, |client| {
             client.is_heartbeat |= client.is_new() && !client.connection.is_upstream();
-            let sequence = client.add_own_request(Op::Local, now_us, 0);
+            let sequence = client.add_internal_request(Op::Local, now_us, 0);
             client.complete_verbatim(sequence, vec![frame]);
         });
     }
@@ -87,7 +87,7 @@ impl ClientTable {
     /// request that another node might accept. Does nothing for other connections.
     pub fn close_upstream(&mut self, id: ClientId) {
         if rule!(UpstreamClosesInsteadOfRejecting, self.is_upstream(id)) {
-            self.change(id, |client| client.close_behind(b""));
+            self.change(id, |client| client.close_after(b""));
             self.progressed(id);
         }
     }
@@ -115,7 +115,7 @@ mod tests {
             let mut client = Client::default();
             client.connection.become_upstream(Default::default());
             for _ in 0..1_000 {
-                client.push_unasked(&[b'x'; 1_000]);
+                client.queue_push(&[b'x'; 1_000]);
             }
             let mut bytes = client.next_write()[..sent_bytes].to_vec();
             client.has_sent(sent_bytes);

@@ -40,7 +40,7 @@ impl PubSub {
         id: RequestId,
         resume: &Resume,
     ) {
-        let mut update = SubscriberUpdate::new(self.begins_numbers(batches));
+        let mut update = SubscriberUpdate::new(self.resets_counts(batches));
         for call in resume.calls() {
             let change = change_of(call.spec).expect("a resume contains only subscribe commands");
             for name in call.command.words_after(1) {
@@ -123,7 +123,7 @@ impl PubSub {
             return;
         }
         // A closing upstream connection gets no messages, so its position must not advance.
-        if rule!(ClosingUpstreamGetsNoPosition, !clients.admit_unasked(id, POSITION_BYTES)) {
+        if rule!(ClosingUpstreamGetsNoPosition, !clients.admit_push(id, POSITION_BYTES)) {
             return clients.close_upstream(id);
         }
         clients.send_frame(id, &Frame::Position(self.ring.end()));

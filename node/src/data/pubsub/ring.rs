@@ -18,7 +18,7 @@ const MESSAGE_BYTES: usize = 128;
 const PAYLOAD_DIVISOR: usize = 4;
 
 #[derive(Debug)]
-pub(super) struct KeptMessage {
+pub(super) struct RetainedMessage {
     pub(super) position: Position,
     pub(super) topic: Topic,
     pub(super) channel: Box<[u8]>,
@@ -29,7 +29,7 @@ pub(super) struct KeptMessage {
 
 #[derive(Debug, Default)]
 pub(super) struct Ring {
-    messages: VecDeque<KeptMessage>,
+    messages: VecDeque<RetainedMessage>,
     /// The ring contains all messages from this position on.
     start: Position,
     /// The position of the next message.
@@ -40,13 +40,13 @@ pub(super) struct Ring {
     added_bytes: usize,
 }
 
-impl KeptMessage {
+impl RetainedMessage {
     pub(super) fn memory_bytes(&self) -> usize {
         MESSAGE_BYTES + self.channel.len() + self.payload.as_ref().map_or(0, |it| it.len())
     }
 }
 
-fn behind(position: Position) -> Position {
+fn next_position(position: Position) -> Position {
     Position { index: position.index.saturating_add(1), ..position }
 }
 
@@ -77,7 +77,7 @@ impl Ring {
 
     /// Call this if the store has lost messages. The whole gap occupies one position.
     pub(super) fn push_gap(&mut self) {
-        self.end = behind(self.end);
+        self.end = next_position(self.end);
         self.added_bytes += self.bytes_max;
         self.clear();
     }
@@ -87,8 +87,8 @@ impl Ring {
         let keeps_payload =
             !is_payload_dropped && payload.len() <= self.bytes_max / PAYLOAD_DIVISOR;
         let payload = keeps_payload.then_some(payload);
-        let message = KeptMessage { position: self.end, topic, channel, payload };
-        self.end = behind(self.end);
+        let message = RetainedMessage { position: self.end, topic, channel, payload };
+        self.end = next_position(self.end);
         self.bytes += message.memory_bytes();
         self.added_bytes += message.memory_bytes();
         self.messages.push_back(message);
@@ -96,7 +96,7 @@ impl Ring {
             && let Some(oldest) = self.messages.pop_front()
         {
             self.bytes -= oldest.memory_bytes();
-            rule!(OverflowOfRingIsGap, self.start = behind(oldest.position));
+            rule!(OverflowOfRingIsGap, self.start = next_position(oldest.position));
         }
     }
 
@@ -104,7 +104,7 @@ impl Ring {
     pub(super) fn since(
         &self,
         position: Position,
-    ) -> Option<impl ExactSizeIterator<Item = &KeptMessage>> {
+    ) -> Option<impl ExactSizeIterator<Item = &RetainedMessage>> {
         let first = self.messages.partition_point(|message| message.position < position);
         (self.start..=self.end).contains(&position).then(|| self.messages.range(first..))
     }

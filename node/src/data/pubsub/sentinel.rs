@@ -24,7 +24,7 @@ pub(super) fn switch_master(text: &str) -> Publication {
         channel,
         payload,
         patterns: vec![PATTERN.into()],
-        is_heard: true,
+        has_subscribers: true,
         is_payload_dropped: false,
     }
 }
@@ -33,12 +33,13 @@ pub(super) fn switch_master(text: &str) -> Publication {
 /// existing subscriptions.
 pub(super) fn allows(bytes: usize, call: Call<'_>, change: SubscriptionChange) -> bool {
     // All Sentinel event names start with `+` or `-`.
-    let is_of_sentinel = |name: &[u8]| match change.topic {
+    let is_sentinel_event = |name: &[u8]| match change.topic {
         Topic::Channel => name.starts_with(b"+") || name.starts_with(b"-"),
         _ => name == PATTERN,
     };
     let names = call.command.words_after(1);
     let added_bytes: usize = names.clone().map(entry_bytes).sum();
     !change.subscribes
-        || (bytes + added_bytes <= UNAUTHENTICATED_BYTES_MAX && names.clone().all(is_of_sentinel))
+        || (bytes + added_bytes <= UNAUTHENTICATED_BYTES_MAX
+            && names.clone().all(is_sentinel_event))
 }

@@ -60,7 +60,7 @@ impl Subscribers {
             };
             let (mut in_resp2, mut in_resp3) = (None, None);
             for id in ids {
-                if !clients.admit_unasked(id, channel.len() + payload.len()) {
+                if !clients.admit_push(id, channel.len() + payload.len()) {
                     continue;
                 }
                 let protocol = clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();

@@ -45,7 +45,7 @@ pub(in crate::data) enum Wait {
     /// The read needs a newer timestamp in the log. See [`WaitingRead::retry_after`].
     TimeMark,
     /// The read is a background task (`background.rs`).
-    OtherThread,
+    BackgroundTask,
 }
 
 /// Each connection in `reads` is in exactly one of the `queues`.
@@ -65,7 +65,7 @@ impl ConfirmedReads {
     }
 
     /// Removes and returns the reads of the next connection in round-robin order.
-    pub(in crate::data) fn next_turn(&mut self) -> Option<VecDeque<WaitingRead>> {
+    pub(in crate::data) fn pop_next_ready(&mut self) -> Option<VecDeque<WaitingRead>> {
         self.reads.remove(&self.queues[Wait::Turn as usize].pop_front()?)
     }
 

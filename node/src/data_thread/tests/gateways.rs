@@ -12,7 +12,7 @@ async fn send(stream: &mut TcpStream, request: Request) {
     stream.write_all(&bytes).await.expect("the connection is open");
 }
 
-async fn upstream(alone: &Alone) -> TcpStream {
+async fn upstream(alone: &SingleNode) -> TcpStream {
     let mut upstream =
         TcpStream::connect(alone.listen().await).await.expect("the node is listening");
     send(
@@ -28,13 +28,13 @@ async fn upstream(alone: &Alone) -> TcpStream {
     upstream
 }
 
-async fn rest(mut upstream: TcpStream) -> String {
-    let mut rest = String::new();
-    upstream.read_to_string(&mut rest).await.expect("the connection is not reset");
-    rest
+async fn remaining_bytes(mut upstream: TcpStream) -> String {
+    let mut remaining_bytes = String::new();
+    upstream.read_to_string(&mut remaining_bytes).await.expect("the connection is not reset");
+    remaining_bytes
 }
 
-async fn beat(stream: &mut TcpStream) {
+async fn send_heartbeat(stream: &mut TcpStream) {
     send(stream, Request::Status { version: VERSION, with_commands: false }).await;
     let mut bytes = Vec::new();
     while !matches!(Frame::take(&mut &bytes[..]), Ok(Some(Frame::Status(_)))) {
@@ -44,45 +44,45 @@ async fn beat(stream: &mut TcpStream) {
 
 #[test]
 fn kill_and_quit_close_the_client_but_shutdown_only_closes_the_upstream() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let (killed, mut quitting) = (upstream(alone).await, upstream(alone).await);
         quitting
             .write_all(b"CLIENT KILL TYPE normal\r\nQUIT\r\n")
             .await
             .expect("the connection is open");
-        assert_eq!(rest(killed).await, "C\0\0\0\0");
-        assert_eq!(rest(quitting).await, "R\x04\0\0\0:1\r\nR\x05\0\0\0+OK\r\nC\0\0\0\0");
+        assert_eq!(remaining_bytes(killed).await, "C\0\0\0\0");
+        assert_eq!(remaining_bytes(quitting).await, "R\x04\0\0\0:1\r\nR\x05\0\0\0+OK\r\nC\0\0\0\0");
         let rerouted = upstream(alone).await;
         alone.stop();
-        assert_eq!(rest(rerouted).await, "");
+        assert_eq!(remaining_bytes(rerouted).await, "");
     });
 }
 
 #[test]
-fn kill_spares_a_heartbeat_but_no_client_that_imitates_one() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+fn kill_spares_a_heartbeat_but_not_a_client_that_imitates_one() {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = alone.listen().await;
         let mut heartbeat = TcpStream::connect(address).await.expect("the node is listening");
         let mut imitator = TcpStream::connect(address).await.expect("the node is listening");
-        beat(&mut heartbeat).await;
-        beat(&mut imitator).await;
+        send_heartbeat(&mut heartbeat).await;
+        send_heartbeat(&mut imitator).await;
         assert_eq!(ask(&mut imitator, "PING\r\n").await, "+PONG\r\n");
-        beat(&mut imitator).await;
+        send_heartbeat(&mut imitator).await;
         let mut killer = TcpStream::connect(address).await.expect("the node is listening");
         assert_eq!(ask(&mut killer, "CLIENT KILL TYPE normal\r\n").await, ":1\r\n");
-        assert_eq!(rest(imitator).await, "");
-        beat(&mut heartbeat).await;
+        assert_eq!(remaining_bytes(imitator).await, "");
+        send_heartbeat(&mut heartbeat).await;
     });
 }
 
 #[test]
 fn new_upstreams_neither_displace_nor_delay_their_gateways_heartbeat() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = alone.listen().await;
         alone.handle.thread.borrow_mut().set_open(false);
         alone.handle.thread.borrow_mut().behaviour.connections_max = 8;
         let mut heartbeat = TcpStream::connect(address).await.expect("the node is listening");
-        beat(&mut heartbeat).await;
+        send_heartbeat(&mut heartbeat).await;
         let _upstreams = [(); 20]
             .map(|()| std::net::TcpStream::connect(address).expect("the node is listening"));
         until(&alone.handle, |it| {
@@ -92,7 +92,7 @@ fn new_upstreams_neither_displace_nor_delay_their_gateways_heartbeat() {
         // No unauthenticated client from this address gets a turn while the test holds this lock.
         let socket = alone.handle.thread.borrow().connections.sockets.values().next().cloned();
         let socket = socket.expect("a connection");
-        let _turn = socket.turns[0].lock().await;
-        beat(&mut heartbeat).await;
+        let _guard = socket.source_locks[0].lock().await;
+        send_heartbeat(&mut heartbeat).await;
     });
 }

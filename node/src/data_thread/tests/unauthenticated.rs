@@ -12,7 +12,7 @@ use crate::data::clients::Client;
 const PASSWORD: &str = "5f0c8a7e2b914d36a1c07f5be8d2943610fb6c7d58e94a23b7160c9df2a8e354";
 
 /// Adds a user, makes authentication mandatory, and returns the address of a new listener.
-async fn listen_with_user(alone: &Alone) -> SocketAddr {
+async fn listen_with_user(alone: &SingleNode) -> SocketAddr {
     let digest = hex::encode(ring::digest::digest(&ring::digest::SHA256, PASSWORD.as_bytes()));
     until(&alone.handle, |thread| thread.data.consensus_status.service.serves()).await;
     let words = ["add", "0", "app", &digest, api::users::ALL_PERMISSIONS];
@@ -29,13 +29,13 @@ async fn connect(address: SocketAddr) -> TcpStream {
     socket.connect(address).await.expect("the node is listening")
 }
 
-async fn log_in(address: SocketAddr) -> TcpStream {
+async fn connect_authenticated(address: SocketAddr) -> TcpStream {
     let mut stream = connect(address).await;
     assert_eq!(ask(&mut stream, &format!("AUTH app {PASSWORD}\r\n")).await, "+OK\r\n");
     stream
 }
 
-async fn until_accepted(alone: &Alone, count: u64) {
+async fn until_accepted(alone: &SingleNode, count: u64) {
     until(&alone.handle, |thread| {
         thread.data.clients.statistics.activity.totals.connections_received == count
     })
@@ -64,7 +64,7 @@ fn unauthenticated_clients_that_never_read_get_few_replies() {
     const UNAUTHENTICATED_CLIENTS: usize = 150;
     const BYTES_MAX: usize = UNAUTHENTICATED_CLIENTS * (8 << 10);
     let requests = "COMMAND INFO\r\nHELLO\r\nHELLO\r\nHELLO\r\n".repeat(200);
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         let mut unauthenticated_clients = Vec::new();
         for _ in 0..UNAUTHENTICATED_CLIENTS {
@@ -93,7 +93,7 @@ fn unauthenticated_clients_that_never_read_get_few_replies() {
             });
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        assert_eq!(ask(&mut log_in(address).await, "PING\r\n").await, "+PONG\r\n");
+        assert_eq!(ask(&mut connect_authenticated(address).await, "PING\r\n").await, "+PONG\r\n");
     });
 }
 
@@ -102,11 +102,11 @@ fn unauthenticated_clients_that_never_read_get_few_replies() {
 /// authentication it must be able to grow again, or long values would arrive slowly.
 #[expect(unsafe_code, reason = "no socket library wraps `SO_BUF_LOCK`")]
 #[test]
-fn kernel_keeps_few_bytes_of_an_unauthenticated_client() {
+fn unauthenticated_client_has_a_small_fixed_receive_buffer() {
     use libc::{SO_BUF_LOCK, SOL_SOCKET, getsockopt};
     use std::os::fd::AsRawFd;
 
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let mut client =
             TcpStream::connect(listen_with_user(alone).await).await.expect("the node is listening");
         // Returns the size of the node's receive buffer, or `None` if the kernel may enlarge it.
@@ -126,11 +126,11 @@ fn kernel_keeps_few_bytes_of_an_unauthenticated_client() {
 }
 
 #[test]
-fn only_the_setting_opens_a_node() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+fn only_the_setting_allows_unauthenticated_access() {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         alone.handle.thread.borrow_mut().set_open(true);
-        let (mut open, mut user) = (connect(address).await, log_in(address).await);
+        let (mut open, mut user) = (connect(address).await, connect_authenticated(address).await);
         assert_eq!(ask(&mut open, "DEL k\r\n").await, ":0\r\n");
         assert_eq!(alone.handle.thread.borrow_mut().set_open(false), 1);
         assert!(is_closed(&mut open).await);
@@ -153,15 +153,15 @@ fn waiting_requests_of_a_removed_user_are_not_executed() {
 }
 
 fn remove_user_with_waiting_requests(last_request: &str) {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
-        let mut removed = log_in(address).await;
+        let mut removed = connect_authenticated(address).await;
         let value = "v".repeat(200_000);
         let set = format!("*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n$200000\r\n{value}\r\n");
         assert_eq!(ask(&mut removed, &set).await, "+OK\r\n");
         let requests = "GET big\r\n".repeat(200) + "SET planted 1\r\n" + last_request;
         removed.write_all(requests.as_bytes()).await.expect("the connection is open");
-        let is_stuck = |client: &Client| client.has_held() && !client.reads_replies();
+        let is_stuck = |client: &Client| client.has_held() && !client.is_below_output_limit();
         until(&alone.handle, |thread| thread.data.clients.table.iter().any(|(_, it)| is_stuck(it)))
             .await;
         alone.administer("user", &["remove", "1", "app"]).await.expect("the user exists");
@@ -175,8 +175,8 @@ fn remove_user_with_waiting_requests(last_request: &str) {
 /// each other rather than an old Sentinel client, even if little room is left for unauthenticated
 /// clients.
 #[test]
-fn many_new_connections_do_not_displace_an_old_one_of_another_address() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+fn connection_flood_does_not_displace_an_old_client_from_another_address() {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         alone.handle.thread.borrow_mut().behaviour.connections_max = 24;
         let socket = TcpSocket::new_v4().expect("a socket");
@@ -198,7 +198,7 @@ fn many_new_connections_do_not_displace_an_old_one_of_another_address() {
 fn endless_bytes_after_a_protocol_error_are_not_read() {
     /// Includes the bytes buffered in both sockets.
     const BYTES_MAX: usize = 2 << 20;
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let mut stream = connect(listen_with_user(alone).await).await;
         let reply = ask(&mut stream, "*x\r\n").await;
         assert!(reply.starts_with("-ERR Protocol error"), "{reply}");
@@ -213,8 +213,8 @@ fn endless_bytes_after_a_protocol_error_are_not_read() {
 /// A user sends a value that is too long, and reads only after the whole command is sent. The error
 /// must still arrive, because it names the limit.
 #[test]
-fn user_can_read_the_error_after_a_too_long_command() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+fn user_can_read_the_error_after_an_oversized_command() {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         let mut user = TcpStream::connect(address).await.expect("the node is listening");
         assert_eq!(ask(&mut user, &format!("AUTH app {PASSWORD}\r\n")).await, "+OK\r\n");
@@ -230,14 +230,14 @@ fn user_can_read_the_error_after_a_too_long_command() {
 /// The connection limit is reached. A new client must displace the oldest unauthenticated client,
 /// but never an authenticated one.
 #[test]
-fn unauthenticated_clients_never_take_the_places_of_users() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+fn unauthenticated_clients_never_displace_users() {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         alone.handle.thread.borrow_mut().behaviour.connections_max = 3;
-        let mut users = vec![log_in(address).await];
+        let mut users = vec![connect_authenticated(address).await];
         let mut unauthenticated_clients = [connect(address).await, connect(address).await];
         for unauthenticated_client in &mut unauthenticated_clients {
-            users.push(log_in(address).await);
+            users.push(connect_authenticated(address).await);
             assert!(
                 is_closed(unauthenticated_client).await,
                 "it should have been displaced by a user"
@@ -250,7 +250,7 @@ fn unauthenticated_clients_never_take_the_places_of_users() {
         }
         // A user who logs out becomes an unauthenticated client.
         assert_eq!(ask(&mut users[1], "RESET\r\n").await, "+RESET\r\n");
-        log_in(address).await;
+        connect_authenticated(address).await;
         assert!(is_closed(&mut users[1]).await);
     });
 }
@@ -260,7 +260,7 @@ fn unauthenticated_clients_never_take_the_places_of_users() {
 /// connections must still displace the idle clients, because they need only a quarter of the limit.
 #[test]
 fn new_connections_displace_idle_unauthenticated_clients_and_not_each_other() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         alone.handle.thread.borrow_mut().behaviour.connections_max = 16;
         let mut idle = Vec::new();
@@ -285,9 +285,9 @@ fn new_connections_displace_idle_unauthenticated_clients_and_not_each_other() {
 #[test]
 fn unauthenticated_client_without_a_complete_request_is_disconnected() {
     const IDLE_MAX: Duration = Duration::from_secs(60);
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
-        let (mut user, mut asking) = (log_in(address).await, connect(address).await);
+        let (mut user, mut asking) = (connect_authenticated(address).await, connect(address).await);
         let began = tokio::time::Instant::now();
         let mut silent = connect(address).await;
         let (mut trickling, mut blank) = (connect(address).await, connect(address).await);
@@ -315,7 +315,7 @@ fn unauthenticated_client_without_a_complete_request_is_disconnected() {
 #[test]
 fn new_connections_wait_for_the_event_loop_and_for_other_unauthenticated_clients() {
     const CONNECTIONS: u64 = 100;
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let (address, scheduler) = (listen_with_user(alone).await, &alone.handle.scheduler);
         let received = || {
             alone
@@ -329,10 +329,10 @@ fn new_connections_wait_for_the_event_loop_and_for_other_unauthenticated_clients
                 .totals
                 .connections_received
         };
-        let pass = scheduler.enter().await;
+        let permit = scheduler.enter().await;
         let connect = |_| std::net::TcpStream::connect(address).expect("the node is listening");
         let unauthenticated_client = async {
-            let _pass = scheduler.enter_as_unauthenticated(&Default::default()).await;
+            let _permit = scheduler.enter_as_unauthenticated(&Default::default()).await;
             assert_eq!(received(), 0);
         };
         let flood = async {
@@ -343,8 +343,8 @@ fn new_connections_wait_for_the_event_loop_and_for_other_unauthenticated_clients
             let mut user = std::pin::pin!(scheduler.enter());
             let waker = &mut std::task::Context::from_waker(std::task::Waker::noop());
             assert!(user.as_mut().poll(waker).is_pending());
-            drop(pass);
-            let _pass = user.await;
+            drop(permit);
+            let _permit = user.await;
             assert_eq!(received(), 0);
             flood
         };
@@ -358,12 +358,12 @@ fn new_connections_wait_for_the_event_loop_and_for_other_unauthenticated_clients
 /// other.
 #[test]
 fn early_auth_overtakes_unauthenticated_clients_from_the_same_address() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         let _other = connect(address).await;
         until_accepted(alone, 1).await;
         let other = alone.handle.thread.borrow().connections.sockets.values().next().cloned();
-        let _turn = other.as_ref().expect("a connection").turns[0].lock().await;
+        let _guard = other.as_ref().expect("a connection").source_locks[0].lock().await;
         let mut client = std::net::TcpStream::connect(address).expect("the node is listening");
         client
             .write_all(format!("AUTH app {PASSWORD}\r\n").as_bytes())
@@ -376,9 +376,10 @@ fn early_auth_overtakes_unauthenticated_clients_from_the_same_address() {
 #[test]
 fn logout_displaces_an_unauthenticated_client_if_there_are_too_many() {
     crate::os::descriptors::raise_limit().expect("enough open files");
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
-        let (mut user, mut unauthenticated_clients) = (log_in(address).await, Vec::new());
+        let (mut user, mut unauthenticated_clients) =
+            (connect_authenticated(address).await, Vec::new());
         for _ in 0..1_000 {
             unauthenticated_clients.push(connect(address).await);
         }
@@ -392,7 +393,7 @@ fn logout_displaces_an_unauthenticated_client_if_there_are_too_many() {
 /// about other clients.
 #[test]
 fn unauthenticated_clients_learn_nothing_about_other_clients() {
-    live(&FaultyDisk::new(1), async |alone, _ended| {
+    with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         let mut unauthenticated_client = connect(address).await;
         for (request, expected) in [
@@ -414,7 +415,7 @@ fn unauthenticated_clients_learn_nothing_about_other_clients() {
             let reply = ask(&mut unauthenticated_client, &format!("{request}\r\n")).await;
             assert!(reply.starts_with(expected), "{request}: {reply}");
         }
-        let mut user = log_in(address).await;
+        let mut user = connect_authenticated(address).await;
         assert!(ask(&mut user, "CLIENT LIST\r\n").await.contains("user=app"));
     });
 }

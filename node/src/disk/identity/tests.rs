@@ -66,7 +66,7 @@ fn the_private_key_is_not_shown() {
 /// PITFALLS 8 and 27: two data directories are formatted on one machine with the same id. They must
 /// get different incarnations and keys.
 #[test]
-fn each_format_creates_another_incarnation_and_key() {
+fn each_format_creates_a_new_incarnation_and_key() {
     let ((_one, one), (_two, two)) = (fresh(), fresh());
     let (one, two) = (format(&one).expect("format"), format(&two).expect("format"));
     assert_ne!(one.incarnation, two.incarnation);
@@ -178,7 +178,7 @@ fn key_readable_by_others_is_rejected() {
 }
 
 #[test]
-fn an_identity_of_a_newer_release_is_named() {
+fn identity_from_a_newer_release_is_rejected_with_its_schema() {
     let (_dir, config) = fresh();
     format(&config).expect("format");
     let path = config.data_dir.join(IDENTITY);
@@ -220,7 +220,7 @@ fn starts_file_of_a_newer_release_is_rejected_and_not_changed() {
 
 /// The start count must not change if startup fails during loading.
 #[test]
-fn start_counts_only_after_loading() {
+fn start_is_counted_only_after_loading() {
     let (_dir, config) = fresh();
     format(&config).expect("format");
     let next = || next_process(&config.data_dir, owner(&config.data_dir)).expect("next");

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use journal::{Error, Group, Journal, unless_full};
+use journal::{Error, Group, Journal, ignore_disk_full};
 use paxos::{Position, Record};
 use rules::rule;
 
@@ -57,7 +57,7 @@ impl Append {
     ///
     /// [`Consensus::checkpoint`]: crate::consensus::Consensus::checkpoint
     pub fn of(effects: &mut Effects, disks: &PeerDisks) -> Option<Append> {
-        if !effects.has_records() && disks.news.is_empty() {
+        if !effects.has_records() && disks.changed.is_empty() {
             return None;
         }
         let trimmed_below = |record: &Record| match record {
@@ -73,7 +73,7 @@ impl Append {
         let confirmed =
             effects.confirmed.take().map(|(slot, hash)| JournalRecord::Confirmed { slot, hash });
         let has_marker = rule!(MarkerHasPeerDisks, !effects.marker.is_empty());
-        let reports = if has_marker { &disks.all } else { &disks.news };
+        let reports = if has_marker { &disks.all } else { &disks.changed };
         let mut records = Vec::from_iter(effects.records.drain(..).map(JournalRecord::Log));
         records.extend(confirmed);
         records.extend(reports.iter().copied().map(JournalRecord::PeerDisk));
@@ -88,7 +88,7 @@ impl Append {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Settled {
+pub struct SyncOutcome {
     /// Everything up to this position is durable. `None` if nothing new was fsynced.
     pub synced: Option<Position>,
     /// Sum of [`Append::len_bytes`] of the records that became durable.
@@ -171,7 +171,7 @@ impl Appender {
 
     /// Call this after an fsync. Deletes journal segments that hold only trimmed entries, since the
     /// record of the trim is now durable.
-    pub fn settle(&mut self) -> Result<Settled, Error> {
+    pub fn settle(&mut self) -> Result<SyncOutcome, Error> {
         if let Some(below) = self.trim_below.take() {
             match self.journal.trim(below) {
                 Ok(gone) => tracing::debug!(below, segments = gone, "journal trimmed"),
@@ -185,7 +185,7 @@ impl Appender {
                 Err(error) => return Err(error),
             }
         }
-        Ok(Settled {
+        Ok(SyncOutcome {
             synced: self.appended.take(),
             synced_bytes: std::mem::take(&mut self.appended_bytes),
             waits_for_space: self.waits_for_space,
@@ -201,15 +201,15 @@ impl Appender {
     /// it, and prepares spare segments. Returns whether the thread should call this again soon.
     pub fn idle(&mut self) -> Result<bool, Error> {
         let has_written =
-            unless_full(self.journal.seal())? || unless_full(self.journal.echo_seal())?;
-        Ok(unless_full(self.journal.prepare(PREPARE_BYTES))? || has_written)
+            ignore_disk_full(self.journal.seal())? || ignore_disk_full(self.journal.echo_seal())?;
+        Ok(ignore_disk_full(self.journal.prepare(PREPARE_BYTES))? || has_written)
     }
 
     /// Seals the last records as durable, so that the next startup does not mistake corruption in
     /// them for a torn write. Call this before the node stops.
     pub fn close(&mut self) -> Result<(), Error> {
-        unless_full(self.journal.seal())?;
-        unless_full(self.journal.echo_seal()).map(drop)
+        ignore_disk_full(self.journal.seal())?;
+        ignore_disk_full(self.journal.echo_seal()).map(drop)
     }
 
     fn append(&mut self, append: &Append) -> Result<(), Error> {

@@ -30,7 +30,7 @@ impl DiskFullPolicy {
             return state.can_write(now.mono_us);
         }
         let participates_when_full =
-            self.participates_when_full(now.mono_us, replica.is_needed(now));
+            self.participates_when_full(now.mono_us, replica.is_needed_for_quorum(now));
         state.set_participates_when_full(participates_when_full);
         participates_when_full && state.can_write(now.mono_us)
     }
@@ -56,32 +56,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_with_a_full_disk_takes_part_only_if_it_is_needed() {
-        let mut room = DiskFullPolicy::default();
-        assert!(!room.participates_when_full(1, Some(false)), "others have space");
-        assert!(!room.participates_when_full(2, None), "the others get time to take over");
-        assert!(!room.participates_when_full(LEADERLESS_US, Some(false)), "another node took over");
-        let begin_us = 2 * LEADERLESS_US;
-        assert!(!room.participates_when_full(begin_us, None));
+    fn node_with_a_full_disk_participates_only_if_needed() {
+        let mut policy = DiskFullPolicy::default();
+        assert!(!policy.participates_when_full(1, Some(false)), "others have space");
+        assert!(!policy.participates_when_full(2, None), "the others get time to take over");
         assert!(
-            room.participates_when_full(begin_us + LEADERLESS_US, None),
+            !policy.participates_when_full(LEADERLESS_US, Some(false)),
+            "another node took over"
+        );
+        let begin_us = 2 * LEADERLESS_US;
+        assert!(!policy.participates_when_full(begin_us, None));
+        assert!(
+            policy.participates_when_full(begin_us + LEADERLESS_US, None),
             "no other node took over"
         );
         assert!(
-            room.participates_when_full(begin_us + LEADERLESS_US, Some(true)),
+            policy.participates_when_full(begin_us + LEADERLESS_US, Some(true)),
             "the leader needs this node"
         );
         assert!(
-            room.participates_when_full(begin_us + LEADERLESS_US + 1, None),
+            policy.participates_when_full(begin_us + LEADERLESS_US + 1, None),
             "it participates until a leader says otherwise"
         );
-        assert!(!room.participates_when_full(begin_us + LEADERLESS_US + 2, Some(false)));
+        assert!(!policy.participates_when_full(begin_us + LEADERLESS_US + 2, Some(false)));
         assert!(
-            !room.participates_when_full(begin_us + LEADERLESS_US + 3, None),
+            !policy.participates_when_full(begin_us + LEADERLESS_US + 3, None),
             "the leaderless timer restarts"
         );
         assert!(
-            room.participates_when_full(begin_us + LEADERLESS_US + 4, Some(true)),
+            policy.participates_when_full(begin_us + LEADERLESS_US + 4, Some(true)),
             "a leader that needs this node does not wait"
         );
     }

@@ -18,7 +18,7 @@ const OPTIONS: Options = Options {
 /// thread must report the failure once and exit. It must not retry the fsync, and must not report
 /// any further records as durable.
 #[test]
-fn failed_sync_is_reported_and_ends_the_sync_thread() {
+fn failed_sync_is_reported_and_stops_the_sync_thread() {
     for manner in [FailedSync::KeepsDirty, FailedSync::DropsDirty] {
         let disk = FaultyDisk::new(1);
         let journal = Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).expect("create");
@@ -65,7 +65,7 @@ fn append(syncer: &LogWriter, position: u64) {
 /// PITFALLS 59: a node that is told to stop must stop, even if its disk has no space for the
 /// pending records. The disk may be too full either for a new segment or for the write itself.
 #[test]
-fn a_full_disk_keeps_nobody_from_stopping() {
+fn full_disk_does_not_block_shutdown() {
     for what in ["a new segment", "a write"] {
         let disk = FaultyDisk::new(1);
         let journal = Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).expect("create");
@@ -103,12 +103,12 @@ fn a_full_disk_keeps_nobody_from_stopping() {
 }
 
 /// Returns true if a node with an empty log and this disk state processes the message.
-fn takes_in(state: &SyncState, message: &Message) -> bool {
+fn admits(state: &SyncState, message: &Message) -> bool {
     let (settings, now) = (Settings::new(NodeId(1), 1, 1), Now::default());
     let (configuration, on_disk) = (Configuration::default(), OnDisk::default());
     let output = &mut Output::default();
     let replica = Replica::start(settings, configuration, on_disk, now, output);
-    state.takes_in(message, &replica)
+    state.admits(message, &replica)
 }
 
 /// A node with a nearly full disk processes messages whose values free space, and ignores messages
@@ -121,12 +121,12 @@ fn full_disk_admits_only_messages_that_add_no_data() {
     };
     let state = SyncState::default();
     state.set_full(true);
-    assert!(takes_in(&state, &accept(&[b"DEL", b"k"])));
-    assert!(takes_in(&state, &accept(&[b"FLUSHALL"])));
-    assert!(!takes_in(&state, &accept(&[b"SET", b"k", b"v"])));
-    assert!(!takes_in(&state, &accept(&[b"APPEND", b"k", b"v"])));
+    assert!(admits(&state, &accept(&[b"DEL", b"k"])));
+    assert!(admits(&state, &accept(&[b"FLUSHALL"])));
+    assert!(!admits(&state, &accept(&[b"SET", b"k", b"v"])));
+    assert!(!admits(&state, &accept(&[b"APPEND", b"k", b"v"])));
     state.set_full(false);
-    assert!(takes_in(&state, &accept(&[b"SET", b"k", b"v"])));
+    assert!(admits(&state, &accept(&[b"SET", b"k", b"v"])));
 }
 
 /// A node with a full disk that is needed for a quorum must accept new values, even if they add
@@ -141,8 +141,8 @@ fn needed_node_with_a_full_disk_accepts_values_in_flight() {
         Message::Accept { ballot, slot, value, chosen_below: Slot::ZERO },
     ];
     let state = SyncState::default();
-    let taken = || messages.each_ref().map(|message| takes_in(&state, message));
-    state.set_leeway(Leeway { urgent_bytes: 1_120, deferrable_bytes: 410 });
+    let taken = || messages.each_ref().map(|message| admits(&state, message));
+    state.set_headroom(Headroom { urgent_bytes: 1_120, deferrable_bytes: 410 });
     state.set_full(true);
     assert_eq!(taken(), [false, false]);
     state.set_participates_when_full(true);
@@ -162,7 +162,7 @@ fn needed_node_with_a_full_disk_accepts_values_in_flight() {
 /// messages must not exhaust its memory. The node still processes messages that require no journal
 /// record.
 #[test]
-fn nothing_piles_up_in_front_of_the_disk() {
+fn messages_do_not_pile_up_behind_a_stalled_disk() {
     let value = write(1, &["DEL", "k"]);
     let accept = Message::Accept {
         ballot: Ballot::ZERO,
@@ -179,22 +179,26 @@ fn nothing_piles_up_in_front_of_the_disk() {
     };
     let state = SyncState::default();
     let taken = |state: &SyncState| {
-        [&accept, &chosen, &prepare, &Message::Ping].map(|message| takes_in(state, message))
+        [&accept, &chosen, &prepare, &Message::Ping].map(|message| admits(state, message))
     };
     assert_eq!(taken(&state), [true, true, true, true]);
     state.set_full(true);
     assert_eq!(taken(&state), [true, true, true, true], "none of the values adds data");
-    state.settle(&Settled { waits_for_space: true, full: true, ..Settled::default() }, true, 1);
+    state.settle(
+        &SyncOutcome { waits_for_space: true, full: true, ..SyncOutcome::default() },
+        true,
+        1,
+    );
     assert_eq!(
         taken(&state),
         [false, false, true, true],
         "a node with a full disk may still promise"
     );
-    state.settle(&Settled::default(), false, 1);
+    state.settle(&SyncOutcome::default(), false, 1);
     state.add_unsynced(UNSYNCED_BYTES_MAX, 1);
     assert_eq!(taken(&state), [false, false, false, true], "the disk hangs");
     let synced_bytes = UNSYNCED_BYTES_MAX;
-    let settled = Settled { synced: Some(Position(7)), synced_bytes, ..Settled::default() };
+    let settled = SyncOutcome { synced: Some(Position(7)), synced_bytes, ..SyncOutcome::default() };
     state.settle(&settled, false, 2);
     assert_eq!(taken(&state), [true, true, true, true]);
 }

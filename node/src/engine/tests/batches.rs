@@ -22,8 +22,8 @@ impl TestNode {
     fn proposals_for(&mut self, write_count: usize) -> Vec<(Slot, usize)> {
         for _ in 0..write_count {
             let client = self.connect();
-            self.ask(client, &[b"SET", b"k", b"v"]);
-            self.turn();
+            self.submit(client, &[b"SET", b"k", b"v"]);
+            self.run_until_idle();
         }
         let mut proposals = Vec::new();
         for envelope in self.effects.sends.drain(..).filter(|envelope| envelope.to == NodeId(2)) {
@@ -39,9 +39,9 @@ impl TestNode {
 
     /// Runs only the data side, so that no batch is executed. Returns the total number of sent
     /// batches.
-    fn turn_without_consensus(&mut self) -> usize {
+    fn run_data_side_only(&mut self) -> usize {
         let engine = &mut self.engine;
-        engine.data.turn(self.now, &mut engine.consensus.to_data, &mut Default::default());
+        engine.data.run_iteration(self.now, &mut engine.consensus.to_data, &mut Default::default());
         engine.data.to_consensus.batches.len()
     }
 
@@ -58,7 +58,7 @@ fn sizes(proposals: &[(Slot, usize)]) -> Vec<usize> {
 }
 
 #[test]
-fn writes_gather_only_while_earlier_ones_are_in_flight() {
+fn writes_accumulate_only_while_earlier_ones_are_in_flight() {
     let mut node = TestNode::leader_with_preset("default");
     let first = node.proposals_for(7);
     assert_eq!(sizes(&first), [1, 1, 2], "three writes wait for a fourth");
@@ -70,7 +70,7 @@ fn writes_gather_only_while_earlier_ones_are_in_flight() {
 }
 
 #[test]
-fn writes_gather_until_they_are_as_many_as_the_commands_of_a_chunk_in_flight() {
+fn writes_accumulate_up_to_the_command_count_of_an_in_flight_chunk() {
     let mut node = TestNode::leader_with_preset("default");
     let (upstream, write): (_, [&[u8]; 3]) = (node.connect(), [b"SET", b"k", b"v"]);
     let id = ChunkId { session: SessionId(1), number: 1 };
@@ -80,18 +80,18 @@ fn writes_gather_until_they_are_as_many_as_the_commands_of_a_chunk_in_flight() {
     }
     let client = node.engine.data.clients.table.get_mut(upstream).expect("a client");
     client.connection.become_upstream(UpstreamKind::Shared);
-    node.ask(upstream, &[b"GATEWAY", &borsh::to_vec(&Request::Chunk(chunk)).unwrap()]);
-    node.ask(upstream, &write);
-    node.turn();
+    node.submit(upstream, &[b"GATEWAY", &borsh::to_vec(&Request::Chunk(chunk)).unwrap()]);
+    node.submit(upstream, &write);
+    node.run_until_idle();
     assert_eq!(sizes(&node.proposals_for(4)), [1], "only the chunk");
     assert_eq!(sizes(&node.proposals_for(1)), [5]);
 }
 
 #[test]
-fn writes_between_distant_nodes_wait_for_no_earlier_ones() {
+fn writes_between_distant_nodes_do_not_wait_for_earlier_ones() {
     let mut node = TestNode::leader_with_preset("wan");
     let first = node.proposals_for(1);
-    node.pass(20_000);
+    node.advance(20_000);
     node.accept(&first);
     assert_eq!(sizes(&node.proposals_for(100)), [1; 100]);
 }
@@ -104,12 +104,12 @@ fn batches_in_flight_stay_within_both_windows() {
         let mut node = TestNode::with(3, 0, behaviour);
         node.lead_under_a_lease();
         node.engine.consensus.to_data.consensus_status.batch_bytes_max = 100_000;
-        node.turn_without_consensus();
+        node.run_data_side_only();
         let client = node.connect();
         for _ in 0..20 {
-            node.ask(client, &[b"SET", b"k", &[b'v'; 60_000]]);
+            node.submit(client, &[b"SET", b"k", &[b'v'; 60_000]]);
         }
-        assert_eq!(node.turn_without_consensus(), expected_count);
+        assert_eq!(node.run_data_side_only(), expected_count);
     }
 }
 
@@ -119,34 +119,34 @@ fn write_times_out_behind_a_full_batch_but_not_behind_large_writes() {
     let [small, large] = [(); 2].map(|()| node.connect());
     let large_write: [&[u8]; 3] = [b"SET", b"k", &[b'v'; 100_000]];
     for _ in 0..3 {
-        node.ask(filler, &large_write);
+        node.submit(filler, &large_write);
     }
     for _ in 0..5_000 {
-        node.ask(filler, &[b"INCR", b"n"]);
+        node.submit(filler, &[b"INCR", b"n"]);
     }
-    node.turn_without_consensus();
-    node.ask(small, &[b"INCR", b"n"]);
-    node.ask(large, &large_write);
+    node.run_data_side_only();
+    node.submit(small, &[b"INCR", b"n"]);
+    node.submit(large, &large_write);
     let overloaded = "-TRYAGAIN The cluster is overloaded, the command was not executed\r\n";
     for (passed_us, expected) in [(900_000, ""), (100_000, overloaded)] {
         node.now.mono_us += passed_us;
-        node.turn_without_consensus();
+        node.run_data_side_only();
         assert_eq!([small, large, filler].map(|id| node.read_text(id)), [expected, "", ""]);
     }
 }
 
 #[test]
-fn transaction_of_a_greedy_client_joins_no_batch_at_the_memory_limit() {
+fn transaction_of_a_greedy_client_is_held_at_the_memory_limit() {
     let (mut node, client) = TestNode::single();
-    node.ask(client, &[b"SETRANGE", b"k", b"1500000", b"x"]);
-    node.ask(client, &[b"GETEX", b"k"]);
-    node.turn();
+    node.submit(client, &[b"SETRANGE", b"k", b"1500000", b"x"]);
+    node.submit(client, &[b"GETEX", b"k"]);
+    node.run_until_idle();
     node.engine.data.clients.table.memory.limit_bytes(1 << 20);
     for words in [&[&b"MULTI"[..]][..], &[b"INCR", b"n"], &[b"EXEC"]] {
-        node.ask(client, words);
+        node.submit(client, words);
     }
-    node.turn();
+    node.run_until_idle();
     assert!(node.read(client).ends_with(b"+QUEUED\r\n"));
-    node.turn();
+    node.run_until_idle();
     assert_eq!(node.read_text(client), "*1\r\n:1\r\n");
 }

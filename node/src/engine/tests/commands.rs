@@ -9,15 +9,15 @@ impl TestNode {
     fn run(&mut self, client: ClientId, lines: &str) -> (String, bool) {
         let before = self.engine.first_unapplied();
         for line in lines.split("; ") {
-            self.ask(client, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            self.submit(client, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         }
-        self.turn();
+        self.run_until_idle();
         (self.read_text(client), self.engine.first_unapplied() > before)
     }
 }
 
 #[test]
-fn invalid_write_does_not_get_into_the_log() {
+fn invalid_write_does_not_enter_the_log() {
     let (mut node, client) = TestNode::single();
     for line in [
         "SET k v EX 0",
@@ -65,7 +65,7 @@ fn select_in_a_transaction_takes_effect_only_if_it_is_executed() {
     assert!(node.run(client, lines).0.ends_with("*-1\r\n"));
     assert_eq!(node.run(client, "GET k").0, "$3\r\nin0\r\n");
     for line in lines.split("; ") {
-        node.ask(client, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
+        node.submit(client, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
     }
     assert!(
         !node.engine.data.clients.table.has_room(client),

@@ -9,8 +9,8 @@ use crate::data::clients::ClientId;
 /// Returns a leader whose key `short` has expired by its clock only, and a client.
 fn leader_with_expired_key() -> (TestNode, ClientId) {
     let (mut node, client) = TestNode::single();
-    node.ask(client, &[b"SET", b"short", b"v", b"PX", b"100"]);
-    node.turn();
+    node.submit(client, &[b"SET", b"short", b"v", b"PX", b"100"]);
+    node.run_until_idle();
     assert_eq!(node.read(client), b"+OK\r\n");
     node.now.mono_us += 200_000;
     (node, client)
@@ -27,14 +27,14 @@ fn read_of_expired_key_does_not_wait_for_throttled_writes() {
         let (mut node, client) = leader_with_expired_key();
         let writer = node.connect();
         node.engine.throttle_writers(Some((0, 4 << 10)));
-        node.ask(writer, &[b"SET", b"k", b"v"]);
-        node.ask(client, command);
-        node.turn();
-        (0..3).for_each(|_| node.pass(20_000));
+        node.submit(writer, &[b"SET", b"k", b"v"]);
+        node.submit(client, command);
+        node.run_until_idle();
+        (0..3).for_each(|_| node.advance(20_000));
         assert_eq!(node.read_text(client), reply);
         assert_eq!(node.read(writer), b"", "the write is throttled");
         node.engine.throttle_writers(None);
-        node.turn();
+        node.run_until_idle();
         assert_eq!(node.read(writer), b"+OK\r\n");
     }
 }
@@ -52,11 +52,11 @@ fn later_read_sees_no_older_data_than_read_of_expired_key() {
     ] {
         let (mut node, client) = leader_with_expired_key();
         let writer = node.connect();
-        node.ask(writer, &[b"SET", b"b", b"v"]);
-        node.ask(client, first);
-        node.ask(client, &[b"EXISTS", b"b"]);
-        node.turn();
-        (0..3).for_each(|_| node.pass(20_000));
+        node.submit(writer, &[b"SET", b"b", b"v"]);
+        node.submit(client, first);
+        node.submit(client, &[b"EXISTS", b"b"]);
+        node.run_until_idle();
+        (0..3).for_each(|_| node.advance(20_000));
         assert_eq!(node.read_text(client), format!("{reply}:1\r\n"));
     }
 }
@@ -64,27 +64,27 @@ fn later_read_sees_no_older_data_than_read_of_expired_key() {
 /// The leader is deposed before its timestamp is chosen. The read, and a later read on the same
 /// connection, wait for the next leader. There is none, so both are rejected.
 #[test]
-fn deposed_leader_gives_up_reads_that_wait_for_a_time_stamp() {
+fn deposed_leader_rejects_reads_waiting_for_a_timestamp() {
     let mut node = TestNode::new(3);
     let ballot = node.lead_under_a_lease();
     let client = node.connect();
-    node.ask(client, &[b"SET", b"short", b"v", b"PX", b"1"]);
-    node.turn();
+    node.submit(client, &[b"SET", b"short", b"v", b"PX", b"1"]);
+    node.run_until_idle();
     node.receive(2, Message::Accepted { ballot, slot: Slot(3), first_unchosen: Slot(3) });
     assert_eq!(node.read(client), b"+OK\r\n");
     node.now.mono_us += 5_000;
-    node.ask(client, &[b"GET", b"short"]);
-    node.ask(client, &[b"GET", b"k"]);
-    node.turn();
+    node.submit(client, &[b"GET", b"short"]);
+    node.submit(client, &[b"GET", b"k"]);
+    node.run_until_idle();
     assert_eq!(node.read(client), b"");
 
-    node.pass(300_000);
+    node.advance(300_000);
     let higher = Ballot { round: ballot.round + 1, node: NodeId(3), ..ballot };
     let (from_slot, holds) = (Slot(4), Vec::new());
     node.receive(3, Message::Prepare { ballot: higher, from_slot, holds, release: None });
     assert!(node.engine.replica.leading().is_none());
     assert_eq!(node.read(client), b"");
-    (0..2).for_each(|_| node.pass(500_000));
+    (0..2).for_each(|_| node.advance(500_000));
     let replies = node.read_text(client);
     assert_eq!(replies.matches("-CLUSTERDOWN").count(), 2, "{replies}");
 }
@@ -92,14 +92,14 @@ fn deposed_leader_gives_up_reads_that_wait_for_a_time_stamp() {
 /// Many keys have expired and are still in memory. `RANDOMKEY` may have to visit all of them, so
 /// another thread must serve it.
 #[test]
-fn random_key_among_many_expired_keys_is_left_to_another_thread() {
+fn random_key_among_many_expired_keys_runs_in_the_background() {
     let (mut node, client) = TestNode::single();
     node.set_expiring_keys(client, "100");
     node.read(client);
     node.now.mono_us += 200_000;
-    node.ask(client, &[b"RANDOMKEY"]);
+    node.submit(client, &[b"RANDOMKEY"]);
     let read = node.long_read();
     node.engine.data.finish_task(read.run());
-    node.turn();
+    node.run_until_idle();
     assert_eq!(node.read(client), b"$-1\r\n");
 }

@@ -33,7 +33,7 @@ impl TestNode {
                 sequence: self.now.mono_us,
                 echo: heard.max().unwrap_or(0),
                 leading: Some(BALLOT),
-                happy_with: Some(NodeId(2)),
+                working_leader: Some(NodeId(2)),
                 can_accept: true,
                 quorum_connected: true,
                 connected: vec![NodeId(1), NodeId(3)],
@@ -42,7 +42,7 @@ impl TestNode {
                 ..Heartbeat::default()
             };
             self.receive(2, Message::Heartbeat(heartbeat));
-            self.pass(10_000);
+            self.advance(10_000);
         }
     }
 
@@ -55,7 +55,7 @@ impl TestNode {
         asked.max().expect("the follower sent a read index request")
     }
 
-    pub(super) fn give_index(&mut self, read: u64, slot: Slot) {
+    pub(super) fn send_read_index(&mut self, read: u64, slot: Slot) {
         self.receive(2, Message::ReadFrom { read, slot: Some(slot), clock_ms: 0 });
     }
 
@@ -66,8 +66,8 @@ impl TestNode {
 
     /// Sends `GET k`. Returns the number of its read index request.
     fn get(&mut self, client: ClientId) -> u64 {
-        self.ask(client, &[b"GET", b"k"]);
-        self.turn();
+        self.submit(client, &[b"GET", b"k"]);
+        self.run_until_idle();
         self.last_round()
     }
 
@@ -93,13 +93,13 @@ fn overdue_read_at_follower_is_rejected() {
     for read_index in [None, Some(Slot(99))] {
         let (mut node, client) = follower(0);
         let read = node.get(client);
-        read_index.into_iter().for_each(|slot| node.give_index(read, slot));
+        read_index.into_iter().for_each(|slot| node.send_read_index(read, slot));
         node.follow(900_000);
         assert_eq!(node.read(client), b"", "{read_index:?}");
         node.follow(400_000);
         let reply = node.read_text(client);
         assert!(reply.starts_with("-CLUSTERDOWN"), "{read_index:?}: {reply}");
-        node.give_index(node.last_round(), Slot::FIRST);
+        node.send_read_index(node.last_round(), Slot::FIRST);
         assert_eq!(node.read(client), b"", "a late reply has no effect");
     }
 }
@@ -107,14 +107,14 @@ fn overdue_read_at_follower_is_rejected() {
 /// A follower requests a read index from its leader n2 and then restarts. n2's reply reaches the
 /// new process, which must not use it for one of its own reads.
 #[test]
-fn no_process_asks_under_the_numbers_of_the_one_before() {
+fn restarted_process_does_not_reuse_read_index_request_numbers() {
     let (mut previous, client) = follower(1);
     let before = previous.get(client);
     let (mut node, client) = follower(2);
     let read = node.get(client);
-    node.give_index(before, Slot::FIRST);
+    node.send_read_index(before, Slot::FIRST);
     assert_eq!(node.read(client), b"", "requested {read}, but accepted the reply to {before}");
-    node.give_index(read, Slot::FIRST);
+    node.send_read_index(read, Slot::FIRST);
     assert_eq!(node.read(client), b"$-1\r\n");
 }
 
@@ -124,9 +124,9 @@ fn no_process_asks_under_the_numbers_of_the_one_before() {
 fn reads_of_a_connection_stay_in_order_if_replies_are_reordered() {
     let (mut node, client) = follower(0);
     let [first, second] = [node.get(client), node.get(client)];
-    node.give_index(second, Slot::FIRST);
+    node.send_read_index(second, Slot::FIRST);
     node.learn_increment();
-    node.give_index(first, Slot(2));
+    node.send_read_index(first, Slot(2));
     assert_eq!(node.read_text(client), "$-1\r\n$-1\r\n");
 }
 
@@ -136,12 +136,12 @@ fn reads_of_a_connection_stay_in_order_if_replies_are_reordered() {
 fn reads_of_a_connection_stay_in_order_if_the_leader_rejects_one() {
     let (mut node, client) = follower(0);
     let [first, second] = [node.get(client), node.get(client)];
-    node.ask(client, &[b"SET", b"k", b"own"]);
+    node.submit(client, &[b"SET", b"k", b"own"]);
     node.receive(2, Message::ReadFrom { read: first, slot: None, clock_ms: 0 });
-    node.give_index(second, Slot::FIRST);
+    node.send_read_index(second, Slot::FIRST);
     node.learn_increment();
     assert_eq!(node.forwarded_count(), 0, "the write overtook the reads");
-    node.give_index(node.last_round(), Slot(2));
+    node.send_read_index(node.last_round(), Slot(2));
     assert_eq!(node.read_text(client), "$1\r\n1\r\n$1\r\n1\r\n");
     assert_eq!(node.forwarded_count(), 1);
 }
@@ -151,8 +151,8 @@ fn reads_of_a_connection_stay_in_order_if_the_leader_rejects_one() {
 fn read_does_not_use_the_index_of_an_earlier_round() {
     let (mut node, client) = follower(0);
     let [first, second] = [node.get(client), node.get(client)];
-    node.give_index(first, Slot::FIRST);
-    node.give_index(second, Slot(2));
+    node.send_read_index(first, Slot::FIRST);
+    node.send_read_index(second, Slot(2));
     assert_eq!(node.read_text(client), "$-1\r\n");
     node.learn_increment();
     assert_eq!(node.read_text(client), "$1\r\n1\r\n");
@@ -162,13 +162,13 @@ fn read_does_not_use_the_index_of_an_earlier_round() {
 #[test]
 fn follower_that_is_far_behind_rejects_requests() {
     // With a full disk, one missing slot is enough, even if the leader needs this follower.
-    for (is_full, of_leader) in [(false, Slot(5_000)), (true, Slot(3))] {
+    for (is_full, leader_slot) in [(false, Slot(5_000)), (true, Slot(3))] {
         let (mut node, client) = follower(0);
         node.engine.set_can_accept(true, is_full);
-        node.follow_at(20_000, of_leader);
-        node.ask(client, &[b"DEL", b"k"]);
-        node.ask(client, &[b"GET", b"k"]);
-        node.follow_at(1_100_000, of_leader);
+        node.follow_at(20_000, leader_slot);
+        node.submit(client, &[b"DEL", b"k"]);
+        node.submit(client, &[b"GET", b"k"]);
+        node.follow_at(1_100_000, leader_slot);
         let replies = node.read_text(client);
         assert_eq!(replies.matches("-CLUSTERDOWN This node is behind").count(), 2, "{replies}");
         assert_eq!(node.engine.data.pending_count(), 0);
@@ -179,10 +179,10 @@ fn follower_that_is_far_behind_rejects_requests() {
 #[test]
 fn follower_stuck_on_one_slot_rejects_new_requests_but_leaves_no_write_in_doubt() {
     let (mut node, writer) = follower(0);
-    node.ask(writer, &[b"DEL", b"k"]);
+    node.submit(writer, &[b"DEL", b"k"]);
     node.follow_at(1_100_000, Slot(3));
     let reader = node.connect();
-    node.ask(reader, &[b"GET", b"k"]);
+    node.submit(reader, &[b"GET", b"k"]);
     node.follow_at(11_000_000, Slot(3));
     assert!(node.read_text(reader).starts_with("-CLUSTERDOWN This node is behind"));
     assert_eq!((node.engine.data.pending_count(), node.engine.counts.batches_unknown), (1, 0));

@@ -27,7 +27,7 @@ impl Writer {
             node.engine.data.clients.table.received(self.id, self.sent_bytes % WRITE_BYTES);
             node.engine.data.clients.table.announced(self.id, WRITE_BYTES - self.sent_bytes);
             if self.sent_bytes == WRITE_BYTES {
-                node.ask(self.id, &[b"SET", b"written", &vec![b'v'; WRITE_BYTES]]);
+                node.submit(self.id, &[b"SET", b"written", &vec![b'v'; WRITE_BYTES]]);
             }
         }
     }
@@ -38,16 +38,16 @@ impl TestNode {
     fn with_limit() -> (TestNode, ClientId) {
         let (mut node, client) = TestNode::single();
         node.engine.data.clients.table.memory.limit_bytes(LIMIT_BYTES as u64);
-        node.ask(client, &[b"SET", b"long", &vec![b'v'; WRITE_BYTES]]);
-        node.turn();
+        node.submit(client, &[b"SET", b"long", &vec![b'v'; WRITE_BYTES]]);
+        node.run_until_idle();
         node.read(client);
         (node, client)
     }
 
     /// Advances time by `us` and runs one iteration. Returns the client that the node evicted, if
     /// any.
-    pub(super) fn pass_and_evict(&mut self, us: u64) -> Option<ClientId> {
-        self.pass(us);
+    pub(super) fn advance_and_evict(&mut self, us: u64) -> Option<ClientId> {
+        self.advance(us);
         let (gone, _) = self.engine.data.clients.table.evict(self.now.mono_us)?;
         self.engine.data.close(gone);
         Some(gone)
@@ -58,7 +58,7 @@ impl TestNode {
     fn connect_greedy(&mut self, kind: usize) -> Writer {
         let writer = Writer::new(self, [0, WRITE_BYTES / 2, WRITE_BYTES][kind % 3]);
         if writer.stops_at == 0 {
-            self.ask(writer.id, &[b"MGET", b"long", b"long"]);
+            self.submit(writer.id, &[b"MGET", b"long", b"long"]);
         }
         writer
     }
@@ -67,7 +67,7 @@ impl TestNode {
 /// The limit is reached when each writer has sent a third of its value. Some iterations take three
 /// seconds, as with a long script. At first, the log accepts no writes for four seconds.
 #[test]
-fn long_writes_that_exceed_the_limit_together_finish_in_turns() {
+fn long_writes_that_together_exceed_the_limit_finish_one_at_a_time() {
     let (mut node, _) = TestNode::with_limit();
     let mut writers = [(); 12].map(|()| Writer::new(&mut node, WRITE_BYTES));
     for tick in 0..2_300 {
@@ -76,7 +76,7 @@ fn long_writes_that_exceed_the_limit_together_finish_in_turns() {
             writer.send_more(&mut node);
         }
         assert!(node.engine.data.clients.table.memory.bytes() <= LIMIT_BYTES + WRITE_BYTES);
-        assert_eq!(node.pass_and_evict(if tick % 100 == 0 { 3_000_000 } else { 5_000 }), None);
+        assert_eq!(node.advance_and_evict(if tick % 100 == 0 { 3_000_000 } else { 5_000 }), None);
     }
     for writer in writers {
         assert_eq!(node.read_text(writer.id), "+OK\r\n");
@@ -90,7 +90,7 @@ fn normal_client_never_waits_for_greedy_ones_that_reconnect() {
     let mut greedy = Vec::from_iter((0..120).map(|kind| node.connect_greedy(kind)));
     let (value, mut was_far_above) = ("v".repeat(6_000), false);
     for tick in 0..600 {
-        let gone = node.pass_and_evict(5_000);
+        let gone = node.advance_and_evict(5_000);
         for (kind, writer) in greedy.iter_mut().enumerate() {
             if gone == Some(writer.id) || writer.sent_bytes == WRITE_BYTES {
                 node.engine.data.close(writer.id);
@@ -101,15 +101,15 @@ fn normal_client_never_waits_for_greedy_ones_that_reconnect() {
         // For a while, the machine has little free memory.
         let limit_bytes = if (200..400).contains(&tick) { LIMIT_BYTES / 2 } else { LIMIT_BYTES };
         node.engine.data.clients.table.memory.limit_bytes(limit_bytes as u64);
-        was_far_above |= node.engine.data.clients.table.memory.is_far_above();
+        was_far_above |= node.engine.data.clients.table.memory.is_far_above_limit();
         let get = format!("$6000\r\n{value}\r\n");
         for (words, reply) in
             [(&[&b"SET"[..], b"k", value.as_bytes()][..], "+OK\r\n"), (&[b"GET", b"k"], &get)]
         {
             node.engine.data.clients.table.progressed(normal);
             assert!(node.engine.data.clients.table.has_room(normal), "in tick {tick}");
-            node.ask(normal, words);
-            node.turn();
+            node.submit(normal, words);
+            node.run_until_idle();
             assert!(node.read_text(normal) == reply, "in tick {tick}");
         }
         assert!(node.engine.data.clients.table.memory.bytes() < 2 * LIMIT_BYTES, "in tick {tick}");
@@ -118,7 +118,7 @@ fn normal_client_never_waits_for_greedy_ones_that_reconnect() {
 }
 
 #[test]
-fn progress_of_a_writer_does_not_save_clients_that_read_nothing() {
+fn clients_that_read_nothing_are_evicted_while_a_writer_makes_progress() {
     let (mut node, _) = TestNode::with_limit();
     let readers = [(); 2].map(|()| node.connect_greedy(0).id);
     let mut writer = Writer::new(&mut node, WRITE_BYTES);
@@ -126,7 +126,7 @@ fn progress_of_a_writer_does_not_save_clients_that_read_nothing() {
         writer.sent_bytes %= WRITE_BYTES;
         node.read(writer.id);
         writer.send_more(&mut node);
-        node.pass_and_evict(5_000)
+        node.advance_and_evict(5_000)
     });
     assert!(gone.is_some_and(|id| readers.contains(&id)), "{gone:?}");
     assert_eq!(node.engine.data.store.peek(b"written").len(), WRITE_BYTES);
@@ -134,7 +134,7 @@ fn progress_of_a_writer_does_not_save_clients_that_read_nothing() {
 
 /// The node cannot notice a disconnect while it is not reading, so such connections accumulate.
 #[test]
-fn waiting_long_requests_leave_the_share_to_short_ones() {
+fn waiting_long_requests_do_not_use_up_the_share_of_short_ones() {
     let (mut node, normal) = TestNode::with_limit();
     let holder = node.connect();
     node.engine.data.clients.table.received(holder, LIMIT_BYTES);

@@ -21,18 +21,18 @@ fn with_many_keys(command: &str) -> Vec<Vec<u8>> {
 }
 
 impl TestNode {
-    fn ask_words(&mut self, client: ClientId, words: &[Vec<u8>]) {
+    fn submit_args(&mut self, client: ClientId, words: &[Vec<u8>]) {
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        self.ask(client, &words);
+        self.submit(client, &words);
     }
 
     /// Creates 10,000 keys with this TTL in milliseconds.
     pub(super) fn set_expiring_keys(&mut self, client: ClientId, lifetime_ms: &str) {
         for number in 0..10_000 {
             let key = format!("k{number}");
-            self.ask(client, &[b"SET", key.as_bytes(), b"v", b"PX", lifetime_ms.as_bytes()]);
+            self.submit(client, &[b"SET", key.as_bytes(), b"v", b"PX", lifetime_ms.as_bytes()]);
         }
-        self.turn();
+        self.run_until_idle();
     }
 
     /// Runs both sides until the data side hands a read to a background thread, and returns that
@@ -40,9 +40,9 @@ impl TestNode {
     pub(super) fn long_read(&mut self) -> BackgroundTask {
         let mut effects = data::Effects::default();
         for _ in 0..6 {
-            self.engine.consensus.turn(self.now, &mut self.effects);
+            self.engine.consensus.run_iteration(self.now, &mut self.effects);
             self.engine.synced(self.now, self.effects.position);
-            self.engine.turn_data(self.now, &mut effects);
+            self.engine.run_data_iteration(self.now, &mut effects);
         }
         self.engine.data.begin_task().expect("a read is handed to a background thread")
     }
@@ -60,32 +60,32 @@ fn long_read_delays_only_its_own_connection() {
     ] {
         let (mut node, client) = TestNode::single();
         let other = node.connect();
-        node.ask(other, &[b"SET", b"long", &vec![b'v'; 3 << 20]]);
-        node.turn();
-        node.ask(client, words);
+        node.submit(other, &[b"SET", b"long", &vec![b'v'; 3 << 20]]);
+        node.run_until_idle();
+        node.submit(client, words);
         let read = node.long_read();
-        node.ask(client, &[b"EXISTS", b"moved"]);
-        node.ask(other, &[b"RENAME", b"long", b"moved"]);
-        node.ask(other, &[b"EXISTS", b"long"]);
-        node.turn();
+        node.submit(client, &[b"EXISTS", b"moved"]);
+        node.submit(other, &[b"RENAME", b"long", b"moved"]);
+        node.submit(other, &[b"EXISTS", b"long"]);
+        node.run_until_idle();
         assert_eq!(node.read_text(other), "+OK\r\n+OK\r\n:0\r\n");
         assert_eq!(node.read(client), b"");
         node.engine.data.finish_task(read.run());
-        node.turn();
+        node.run_until_idle();
         let replies = node.read_text(client);
         assert!(replies.starts_with(reply) && replies.ends_with("\r\n:1\r\n"), "{replies:.40}");
     }
 }
 
 #[test]
-fn script_that_its_own_pipeline_makes_endless_does_not_run_in_a_batch() {
+fn script_made_endless_by_an_earlier_write_does_not_run_in_a_batch() {
     let (mut node, client) = TestNode::single_with_steps(5_000_000);
-    node.ask(client, &[b"SET", b"loops", b"1"]);
-    node.turn();
-    node.ask(client, &[b"SET", b"loops", b"1e18"]);
-    node.ask(client, &[b"EVAL_RO", b"for i = 1, redis.call('GET', 'loops') + 0 do end", b"0"]);
+    node.submit(client, &[b"SET", b"loops", b"1"]);
+    node.run_until_idle();
+    node.submit(client, &[b"SET", b"loops", b"1e18"]);
+    node.submit(client, &[b"EVAL_RO", b"for i = 1, redis.call('GET', 'loops') + 0 do end", b"0"]);
     assert_eq!(node.engine.data.clients.holding_count(), 1);
-    node.turn();
+    node.run_until_idle();
     assert!(node.read_text(client).contains("it ran too long"));
 }
 
@@ -93,9 +93,9 @@ fn script_that_its_own_pipeline_makes_endless_does_not_run_in_a_batch() {
 #[test]
 fn lua_loop_stops_when_its_task_is_canceled() {
     let (mut node, client) = TestNode::single_with_steps(1 << 42);
-    node.ask(client, &[b"SET", b"k", b"v"]);
-    node.turn();
-    node.ask(client, &[b"EVAL_RO", b"while true do end", b"0"]);
+    node.submit(client, &[b"SET", b"k", b"v"]);
+    node.run_until_idle();
+    node.submit(client, &[b"EVAL_RO", b"while true do end", b"0"]);
     let task = node.long_read();
     let thread = std::thread::spawn(move || task.run());
     // Canceling earlier would stop the task before it enters its loop.
@@ -109,18 +109,18 @@ fn lua_loop_stops_when_its_task_is_canceled() {
 #[test]
 fn reads_of_a_closed_connection_are_dropped() {
     let (mut node, first) = TestNode::single();
-    node.ask_words(first, &mset("v"));
-    node.turn();
-    node.ask(first, &[b"KEYS", b"*"]);
+    node.submit_args(first, &mset("v"));
+    node.run_until_idle();
+    node.submit(first, &[b"KEYS", b"*"]);
     let read = node.long_read();
     let [waiting, unconfirmed] = [(); 2].map(|()| node.connect());
     for client in [first, waiting] {
-        node.ask(client, &[b"KEYS", b"*"]);
+        node.submit(client, &[b"KEYS", b"*"]);
     }
-    node.turn();
-    node.ask(unconfirmed, &[b"KEYS", b"*"]);
+    node.run_until_idle();
+    node.submit(unconfirmed, &[b"KEYS", b"*"]);
     [first, waiting, unconfirmed].into_iter().for_each(|client| node.engine.data.close(client));
-    node.turn();
+    node.run_until_idle();
     node.engine.data.finish_task(read.run());
     assert_eq!(node.engine.data.pending_count(), 0);
 }
@@ -130,11 +130,11 @@ fn reads_of_a_closed_connection_are_dropped() {
 #[test]
 fn replies_use_the_protocol_of_their_requests() {
     let (mut node, client) = TestNode::single();
-    node.ask(client, &[b"GETSET", b"k", b"v"]);
+    node.submit(client, &[b"GETSET", b"k", b"v"]);
     let connection = &mut node.engine.data.clients.table.get_mut(client).expect("open").connection;
     connection.protocol = Protocol::Resp3;
-    node.ask(client, &[b"GET", b"missing"]);
-    node.turn();
+    node.submit(client, &[b"GET", b"missing"]);
+    node.run_until_idle();
     assert_eq!(node.read_text(client), "$-1\r\n_\r\n");
 }
 
@@ -144,11 +144,11 @@ fn replies_use_the_protocol_of_their_requests() {
 fn read_in_a_batch_is_not_the_last_write_of_its_client() {
     let (mut node, client) = TestNode::single();
     let write_slot = node.engine.first_unapplied();
-    node.ask(client, &[b"SET", b"own", b"v"]);
+    node.submit(client, &[b"SET", b"own", b"v"]);
     // Propose the write, but do not fsync it yet, so that the read joins the next batch.
-    node.engine.turn(node.now, &mut node.effects);
-    node.ask(client, &[b"GET", b"own"]);
-    node.turn();
+    node.engine.run_iteration(node.now, &mut node.effects);
+    node.submit(client, &[b"GET", b"own"]);
+    node.run_until_idle();
     assert_eq!(node.read(client), b"+OK\r\n$1\r\nv\r\n");
     let last_write_slot = node.engine.data.clients.table.get(client).expect("open").last_write_slot;
     assert_eq!(Slot(last_write_slot), write_slot);
@@ -161,16 +161,16 @@ fn read_in_a_batch_is_not_the_last_write_of_its_client() {
 fn small_write_overtakes_large_writes_on_a_slow_link() {
     let (mut node, small) = TestNode::single();
     let large = [(); 4].map(|()| node.connect());
-    large.iter().for_each(|client| node.ask(*client, &[b"SET", b"k", &vec![b'v'; 4_000_000]]));
+    large.iter().for_each(|client| node.submit(*client, &[b"SET", b"k", &vec![b'v'; 4_000_000]]));
     for done in 1..=16 {
-        node.engine.turn(node.now, &mut node.effects);
-        node.ask(small, &[b"INCR", b"n"]);
+        node.engine.run_iteration(node.now, &mut node.effects);
+        node.submit(small, &[b"INCR", b"n"]);
         for _ in 0..20 {
             node.now.mono_us += 100_000;
-            node.engine.turn(node.now, &mut node.effects);
+            node.engine.run_iteration(node.now, &mut node.effects);
         }
         node.engine.synced(node.now, node.effects.position);
-        node.engine.turn(node.now, &mut node.effects);
+        node.engine.run_iteration(node.now, &mut node.effects);
         assert_eq!(node.read_text(small), format!(":{done}\r\n"));
         let expected = if done % 4 == 0 { "+OK\r\n" } else { "" };
         assert_eq!(large.map(|client| node.read_text(client)).concat(), expected);
@@ -181,14 +181,14 @@ fn small_write_overtakes_large_writes_on_a_slow_link() {
 /// such reads (PITFALLS 46).
 #[test]
 fn iteration_serves_few_reads_of_many_keys() {
-    const ASKED: usize = 20;
+    const REQUESTS: usize = 20;
     let (mut node, client) = TestNode::single();
-    for _ in 0..ASKED {
-        node.ask_words(client, &with_many_keys("EXISTS"));
+    for _ in 0..REQUESTS {
+        node.submit_args(client, &with_many_keys("EXISTS"));
     }
     let mut served = 0;
-    while served < ASKED {
-        node.engine.turn(node.now, &mut node.effects);
+    while served < REQUESTS {
+        node.engine.run_iteration(node.now, &mut node.effects);
         let replies = node.read_text(client).lines().count();
         assert!((1..=2).contains(&replies), "{replies} reads in one iteration");
         served += replies;
@@ -204,12 +204,12 @@ fn number_of_watched_keys_is_limited() {
         let keys = (0..8_000).map(|number| format!("{prefix:500}{number}"));
         std::iter::once("WATCH".to_owned()).chain(keys).map(String::into_bytes).collect()
     };
-    node.ask_words(client, &watch('a'));
-    node.ask_words(client, &watch('b'));
-    node.ask(client, &[b"MULTI"]);
-    node.ask(client, &[b"SET", b"k", b"v"]);
-    node.ask(client, &[b"EXEC"]);
-    node.turn();
+    node.submit_args(client, &watch('a'));
+    node.submit_args(client, &watch('b'));
+    node.submit(client, &[b"MULTI"]);
+    node.submit(client, &[b"SET", b"k", b"v"]);
+    node.submit(client, &[b"EXEC"]);
+    node.run_until_idle();
     let rejected =
         "-ERR the watched keys are longer than 8388608 bytes (command_bytes_max in node.toml)";
     let expected = format!("+OK\r\n{rejected}\r\n+OK\r\n+QUEUED\r\n*-1\r\n");
@@ -221,15 +221,15 @@ fn number_of_watched_keys_is_limited() {
 #[test]
 fn reads_in_the_batch_of_a_write_get_their_values() {
     const VALUE_BYTES: usize = 45_000;
-    const ASKED: usize = 250;
+    const REQUESTS: usize = 250;
     let (mut node, client) = TestNode::single();
-    node.ask(client, &[b"SET", b"k", &vec![b'v'; VALUE_BYTES]]);
-    node.turn();
+    node.submit(client, &[b"SET", b"k", &vec![b'v'; VALUE_BYTES]]);
+    node.run_until_idle();
     assert_eq!(node.read(client), b"+OK\r\n");
-    node.ask(client, &[b"SET", b"x", b"1"]);
-    (0..ASKED).for_each(|_| node.ask(client, &[b"GET", b"k"]));
-    node.turn();
-    let expected_bytes = "+OK\r\n".len() + ASKED * (VALUE_BYTES + "$45000\r\n\r\n".len());
+    node.submit(client, &[b"SET", b"x", b"1"]);
+    (0..REQUESTS).for_each(|_| node.submit(client, &[b"GET", b"k"]));
+    node.run_until_idle();
+    let expected_bytes = "+OK\r\n".len() + REQUESTS * (VALUE_BYTES + "$45000\r\n\r\n".len());
     assert_eq!(node.read(client).len(), expected_bytes);
 }
 
@@ -237,21 +237,21 @@ fn reads_in_the_batch_of_a_write_get_their_values() {
 /// produced at once.
 #[test]
 fn reads_of_a_large_hash_wait_for_the_client() {
-    const ASKED: usize = 200;
+    const REQUESTS: usize = 200;
     let (mut node, client) = TestNode::single();
-    node.ask(client, &[b"HSET", b"h", b"f", &vec![b'v'; 200_000]]);
-    node.turn();
-    node.ask(client, &[b"SET", b"x", b"1"]);
-    (0..ASKED).for_each(|_| node.ask(client, &[b"HGETALL", b"h"]));
-    let (received, longest) = node.read_on(client, 10 * ASKED);
-    assert!(received.len() > ASKED * 200_000, "some reads were rejected");
+    node.submit(client, &[b"HSET", b"h", b"f", &vec![b'v'; 200_000]]);
+    node.run_until_idle();
+    node.submit(client, &[b"SET", b"x", b"1"]);
+    (0..REQUESTS).for_each(|_| node.submit(client, &[b"HGETALL", b"h"]));
+    let (received, longest) = node.read_for_ticks(client, 10 * REQUESTS);
+    assert!(received.len() > REQUESTS * 200_000, "some reads were rejected");
     assert!(longest <= 10 << 20, "{longest} bytes were buffered at once");
 }
 
 /// A short command returns one value a thousand times. Many clients send it after a write and read
 /// nothing. Together they must not exceed the client memory limit by much.
 #[test]
-fn repeated_fields_count_for_the_memory_of_clients() {
+fn repeated_fields_count_against_client_memory() {
     let fields = [&[&b"HMGET"[..], b"h"][..], &[&b"f"[..]; 1_000]].concat();
     for (read, is_applied) in [
         (&fields[..], true),
@@ -260,16 +260,16 @@ fn repeated_fields_count_for_the_memory_of_clients() {
     ] {
         let (mut node, writer) = TestNode::single();
         node.engine.data.clients.table.memory.limit_bytes(16 << 20);
-        node.ask(writer, &[b"HSET", b"h", b"f", &[b'v'; 5_000]]);
+        node.submit(writer, &[b"HSET", b"h", b"f", &[b'v'; 5_000]]);
         if is_applied {
-            node.turn();
+            node.run_until_idle();
         }
         for _ in 0..20 {
             let client = node.connect();
-            node.ask(client, &[b"SET", b"a", b"1"]);
-            node.ask(client, read);
+            node.submit(client, &[b"SET", b"a", b"1"]);
+            node.submit(client, read);
         }
-        node.turn();
+        node.run_until_idle();
         let bytes = node.engine.data.clients.table.memory.bytes();
         assert!(bytes < 48 << 20, "{bytes} bytes");
     }
@@ -280,10 +280,10 @@ fn repeated_fields_count_for_the_memory_of_clients() {
 fn keys_has_one_limit_for_all_its_comparisons() {
     let (mut node, client) = TestNode::single_with_steps(1_000_000);
     for number in 0..50 {
-        node.ask(client, &[b"SET", &[&[b'a'; 4_000][..], &[number]].concat(), b"v"]);
+        node.submit(client, &[b"SET", &[&[b'a'; 4_000][..], &[number]].concat(), b"v"]);
     }
-    node.ask(client, &[b"KEYS", &[&b"*"[..], &[b'a'; 300], b"!"].concat()]);
-    node.turn();
+    node.submit(client, &[b"KEYS", &[&b"*"[..], &[b'a'; 300], b"!"].concat()]);
+    node.run_until_idle();
     assert!(node.read_text(client).contains("it ran too long"));
 }
 
@@ -291,29 +291,32 @@ fn keys_has_one_limit_for_all_its_comparisons() {
 /// amount of unread replies per client, and makes the client's remaining reads wait. Those waiting
 /// reads must not slow down iterations.
 #[test]
-fn unread_replies_cost_an_iteration_nothing() {
+fn unread_replies_do_not_slow_down_iterations() {
     const VALUE_BYTES: usize = 1 << 20;
-    const ASKED: usize = 200;
+    const REQUESTS: usize = 200;
     let mut node = TestNode::new(1);
-    node.pass(500_000);
+    node.advance(500_000);
     let innocent = node.connect();
-    node.ask(innocent, &[b"SET", b"long", &vec![b'v'; VALUE_BYTES]]);
-    node.ask(innocent, &[b"SET", b"short", b"v"]);
-    node.turn();
+    node.submit(innocent, &[b"SET", b"long", &vec![b'v'; VALUE_BYTES]]);
+    node.submit(innocent, &[b"SET", b"short", b"v"]);
+    node.run_until_idle();
     node.read(innocent);
     let greedy: Vec<_> = (0..20).map(|_| node.connect()).collect();
     for client in &greedy {
-        (0..ASKED).for_each(|_| node.ask(*client, &[b"GET", b"long"]));
+        (0..REQUESTS).for_each(|_| node.submit(*client, &[b"GET", b"long"]));
     }
     // Connections are served round-robin, so this client gets its reply before the other clients'
     // earlier reads have finished.
-    node.ask(innocent, &[b"GET", b"short"]);
-    let turns = (1..).find(|_| {
-        node.engine.turn(node.now, &mut node.effects);
+    node.submit(innocent, &[b"GET", b"short"]);
+    let iterations = (1..).find(|_| {
+        node.engine.run_iteration(node.now, &mut node.effects);
         !node.read(innocent).is_empty()
     });
-    assert!(turns.is_some_and(|turns| turns <= greedy.len() + 2), "after {turns:?} iterations");
-    node.turn();
+    assert!(
+        iterations.is_some_and(|iterations| iterations <= greedy.len() + 2),
+        "after {iterations:?} iterations"
+    );
+    node.run_until_idle();
     assert!(!node.effects.more);
     let held =
         greedy.iter().map(|client| node.engine.data.clients.table.get(*client).expect("open"));
@@ -322,15 +325,15 @@ fn unread_replies_cost_an_iteration_nothing() {
         held.map(crate::data::clients::Client::reply_bytes).sum::<usize>() < 20 * 10 * VALUE_BYTES
     );
     // One of the clients starts reading. It gets all its outstanding replies, in order.
-    let (received, _) = node.read_on(greedy[0], 500);
-    assert_eq!(received.len(), ASKED * (VALUE_BYTES + "$1048576\r\n\r\n".len()));
+    let (received, _) = node.read_for_ticks(greedy[0], 500);
+    assert_eq!(received.len(), REQUESTS * (VALUE_BYTES + "$1048576\r\n\r\n".len()));
 }
 
 /// The reply to `COMMAND INFO client client …` would fill the memory.
 #[test]
-fn commands_without_the_store_have_few_arguments() {
+fn commands_that_bypass_the_store_have_an_argument_limit() {
     let (mut node, client) = TestNode::single();
-    node.ask(client, &[&[&b"COMMAND"[..], b"INFO"][..], &[&b"client"[..]; 2_000]].concat());
+    node.submit(client, &[&[&b"COMMAND"[..], b"INFO"][..], &[&b"client"[..]; 2_000]].concat());
     let rejected =
         "-ERR too many arguments for 'command|info' command: at most 1024 are allowed\r\n";
     assert_eq!(node.read_text(client), rejected);
@@ -340,9 +343,9 @@ fn commands_without_the_store_have_few_arguments() {
 fn key_may_be_as_long_as_a_value() {
     let (mut node, client) = TestNode::single();
     let key = vec![b'k'; 200_000];
-    node.ask(client, &[b"SADD", &key, b"a", b"b"]);
-    node.ask(client, &[b"SCARD", &key]);
-    node.turn();
+    node.submit(client, &[b"SADD", &key, b"a", b"b"]);
+    node.submit(client, &[b"SCARD", &key]);
+    node.run_until_idle();
     assert_eq!(node.read_text(client), ":2\r\n:2\r\n");
 }
 
@@ -350,16 +353,16 @@ fn key_may_be_as_long_as_a_value() {
 /// the limit for unread replies, but the client cannot read them yet, so they must not delay the
 /// reply to the scan.
 #[test]
-fn replies_behind_a_search_do_not_delay_it() {
+fn replies_queued_behind_a_scan_do_not_delay_it() {
     const VALUE_BYTES: usize = 10_000;
-    const ASKED: usize = 1_000;
+    const REQUESTS: usize = 1_000;
     let (mut node, client) = TestNode::single();
-    node.ask_words(client, &mset("v"));
-    node.ask(client, &[b"SET", b"long", &vec![b'v'; VALUE_BYTES]]);
-    node.turn();
+    node.submit_args(client, &mset("v"));
+    node.submit(client, &[b"SET", b"long", &vec![b'v'; VALUE_BYTES]]);
+    node.run_until_idle();
     node.read(client);
-    node.ask(client, &[b"KEYS", b"*"]);
-    (0..ASKED).for_each(|_| node.ask(client, &[b"GET", b"long"]));
-    let (received, _) = node.read_on(client, 500);
-    assert!(received.len() > ASKED * VALUE_BYTES, "{} bytes", received.len());
+    node.submit(client, &[b"KEYS", b"*"]);
+    (0..REQUESTS).for_each(|_| node.submit(client, &[b"GET", b"long"]));
+    let (received, _) = node.read_for_ticks(client, 500);
+    assert!(received.len() > REQUESTS * VALUE_BYTES, "{} bytes", received.len());
 }

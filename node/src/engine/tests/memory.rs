@@ -14,16 +14,16 @@ impl TestNode {
     /// its memory limit.
     fn with_store_room(bytes: usize) -> TestNode {
         let mut node = TestNode::new(1);
-        node.pass(500_000);
+        node.advance(500_000);
         let bytes_max = node.engine.data.store.memory_bytes() + bytes;
         node.engine.limit_data(Some(bytes_max as u64));
-        node.turn();
+        node.run_until_idle();
         node
     }
 
     /// Returns the replies to all requests so far, split into lines.
     fn replies(&mut self, client: ClientId) -> Vec<String> {
-        self.turn();
+        self.run_until_idle();
         let replies = String::from_utf8(self.read(client)).expect("valid UTF-8");
         replies.lines().map(str::to_owned).collect()
     }
@@ -31,10 +31,10 @@ impl TestNode {
     /// Pipelines all commands and returns how many were executed. The others must get Redis's
     /// out-of-memory error.
     #[track_caller]
-    fn done_of(&mut self, client: ClientId, commands: &[Vec<Vec<u8>>]) -> usize {
+    fn count_executed(&mut self, client: ClientId, commands: &[Vec<Vec<u8>>]) -> usize {
         for command in commands {
             let words: Vec<&[u8]> = command.iter().map(|word| &word[..]).collect();
-            self.ask(client, &words);
+            self.submit(client, &words);
         }
         let replies = self.replies(client);
         assert_eq!(replies.len(), commands.len());
@@ -51,11 +51,11 @@ impl TestNode {
 /// The node stops reading from clients at the memory limit, so idle clients must not be able to
 /// reach it.
 #[test]
-fn idle_client_keeps_no_memory_of_its_pipeline() {
+fn idle_client_releases_its_pipeline_memory() {
     let (mut node, client) = TestNode::single();
     let before = node.engine.data.clients.table.memory.bytes();
-    (0..500).for_each(|_| node.ask(client, &[b"EXISTS", b"a"]));
-    node.turn();
+    (0..500).for_each(|_| node.submit(client, &[b"EXISTS", b"a"]));
+    node.run_until_idle();
     assert_eq!(node.read(client).len(), 500 * ":0\r\n".len());
     node.engine.data.clients.table.recount(client);
     assert!(node.engine.data.clients.table.memory.bytes() <= before);
@@ -67,12 +67,12 @@ fn writes_that_return_a_renamed_value_stay_near_the_memory_limit() {
     let (mut node, greedy) = TestNode::single();
     let other = node.connect();
     node.engine.data.clients.table.memory.limit_bytes(4 * MIB as u64);
-    node.ask(greedy, &[b"SET", b"b", &vec![b'v'; MIB]]);
+    node.submit(greedy, &[b"SET", b"b", &vec![b'v'; MIB]]);
     assert_eq!(node.replies(greedy), ["+OK"]);
-    node.ask(greedy, &[b"RENAME", b"b", b"y"]);
-    (0..100).for_each(|_| node.ask(greedy, &[b"SET", b"y", b"x", b"NX", b"GET"]));
-    node.ask(other, &[b"INCR", b"n"]);
-    node.turn();
+    node.submit(greedy, &[b"RENAME", b"b", b"y"]);
+    (0..100).for_each(|_| node.submit(greedy, &[b"SET", b"y", b"x", b"NX", b"GET"]));
+    node.submit(other, &[b"INCR", b"n"]);
+    node.run_until_idle();
     let clients = &node.engine.data.clients;
     assert!(clients.table.memory.bytes() < 8 * MIB, "{} bytes", clients.table.memory.bytes());
     assert!(clients.table.get(greedy).unwrap().has_ended());
@@ -95,38 +95,39 @@ fn full_store_rejects_short_commands_that_add_a_lot_of_data() {
     const LENGTH: usize = 4 * MIB - 4096;
     let mut node = TestNode::with_store_room(32 * MIB);
     let client = node.connect();
-    let done = node.done_of(client, &many(|nth| format!("SETRANGE k{nth} {} x", LENGTH - 1)));
+    let done =
+        node.count_executed(client, &many(|nth| format!("SETRANGE k{nth} {} x", LENGTH - 1)));
     assert_eq!(done, 7);
 
     // The node still accepts reads and deletions. After the deletions, it accepts writes again.
-    node.ask(client, &[b"STRLEN", b"k6"]);
-    node.ask(client, &[b"DEL", b"k1", b"k2", b"k3", b"k4", b"k5", b"k6"]);
+    node.submit(client, &[b"STRLEN", b"k6"]);
+    node.submit(client, &[b"DEL", b"k1", b"k2", b"k3", b"k4", b"k5", b"k6"]);
     assert_eq!(node.replies(client), [format!(":{LENGTH}"), ":6".to_owned()]);
-    assert_eq!(node.done_of(client, &many(|nth| format!("COPY k0 copy{nth}"))), 6);
-    assert_eq!(node.done_of(client, &many(|nth| format!("DEL copy{nth}"))), 100);
+    assert_eq!(node.count_executed(client, &many(|nth| format!("COPY k0 copy{nth}"))), 6);
+    assert_eq!(node.count_executed(client, &many(|nth| format!("DEL copy{nth}"))), 100);
 
     // The source value is not in the store yet when the leader admits the `COPY` commands.
     let mut commands = many(|nth| format!("COPY new copy{nth}"));
     commands.insert(0, vec![b"SET".to_vec(), b"new".to_vec(), vec![b'v'; 4 * MIB]]);
-    assert!(node.done_of(client, &commands) > 1);
-    assert_eq!(node.done_of(client, &many(|nth| format!("DEL new copy{nth}"))), 100);
+    assert!(node.count_executed(client, &commands) > 1);
+    assert_eq!(node.count_executed(client, &many(|nth| format!("DEL new copy{nth}"))), 100);
     let mut commands = many(|nth| format!("COPY renamed copy{nth}"));
     commands.insert(0, words("RENAME k0 renamed"));
-    assert!(node.done_of(client, &commands) > 1);
+    assert!(node.count_executed(client, &commands) > 1);
 
     let appended = vec![b"APPEND".to_vec(), b"renamed".to_vec(), vec![b'v'; MIB]];
-    assert!(node.done_of(client, &vec![appended; 100]) < 100);
-    node.ask(client, &[b"MULTI"]);
-    node.ask(client, &[b"SETRANGE", b"a", b"4000000", b"x"]);
-    node.ask(client, &[b"SETRANGE", b"b", b"4000000", b"x"]);
-    node.ask(client, &[b"EXEC"]);
+    assert!(node.count_executed(client, &vec![appended; 100]) < 100);
+    node.submit(client, &[b"MULTI"]);
+    node.submit(client, &[b"SETRANGE", b"a", b"4000000", b"x"]);
+    node.submit(client, &[b"SETRANGE", b"b", b"4000000", b"x"]);
+    node.submit(client, &[b"EXEC"]);
     let replies = node.replies(client);
     let rejected = "-EXECABORT Transaction discarded because of: OOM command not allowed";
     assert!(replies[3].starts_with(rejected), "{replies:?}");
-    node.ask(client, &[b"FLUSHALL"]);
+    node.submit(client, &[b"FLUSHALL"]);
     assert_eq!(node.replies(client), ["+OK"]);
-    (0..10).for_each(|_| node.pass(5_000));
-    assert_eq!(node.done_of(client, &[words("SET k v")]), 1);
+    (0..10).for_each(|_| node.advance(5_000));
+    assert_eq!(node.count_executed(client, &[words("SET k v")]), 1);
 }
 
 /// PITFALLS 42: a short write creates a long value, and later commands in the same batch return it
@@ -137,11 +138,11 @@ fn replies_to_a_batch_stay_near_the_memory_limit() {
     for lines in [&["GETEX k"][..], &["MULTI", "GET k", "EXEC"]] {
         let (mut node, client) = TestNode::single();
         node.engine.data.clients.table.memory.limit_bytes(32 * MIB as u64);
-        node.ask(client, &[b"SETRANGE", b"k", b"8388000", b"x"]);
+        node.submit(client, &[b"SETRANGE", b"k", b"8388000", b"x"]);
         for line in lines.repeat(32).into_iter().chain(["SET last 1"]) {
-            node.ask(client, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
+            node.submit(client, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
         }
-        node.turn();
+        node.run_until_idle();
         assert!(node.engine.data.clients.table.get(client).expect("open").has_ended());
         assert!(node.waiting_bytes(client) < MIB);
         assert_eq!(node.engine.data.store.peek(b"last"), b"1");
@@ -154,7 +155,7 @@ fn memory_limit_counts_all_digits_of_a_float() {
     let mut node = TestNode::with_store_room(256 << 10);
     let client = node.connect();
     for command in many(|nth| format!("INCRBYFLOAT k{nth} 1e4900")) {
-        node.ask(client, &[&command[0], &command[1], &command[2]]);
+        node.submit(client, &[&command[0], &command[1], &command[2]]);
     }
     let replies = node.replies(client);
     let done = replies.iter().filter(|reply| *reply == "$4901").count();
@@ -171,9 +172,9 @@ fn leader_rejects_data_that_a_follower_has_no_memory_for() {
     let mut node = TestNode::new(3);
     node.lead_under_a_lease();
     let client = node.connect();
-    let hear = |node: &mut TestNode, data_bytes_max| {
+    let receive_heartbeat = |node: &mut TestNode, data_bytes_max| {
         node.effects.sends.clear();
-        node.pass(25_000);
+        node.advance(25_000);
         let echo = node.effects.sends.iter().find_map(|envelope| match &envelope.message {
             Message::Heartbeat(heartbeat) => Some(heartbeat.sequence),
             _ => None,
@@ -181,24 +182,24 @@ fn leader_rejects_data_that_a_follower_has_no_memory_for() {
         let echo = echo.expect("a leader sends heartbeats");
         let heartbeat = Heartbeat { sequence: echo, echo, data_bytes_max, ..Heartbeat::default() };
         node.receive(2, Message::Heartbeat(heartbeat));
-        node.pass(1_000);
+        node.advance(1_000);
     };
-    hear(&mut node, 1);
-    node.ask(client, &[b"SET", b"k", b"v"]);
+    receive_heartbeat(&mut node, 1);
+    node.submit(client, &[b"SET", b"k", b"v"]);
     let replies = node.replies(client);
     assert!(replies[0].starts_with("-OOM command not allowed"), "{replies:?}");
     for command in [&[&b"MULTI"[..]][..], &[b"SET", b"in", b"v"], &[b"EXEC"]] {
-        node.ask(client, command);
+        node.submit(client, command);
     }
     let replies = node.replies(client);
     assert!(replies[2].contains("OOM command not allowed"), "{replies:?}");
-    node.ask(client, &[b"DEL", b"k"]);
+    node.submit(client, &[b"DEL", b"k"]);
     assert!(node.replies(client).is_empty(), "a deletion waits for its quorum");
     assert_eq!(node.engine.data.pending_count(), 1);
 
     node.engine.limit_data(Some(2 << 30));
-    hear(&mut node, 1 << 30);
-    node.ask(client, &[b"SET", b"k", b"v"]);
+    receive_heartbeat(&mut node, 1 << 30);
+    node.submit(client, &[b"SET", b"k", b"v"]);
     assert!(node.replies(client).is_empty(), "a write waits for its quorum");
     let limit = node.effects.sends.iter().rev().find_map(|envelope| match &envelope.message {
         Message::Accept { value: Value::Batch { payload, .. }, .. } => {
@@ -212,29 +213,29 @@ fn leader_rejects_data_that_a_follower_has_no_memory_for() {
 /// While the machine is low on memory, the data must not grow beyond its size at the start of the
 /// shortage.
 #[test]
-fn data_does_not_grow_while_little_memory_is_left() {
+fn data_does_not_grow_while_memory_is_low() {
     let mut node = TestNode::with_store_room(32 * MIB);
     let client = node.connect();
-    assert_eq!(node.done_of(client, &[words("SET k v")]), 1);
+    assert_eq!(node.count_executed(client, &[words("SET k v")]), 1);
     let data_bytes = node.engine.data.store.memory_bytes() as u64;
     node.engine.limit_data(Some(data_bytes));
-    node.turn();
-    assert_eq!(node.done_of(client, &[words("SET new v")]), 0);
-    assert_eq!(node.done_of(client, &[words("DEL k")]), 1);
+    node.run_until_idle();
+    assert_eq!(node.count_executed(client, &[words("SET new v")]), 0);
+    assert_eq!(node.count_executed(client, &[words("DEL k")]), 1);
     node.engine.limit_data(None);
-    node.turn();
-    assert_eq!(node.done_of(client, &[words("SET new v")]), 1);
+    node.run_until_idle();
+    assert_eq!(node.count_executed(client, &[words("SET new v")]), 1);
 }
 
 /// A node applies a batch with the limit stored in that batch, not with its own. Otherwise its
 /// state would diverge from the other nodes.
 #[test]
 fn batch_is_applied_with_the_limit_of_its_leader() {
-    for (own, of_leader, key_count) in [(Some(1), 0, 1), (None, 1, 0)] {
+    for (own, leader_limit, key_count) in [(Some(1), 0, 1), (None, 1, 0)] {
         let mut node = TestNode::new(3);
         node.engine.limit_data(own);
         let mut head = Head::default();
-        head.limits.data_bytes_max = of_leader;
+        head.limits.data_bytes_max = leader_limit;
         let values = vec![entry(head, (1, 0), [["SET", "k", "v"]])];
         node.receive(2, Message::Chosen { first: Slot::FIRST, values });
         assert_eq!(
@@ -251,13 +252,13 @@ fn length_of_a_value_is_checked_when_the_command_is_applied() {
     let (mut node, client) = TestNode::single();
     let two_mb = vec![b'v'; 2_000_000];
     let append = [&b"APPEND"[..], b"k", &two_mb];
-    node.ask(client, &[b"SETRANGE", b"k", b"6999999", b"x"]);
+    node.submit(client, &[b"SETRANGE", b"k", b"6999999", b"x"]);
     assert_eq!(node.replies(client), [":7000000"]);
     for command in [&[&b"MULTI"[..]][..], &[b"DEL", b"k"], &append, &[b"EXEC"]] {
-        node.ask(client, command);
+        node.submit(client, command);
     }
     assert_eq!(node.replies(client)[3..], ["*2", ":1", ":2000000"]);
-    (0..4).for_each(|_| node.ask(client, &append));
+    (0..4).for_each(|_| node.submit(client, &append));
     let replies = node.replies(client);
     assert_eq!(replies[2], ":8000000");
     assert!(replies[3].starts_with("-ERR string exceeds maximum allowed size"), "{replies:?}");
@@ -267,25 +268,25 @@ fn length_of_a_value_is_checked_when_the_command_is_applied() {
 /// they reach the shared limit. The node then stops reading from all clients, and evicts those that
 /// do not read until memory is available again. A client that does read gets all its replies.
 #[test]
-fn clients_that_do_not_read_take_no_more_together_than_they_may() {
+fn clients_that_do_not_read_stay_within_the_shared_limit() {
     const BUDGET: usize = 32 * MIB;
     let mut node = TestNode::new(1);
-    node.pass(500_000);
+    node.advance(500_000);
     node.engine.data.clients.table.memory.limit_bytes(BUDGET as u64);
     let good = node.connect();
-    node.ask(good, &[b"SET", b"k", &vec![b'v'; MIB]]);
-    node.turn();
+    node.submit(good, &[b"SET", b"k", &vec![b'v'; MIB]]);
+    node.run_until_idle();
     assert_eq!(node.read(good), b"+OK\r\n");
     let readers: Vec<ClientId> = (0..100).map(|_| node.connect()).collect();
     for reader in &readers {
         for _ in 0..4 {
-            node.ask(*reader, &[b"GET", b"k"]);
+            node.submit(*reader, &[b"GET", b"k"]);
         }
     }
-    node.ask(good, &[b"GET", b"k"]);
+    node.submit(good, &[b"GET", b"k"]);
     let (mut evicted, mut received, mut most) = (0, 0, 0);
     for _ in 0..1_500 {
-        node.pass(5_000);
+        node.advance(5_000);
         most = most.max(node.engine.data.clients.table.memory.bytes());
         if let Some((gone, because)) = node.engine.data.clients.table.evict(node.now.mono_us) {
             assert_ne!(gone, good);
@@ -312,21 +313,21 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
 fn client_below_the_memory_floor_is_unaffected_by_greedy_ones() {
     let (mut node, small_client) = TestNode::single();
     node.engine.data.clients.table.memory.limit_bytes(32 * MIB as u64);
-    node.ask(small_client, &[b"SET", b"long", &vec![b'v'; 500_000]]);
+    node.submit(small_client, &[b"SET", b"long", &vec![b'v'; 500_000]]);
     node.replies(small_client);
     for greedy in [(); 10].map(|()| node.connect()) {
-        (0..50).for_each(|_| node.ask(greedy, &[b"GET", b"long"]));
+        (0..50).for_each(|_| node.submit(greedy, &[b"GET", b"long"]));
     }
     for count in 1..500 {
-        node.pass(5_000);
+        node.advance(5_000);
         if let Some((gone, _)) = node.engine.data.clients.table.evict(node.now.mono_us) {
             node.engine.data.close(gone);
         }
         assert!(node.engine.data.clients.table.has_room(small_client));
-        node.ask(small_client, &[b"INCR", b"n"]);
-        node.ask(small_client, &[b"EXISTS", b"n"]);
+        node.submit(small_client, &[b"INCR", b"n"]);
+        node.submit(small_client, &[b"EXISTS", b"n"]);
         assert_eq!(node.replies(small_client), [format!(":{count}"), ":1".to_owned()]);
-        node.ask(small_client, &[b"EXISTS", b"n"]);
+        node.submit(small_client, &[b"EXISTS", b"n"]);
         assert_eq!(node.replies(small_client), [":1"]);
     }
     assert!(node.engine.data.clients.table.memory.evictions() > 0);
@@ -349,15 +350,15 @@ fn client_is_not_closed_while_the_node_does_not_read() {
     node.lead_under_a_lease();
     node.engine.data.clients.table.memory.limit_bytes(4 * MIB as u64);
     let (writer, begun) = (node.connect(), node.connect());
-    node.ask(writer, &[b"SET", b"k", &vec![b'v'; 3 * MIB]]);
+    node.submit(writer, &[b"SET", b"k", &vec![b'v'; 3 * MIB]]);
     node.engine.data.clients.table.received(begun, MIB);
     assert!(!node.engine.data.clients.table.has_room(begun));
     for _ in 0..100 {
         // The other client's write stays in progress, because no other node accepts it.
-        node.pass(10_000);
+        node.advance(10_000);
         assert_eq!(node.engine.data.clients.table.evict(node.now.mono_us), None);
     }
-    assert_eq!((0..110).find_map(|_| node.pass_and_evict(10_000)), Some(begun));
+    assert_eq!((0..110).find_map(|_| node.advance_and_evict(10_000)), Some(begun));
 }
 
 /// Many unauthenticated clients hold as much memory as they can. This must not affect authenticated
@@ -380,9 +381,9 @@ fn unauthenticated_clients_do_not_use_up_the_memory_of_users() {
 /// Many clients have each sent only part of a long command, and together reach the memory limit.
 /// The node evicts some of them, but no client whose commands are complete.
 #[test]
-fn incomplete_commands_have_a_common_limit() {
+fn incomplete_commands_count_against_the_shared_limit() {
     let mut node = TestNode::new(1);
-    node.pass(500_000);
+    node.advance(500_000);
     node.engine.data.clients.table.memory.limit_bytes(32 << 20);
     let good = node.connect();
     let begun: Vec<ClientId> = (0..40).map(|_| node.connect()).collect();
@@ -391,9 +392,9 @@ fn incomplete_commands_have_a_common_limit() {
     }
     assert!(!node.engine.data.clients.table.has_room(begun[0]));
     for _ in 0..3 {
-        assert_eq!(node.pass_and_evict(50_000), None, "clients get a grace period");
+        assert_eq!(node.advance_and_evict(50_000), None, "clients get a grace period");
     }
-    node.pass(50_000);
+    node.advance(50_000);
     let mut evicted = Vec::new();
     while let Some((gone, because)) = node.engine.data.clients.table.evict(node.now.mono_us) {
         assert_eq!(because, "the client has sent only a part of a command");
@@ -425,11 +426,11 @@ fn lower_limit_applies_to_memory_in_use() {
 /// The node drops a client's replies because they use too much memory. The client must not get the
 /// reply to a later request either, because it would mistake it for the reply to an earlier one.
 #[test]
-fn client_without_its_first_replies_gets_no_later_ones() {
+fn client_whose_replies_were_dropped_gets_no_later_ones() {
     let (mut node, client) = TestNode::single();
-    node.ask(client, &[b"SET", b"k", b"v"]);
+    node.submit(client, &[b"SET", b"k", b"v"]);
     node.engine.data.clients.table.get_mut(client).expect("open").close_now();
-    node.turn();
+    node.run_until_idle();
     assert!(!node.engine.data.clients.table.get(client).expect("open").has_unsent());
 }
 
@@ -440,13 +441,13 @@ fn renamed_values_count_as_additional_data() {
     let mut node = TestNode::with_store_room(64 * MIB);
     let client = node.connect();
     let extend = [&b"SETRANGE"[..], b"a", b"7999999", b"x"];
-    node.ask(client, &extend);
-    node.ask(client, &[b"MULTI"]);
+    node.submit(client, &extend);
+    node.submit(client, &[b"MULTI"]);
     for number in 0..40 {
-        node.ask(client, &[b"RENAME", b"a", format!("b{number}").as_bytes()]);
-        node.ask(client, &extend);
+        node.submit(client, &[b"RENAME", b"a", format!("b{number}").as_bytes()]);
+        node.submit(client, &extend);
     }
-    node.ask(client, &[b"EXEC"]);
+    node.submit(client, &[b"EXEC"]);
     let replies = node.replies(client);
     let last = replies.last().expect("a reply");
     assert!(last.starts_with("-EXECABORT Transaction discarded because of: OOM"), "{last}");
@@ -457,12 +458,12 @@ fn renamed_values_count_as_additional_data() {
 #[test]
 fn long_reads_wait_for_memory_one_by_one() {
     let (mut node, writer) = TestNode::single();
-    node.ask(writer, &[b"SET", b"long", &vec![b'v'; 7 * MIB]]);
-    node.turn();
+    node.submit(writer, &[b"SET", b"long", &vec![b'v'; 7 * MIB]]);
+    node.run_until_idle();
     node.engine.data.clients.table.memory.limit_bytes(20 << 20);
     let clients: Vec<ClientId> = (0..20).map(|_| node.connect()).collect();
-    clients.iter().for_each(|client| node.ask(*client, &[b"GET", b"long"]));
-    node.turn();
+    clients.iter().for_each(|client| node.submit(*client, &[b"GET", b"long"]));
+    node.run_until_idle();
     assert!(
         node.engine.data.clients.table.memory.bytes() < 32 * MIB,
         "{} bytes",
@@ -474,7 +475,7 @@ fn long_reads_wait_for_memory_one_by_one() {
             served += usize::from(node.read(*client).len() > 7 * MIB);
             node.engine.data.clients.table.recount(*client);
         }
-        node.pass(5_000);
+        node.advance(5_000);
     }
     assert_eq!(served, clients.len());
 }
@@ -505,14 +506,14 @@ fn client_that_leaves_replies_unread_is_closed_after_a_time_limit() {
 #[test]
 fn watched_keys_of_a_waiting_transaction_are_counted() {
     let (mut node, client) = TestNode::single();
-    node.ask(client, &[b"WATCH", &[b'k'; 60_000]]);
-    node.turn();
+    node.submit(client, &[b"WATCH", &[b'k'; 60_000]]);
+    node.run_until_idle();
     node.engine.data.consensus_status.service.contact = crate::exchange::Contact::NoLeader;
     for words in [&[&b"MULTI"[..]][..], &[b"GET", b"k"], &[b"EXEC"]] {
-        node.ask(client, words);
+        node.submit(client, words);
     }
     assert!(node.engine.data.clients.table.memory.bytes() > 60_000);
-    node.turn();
+    node.run_until_idle();
     assert!(node.read_text(client).ends_with("*1\r\n$-1\r\n"));
     assert!(node.engine.data.clients.table.memory.bytes() < 60_000);
 }
@@ -525,7 +526,7 @@ fn long_requests_fill_a_batch_even_if_they_are_not_in_the_log() {
     for is_transaction in [true, false] {
         let (mut node, client) = TestNode::single();
         if is_transaction {
-            node.ask(client, &[b"MULTI"]);
+            node.submit(client, &[b"MULTI"]);
             let echo = node
                 .engine
                 .data
@@ -537,13 +538,13 @@ fn long_requests_fill_a_batch_even_if_they_are_not_in_the_log() {
                 echo,
                 store::resp::Reply::error("x".repeat(3 << 20)),
             );
-            node.ask(client, &[b"GET", b"k"]);
-            node.ask(client, &[b"EXEC"]);
+            node.submit(client, &[b"GET", b"k"]);
+            node.submit(client, &[b"EXEC"]);
         } else {
-            node.ask(client, &[b"SET", b"k", b"v"]);
-            (0..40).for_each(|_| node.ask(client, &[b"EXISTS", &key]));
+            node.submit(client, &[b"SET", b"k", b"v"]);
+            (0..40).for_each(|_| node.submit(client, &[b"EXISTS", &key]));
         }
-        node.ask(client, &[b"SET", b"k", b"v"]);
+        node.submit(client, &[b"SET", b"k", b"v"]);
         assert_eq!(node.engine.data.clients.holding_count(), 1, "{is_transaction}");
     }
 }
@@ -551,7 +552,7 @@ fn long_requests_fill_a_batch_even_if_they_are_not_in_the_log() {
 /// An unauthenticated client reads its replies through a small TCP window, so each write to its socket
 /// is partial.
 #[test]
-fn unauthenticated_client_that_reads_slowly_takes_no_memory_of_the_users() {
+fn slow_unauthenticated_reader_does_not_count_against_client_memory() {
     let (mut node, _user) = TestNode::single();
     let data = &mut node.engine.data;
     let before = data.clients.table.memory.bytes();

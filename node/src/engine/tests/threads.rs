@@ -7,23 +7,23 @@ use super::TestNode;
 /// The data side stalls for two seconds, as it would during a long command (PITFALLS 46). The
 /// leader keeps sending heartbeats, and the waiting write gets its reply afterward.
 #[test]
-fn heartbeats_go_on_while_the_data_half_stands_still() {
+fn heartbeats_continue_while_the_data_side_is_stalled() {
     let (mut node, client) = TestNode::single();
     let ballot = node.engine.replica.leading().expect("the node is the leader");
-    node.ask(client, &[b"INCR", b"n"]);
-    node.engine.turn_data(node.now, &mut Default::default());
+    node.submit(client, &[b"INCR", b"n"]);
+    node.engine.run_data_iteration(node.now, &mut Default::default());
     for _ in 0..400 {
         node.now.mono_us += 5_000;
         node.engine.consensus.tick(node.now);
-        node.engine.consensus.turn(node.now, &mut node.effects);
+        node.engine.consensus.run_iteration(node.now, &mut node.effects);
         node.engine.synced(node.now, node.effects.position);
     }
     assert_eq!(node.engine.replica.leading(), Some(ballot));
     assert!(
-        node.engine.first_unpassed() > node.engine.first_unapplied(),
+        node.engine.first_undelivered() > node.engine.first_unapplied(),
         "the write is waiting to be applied"
     );
-    node.turn();
+    node.run_until_idle();
     assert_eq!(node.read_text(client), ":1\r\n");
 }
 
@@ -34,9 +34,9 @@ fn node_without_a_store_keeps_its_store_version() {
     let mut node = TestNode::new(3);
     node.engine.data.store.set_version(store::STORE_VERSION_NEWEST);
     let (client, configuration) = (node.connect(), node.engine.configuration().clone());
-    assert!(node.engine.give_up_store(node.now, Slot(9), &configuration));
-    node.turn();
-    node.ask(client, &[b"HGET", b"h", b"f"]);
+    assert!(node.engine.discard_store(node.now, Slot(9), &configuration));
+    node.run_until_idle();
+    node.submit(client, &[b"HGET", b"h", b"f"]);
     assert_eq!(node.read(client), b"");
     assert_eq!(node.engine.data.store.version(), store::STORE_VERSION_NEWEST);
 }
@@ -56,7 +56,7 @@ fn slots_of_other_nodes_wake_the_data_thread_once_per_tick() {
         let values = vec![super::entry(super::following::head(), (slot, 0), [["INCR", "k"]])];
         node.deliver(2, Message::Chosen { first: Slot(slot), values });
         node.effects.wakes_data = false;
-        node.engine.consensus.turn(node.now, &mut node.effects);
+        node.engine.consensus.run_iteration(node.now, &mut node.effects);
         wakes.extend(node.effects.wakes_data.then_some(slot));
     }
     assert_eq!(wakes, [2, 7]);

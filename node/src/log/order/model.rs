@@ -40,7 +40,7 @@ fn append(state: &State, round: u64, name: BatchName) -> Result<State, String> {
     let own_count = earlier().filter(|other| other.process == name.process).count() as u64;
     let is_replaced = earlier()
         .any(|other| other.process != name.process && other.process.start >= name.process.start);
-    let harm = match is_executed {
+    let problem = match is_executed {
         true if round < state.round => Some("an old write takes effect under a new leader"),
         true if name.number < own_count => Some("a batch is executed twice"),
         true if name.number > own_count => Some("a batch overtakes an earlier one"),
@@ -50,8 +50,8 @@ fn append(state: &State, round: u64, name: BatchName) -> Result<State, String> {
         }
         _ => None,
     };
-    if let Some(harm) = harm {
-        return Err(format!("{harm}: {name:?} in round {round}, after {state:?}"));
+    if let Some(problem) = problem {
+        return Err(format!("{problem}: {name:?} in round {round}, after {state:?}"));
     }
     next.round = round.max(state.round);
     next.executed.extend(is_executed.then_some(name));
@@ -84,7 +84,7 @@ fn batches_are_executed_once_and_in_order_in_every_log() {
 
 #[cfg(debug_assertions)]
 #[test]
-fn every_mutant_of_the_order_is_detected() {
+fn every_batch_order_mutant_is_detected() {
     use crate::Rule::*;
     for rule in [
         OlderBallotIsVoid,
@@ -95,8 +95,8 @@ fn every_mutant_of_the_order_is_detected() {
     ] {
         crate::break_rules(&[rule]);
         let violation = search().expect_err("breaking the rule must cause a violation");
-        let harm = violation.split(':').next().unwrap_or_default();
-        eprintln!("mutant: {:36} {harm}", format!("{rule:?} (model)"));
+        let problem = violation.split(':').next().unwrap_or_default();
+        eprintln!("mutant: {:36} {problem}", format!("{rule:?} (model)"));
     }
     crate::break_rules(&[]);
 }

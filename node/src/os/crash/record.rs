@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_that_hit_a_request_by_chance_are_not_blamed_on_it() {
+    fn coincidental_crashes_are_not_blamed_on_a_request() {
         for ends in [
             &[(Kill, 7), (Kill, 7)][..],
             &[(Kill, 7), (Kill, 6), (Kill, 7)],
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_crash_keeps_its_cause_through_stops_and_power_cuts() {
+    fn repeated_crash_keeps_its_cause_across_kills_and_power_failures() {
         for (ends, cause) in [
             (&[(Memory, 7), (Memory, 7), (Kill, 7)][..], Cause::OutOfMemory),
             (&[(Panic, 7), (Kill, 3), (PowerCut, 5), (Panic, 7)], Cause::Panic),
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn power_cut_makes_the_applied_slot_uncertain_unless_a_crash_was_synced() {
+    fn power_failure_makes_applied_slot_uncertain_unless_a_crash_was_synced() {
         assert_eq!(after(&[(PowerCut, 0), (Panic, 7), (Panic, 7)]).uncertain_before_ms, 99);
         assert_eq!(after(&[(Panic, 7), (PowerCut, 0)]).uncertain_before_ms, 0);
     }

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn lowest_limit_of_nested_groups_counts_in_both_versions() {
+    fn lowest_limit_of_nested_groups_applies_in_v1_and_v2() {
         let root = hierarchy(&[
             ("system.slice/paxos.service", "memory.max", "max\n"),
             ("system.slice/paxos.service", "memory.high", "3000\n"),

@@ -20,7 +20,7 @@ struct Race {
     is_queued: bool,
     /// Whether the peer is still loading the file after receiving all of it.
     loads: bool,
-    lag_most: u64,
+    lag_max: u64,
     slowed_us: u64,
 }
 
@@ -45,7 +45,7 @@ impl Race {
             is_connected: true,
             is_queued: false,
             loads: false,
-            lag_most: 0,
+            lag_max: 0,
             slowed_us: 0,
         }
     }
@@ -85,7 +85,7 @@ impl Race {
             let pace = self.share.pace(self.now_us, 0, None, self.peer.room_bytes);
             self.written += pace.map_or(wish, |(allowed, _)| allowed.min(wish));
             self.slowed_us += pace.map_or(0, |_| TICK_US);
-            self.lag_most = self.lag_most.max(self.written - self.log_received);
+            self.lag_max = self.lag_max.max(self.written - self.log_received);
         }
         None
     }
@@ -93,7 +93,7 @@ impl Race {
 
 /// PITFALLS 68: clients try to write ten times as much as the link to the peer can carry.
 #[test]
-fn fast_writers_are_slowed_until_the_peer_is_level() {
+fn fast_writers_are_throttled_until_the_peer_catches_up() {
     let mut race = Race::new(1 << 30, 20 * MIB);
     assert_eq!(race.run(600, MIB, 10 * MIB), Some(End::CaughtUp));
     assert!(race.slowed_us > 10_000_000, "slowed for {} us", race.slowed_us);
@@ -104,7 +104,7 @@ fn fast_writers_are_slowed_until_the_peer_is_level() {
 fn a_large_file_does_not_fill_the_memory_with_log() {
     let mut race = Race::new(16 * MIB, 100 * MIB);
     assert_eq!(race.run(600, 4 * MIB, 10 * MIB), Some(End::CaughtUp));
-    assert!(race.lag_most < 12 * MIB, "{} bytes", race.lag_most);
+    assert!(race.lag_max < 12 * MIB, "{} bytes", race.lag_max);
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn writers_within_the_link_capacity_are_not_throttled() {
 
 /// The peer's disk hangs while it receives the file or the log.
 #[test]
-fn a_peer_that_takes_nothing_in_slows_nobody_for_long() {
+fn stalled_peer_does_not_throttle_writers_for_long() {
     for file_bytes in [MIB, 100 * MIB] {
         let mut race = Race::new(1 << 30, file_bytes);
         assert_eq!(race.run(4, MIB, 10 * MIB), None);
@@ -140,7 +140,7 @@ fn writers_continue_slowly_if_the_link_is_very_slow() {
 
 /// Client values fill the queue, so that no part of the file gets through for a long time.
 #[test]
-fn log_is_kept_while_values_of_clients_fill_the_queue() {
+fn log_is_kept_while_client_values_fill_the_queue() {
     let mut race = Race::new(1 << 30, 20 * MIB);
     race.is_queued = true;
     assert_eq!(race.run(60, 0, 10 * MIB), None);

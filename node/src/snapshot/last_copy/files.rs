@@ -12,7 +12,7 @@ use paxos::{NodeId, Now, Slot};
 use crate::consensus::{AcceptedTail, RestoredState};
 use crate::disk::stale_peers;
 use crate::engine::Engine;
-use crate::snapshot::durable::sync_names;
+use crate::snapshot::durable::sync_directory;
 use crate::snapshot::file::{Writer, remove_if_there};
 
 const SAVED_PREFIX: &str = "last-copy-";
@@ -119,7 +119,7 @@ impl Task {
             Action::Report(provisional) => report(&**disk, &provisional),
             Action::Remove(names) => {
                 let removed = names.iter().try_for_each(|name| remove_if_there(&**disk, name));
-                removed.and_then(|()| sync_names(&**disk))
+                removed.and_then(|()| sync_directory(&**disk))
             }
         };
         Outcome { listing: Listing::read(&**disk).ok(), error: result.err() }
@@ -162,5 +162,5 @@ fn report(disk: &dyn Disk, provisional: &Provisional) -> io::Result<()> {
             renamed => renamed?,
         }
     }
-    sync_names(disk)
+    sync_directory(disk)
 }

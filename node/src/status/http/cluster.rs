@@ -21,7 +21,7 @@ const AGE_MAX: Duration = Duration::from_millis(800);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the node compares its status with the previous one, to build the history of the last
 /// hour.
-const OBSERVE_EVERY: Duration = Duration::from_millis(500);
+const OBSERVE_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Endpoints {
     /// Returns this node's latest status, adding the fields that the event loop does not set.
@@ -61,13 +61,13 @@ impl Endpoints {
         reading.await.map_err(|error| error.to_string())
     }
 
-    pub(super) async fn remember_last_hour(self: Arc<Self>) {
+    pub(super) async fn record_history(self: Arc<Self>) {
         loop {
             if let Ok(status) = self.latest_status.newest() {
                 self.graphs.lock().expect("lock is not poisoned").observe(&status);
                 self.history.lock().expect("lock is not poisoned").observe(status);
             }
-            tokio::time::sleep(OBSERVE_EVERY).await;
+            tokio::time::sleep(OBSERVE_INTERVAL).await;
         }
     }
 

@@ -41,7 +41,7 @@ pub(super) static RUNBOOK: LazyLock<String> = LazyLock::new(|| {
 
 /// Security headers for every response. The browser runs only this module's script and stylesheet,
 /// and loads nothing from other servers.
-pub(super) static PROTECTION: LazyLock<Vec<(&str, String)>> = LazyLock::new(|| {
+pub(super) static SECURITY_HEADERS: LazyLock<Vec<(&str, String)>> = LazyLock::new(|| {
     let hash = |text: &str| BASE64_STANDARD.encode(digest(&SHA256, text.as_bytes()));
     let (script, style) = (hash(SCRIPT), hash(STYLE));
     let policy = format!(

@@ -20,11 +20,11 @@ impl Rolling {
         let number = numbers(dir)?.last().copied().unwrap_or(1);
         let file = open(dir, number)?;
         let rolling = Rolling { dir: HeldDir::open(dir)?, files_max, file_bytes_max, number, file };
-        rolling.forget_oldest()?;
+        rolling.delete_oldest()?;
         Ok(rolling)
     }
 
-    fn forget_oldest(&self) -> io::Result<()> {
+    fn delete_oldest(&self) -> io::Result<()> {
         for number in numbers(&self.dir.path())?.iter().rev().skip(self.files_max as usize) {
             fs::remove_file(path(&self.dir.path(), *number))?;
         }
@@ -39,7 +39,7 @@ impl Write for Rolling {
         if written > 0 && written + line.len() as u64 > self.file_bytes_max {
             self.file = open(&self.dir.path(), self.number + 1)?;
             self.number += 1;
-            self.forget_oldest()?;
+            self.delete_oldest()?;
         }
         match self.file.write_all(line) {
             Err(error) if error.kind() != io::ErrorKind::StorageFull => Err(error),

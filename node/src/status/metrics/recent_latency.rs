@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_percentile_of_what_is_there() {
+    fn percentile_is_computed_from_available_samples() {
         let recent = RecentLatency::default();
         assert_eq!(recent.p99_us(Instant::now()), None);
         recent.record(Instant::now(), Duration::from_micros(7));
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn old_ones_are_forgotten() {
+    fn oldest_samples_are_evicted_at_capacity() {
         let recent = RecentLatency::default();
         for us in [900, 4] {
             (0..ENTRIES_MAX).for_each(|_| recent.record(Instant::now(), Duration::from_micros(us)));

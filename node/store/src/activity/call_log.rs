@@ -15,8 +15,8 @@ const UNSHORTENED_BYTES_MAX: usize = 64 << 10;
 /// dropped.
 const KEPT_BYTES_MAX: usize = 2 << 20;
 /// The limits for a shortened command, the same as in the Redis `SLOWLOG`.
-const WORDS_MAX: usize = 32;
-const WORD_BYTES_MAX: usize = 128;
+const ARGUMENTS_MAX: usize = 32;
+const ARGUMENT_BYTES_MAX: usize = 128;
 
 /// The properties of a command that the call log needs, taken from the command table.
 #[derive(Clone, Copy)]
@@ -53,7 +53,7 @@ impl fmt::Display for Databases {
 pub struct CallLog {
     clock_us: fn() -> u64,
     /// A command's arguments are kept only if it takes at least this long.
-    keeps_from_us: u64,
+    keep_threshold_us: u64,
     calls: RefCell<Calls>,
     /// The keys accessed by read commands. `None` unless the client has `CLIENT TRACKING` enabled.
     read_keys: Option<Box<RefCell<KeyList>>>,
@@ -113,10 +113,10 @@ impl Default for CallLog {
 }
 
 impl CallLog {
-    pub(super) fn new(clock_us: fn() -> u64, keeps_from_us: u64) -> CallLog {
+    pub(super) fn new(clock_us: fn() -> u64, keep_threshold_us: u64) -> CallLog {
         CallLog {
             clock_us,
-            keeps_from_us,
+            keep_threshold_us,
             calls: RefCell::default(),
             read_keys: None,
             rejection: None.into(),
@@ -196,7 +196,7 @@ impl CallLog {
             label.name,
             CommandTotals { calls: 1, took_us, rejected_calls: 0, failed_calls },
         );
-        if took_us < self.keeps_from_us {
+        if took_us < self.keep_threshold_us {
             return outcome;
         }
         if is_in_script && calls.kept_bytes >= KEPT_BYTES_MAX {
@@ -252,10 +252,10 @@ impl Calls {
 /// Truncates a command to its first arguments, and each argument to its first bytes, with markers
 /// for what was omitted.
 pub(super) fn shortened(command: Command<'_>) -> CommandBuf {
-    let count = if command.len() > WORDS_MAX { WORDS_MAX - 1 } else { command.len() };
+    let count = if command.len() > ARGUMENTS_MAX { ARGUMENTS_MAX - 1 } else { command.len() };
     let mut short = CommandBuf::default();
     for word in command.words().take(count) {
-        match word.split_at_checked(WORD_BYTES_MAX) {
+        match word.split_at_checked(ARGUMENT_BYTES_MAX) {
             Some((first, rest)) if !rest.is_empty() => {
                 short
                     .push(&[first, format!("... ({} more bytes)", rest.len()).as_bytes()].concat());
@@ -270,6 +270,6 @@ pub(super) fn shortened(command: Command<'_>) -> CommandBuf {
 }
 
 fn redacted(command: Command<'_>) -> CommandBuf {
-    let hidden = std::iter::repeat_n(&b"(redacted)"[..], command.len().min(WORDS_MAX) - 1);
+    let hidden = std::iter::repeat_n(&b"(redacted)"[..], command.len().min(ARGUMENTS_MAX) - 1);
     CommandBuf::of(std::iter::once(command.name()).chain(hidden))
 }

@@ -46,7 +46,7 @@ fn monitor_shows_a_script_before_its_commands_and_a_transaction_as_it_was_sent()
 }
 
 #[test]
-fn monitor_learns_that_lines_were_dropped() {
+fn dropped_monitor_lines_are_reported() {
     let (store, activity) = (&mut Store::new(), &mut Activity::default());
     activity.is_monitored = true;
     execute(store, activity, &["eval", "for i = 1, 50000 do redis.call('get', 'k') end", "0"]);
@@ -66,7 +66,7 @@ fn only_reads_count_as_hits_and_misses() {
 }
 
 #[test]
-fn slow_log_has_only_slow_commands_in_a_short_form() {
+fn slow_log_records_only_slow_commands_and_truncates_them() {
     let (store, activity) = (&mut Store::new(), &mut Activity::new(slow_clock_us));
     execute(store, activity, &["set", "k", "v"]);
     let (script, long) = ("redis.call('get', 'k')", "v".repeat(130));

@@ -31,7 +31,7 @@ pub enum LogCommand<'a> {
     OpenSession(SessionId),
     Chunk(LoggedChunk<'a>),
     /// A chunk with missing arguments. No node ever writes one.
-    BrokenChunk,
+    MalformedChunk,
     Settle(ChunkId),
     ClearSessions,
 }
@@ -42,7 +42,7 @@ pub struct LoggedChunk<'a> {
     pub(super) first: Command<'a>,
     pub(super) local_replies: Vec<LocalReply>,
     /// Each argument is the encoded command of a [`Block`](crate::commands::Block).
-    pub(super) further: Args<'a>,
+    pub(super) subsequent: Args<'a>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -70,13 +70,13 @@ pub struct ChunkHead {
 pub enum ChunkKind {
     /// The command has had no dry run. Since store version 2, it is postponed if it needs too many
     /// steps.
-    Untried,
+    NoDryRun,
     /// One attempt at a blocking command. After a null reply, the next attempt reuses the chunk
     /// number.
-    MaySleep,
+    MayBlock,
     /// The command completed in a dry run on a copy of the store, so it gets more steps. Requires
     /// store version 2.
-    Tried(DryRun),
+    DryRun(DryRun),
     /// The first command is treated like a subsequent one, so the chunk may end before it. Requires
     /// store version 3.
     Blocks,
@@ -105,7 +105,7 @@ impl<'a> LogCommand<'a> {
             SESSION => match command.words().nth(1).and_then(|it| borsh::from_slice(it).ok()) {
                 Some(SessionAction::Open(session)) => LogCommand::OpenSession(session),
                 Some(SessionAction::Chunk(head)) => LoggedChunk::decode(head, command)
-                    .map_or(LogCommand::BrokenChunk, LogCommand::Chunk),
+                    .map_or(LogCommand::MalformedChunk, LogCommand::Chunk),
                 Some(SessionAction::Settle(chunk)) => LogCommand::Settle(chunk),
                 Some(SessionAction::Clear) => LogCommand::ClearSessions,
                 Some(SessionAction::Postponable(dry_run)) => {
@@ -127,15 +127,15 @@ impl<'a> LogCommand<'a> {
 impl<'a> LoggedChunk<'a> {
     fn decode(head: ChunkHead, command: Command<'a>) -> Option<LoggedChunk<'a>> {
         let mut words = command.words_after(2);
-        let [replies, further] = words.words().ok()?;
+        let [replies, subsequent] = words.words().ok()?;
         let mut local_replies = Vec::new();
         for [position, reply] in Command::decode(replies).words().groups()? {
             let position = u64::from_le_bytes(position.try_into().ok()?) as usize;
             local_replies
                 .push(LocalReply { position, reply: Reply::Encoded(reply.to_vec().into()) });
         }
-        let further = Command::decode(further).words();
-        Some(LoggedChunk { head, first: words.rest(), local_replies, further })
+        let subsequent = Command::decode(subsequent).words();
+        Some(LoggedChunk { head, first: words.rest(), local_replies, subsequent })
     }
 }
 
@@ -165,19 +165,19 @@ impl ChunkHead {
     /// The maximum number of bytes that a chunk adds to its commands and replies.
     pub const OVERHEAD_BYTES: usize = 66;
 
-    /// Returns the arguments that precede the first command. Each argument in `further` is an
+    /// Returns the arguments that precede the first command. Each argument in `subsequent` is an
     /// encoded command.
     pub fn command(
         self,
         local_replies: &[LocalReply],
         protocol: Protocol,
-        further: &[u8],
+        subsequent: &[u8],
     ) -> CommandBuf {
         let mut replies = Vec::new();
         for LocalReply { position, reply } in local_replies {
             put_word(&mut replies, &(*position as u64).to_le_bytes());
             put_word(&mut replies, &reply.to_bytes(protocol));
         }
-        SessionAction::Chunk(self).command_with(&[&replies, further])
+        SessionAction::Chunk(self).command_with(&[&replies, subsequent])
     }
 }

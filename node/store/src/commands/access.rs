@@ -14,7 +14,7 @@ const AUTH_REQUIRED: &str = "NOAUTH Authentication required.";
 const NO_USERS: &str =
     "NOAUTH Authentication required. This node knows no user yet: `paxosctl user add` creates one";
 const WRONG_PASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
-const NO_PASSWORD: &str = "WRONGPASS every password of this cluster has 64 hex digits; \
+const INVALID_PASSWORD_FORMAT: &str = "WRONGPASS every password of this cluster has 64 hex digits; \
 `paxosctl user add` and `paxosctl user rotate` create them";
 
 pub(super) fn sha256(bytes: &[u8]) -> [u8; 32] {
@@ -58,7 +58,7 @@ pub(super) fn needs_no_password(server: &dyn ServerView) -> bool {
 }
 
 /// Authenticates the connection. On failure, it keeps its previous user.
-pub(super) fn log_in(
+pub(super) fn authenticate_connection(
     context: &mut CommandContext<'_>,
     name: &[u8],
     password: &[u8],
@@ -68,7 +68,7 @@ pub(super) fn log_in(
     } else if is_generated(password) {
         authenticate(&context.server.users(), name, password).ok_or(WRONG_PASS)
     } else {
-        Err(NO_PASSWORD)
+        Err(INVALID_PASSWORD_FORMAT)
     };
     context.has_failed_auth = identity.is_err();
     let identity = identity.map_err(Reply::error)?;

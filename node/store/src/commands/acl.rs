@@ -11,7 +11,7 @@ use crate::permissions::{ALL_PERMISSIONS, Permissions};
 use crate::resp::{Command, CommandBuf, Reply};
 use crate::spec::{
     CommandContext, ConnectionState, Handler, Spec, SubscriptionChange, TO_ALL_NODES, container,
-    help, local, shown, wrong_number_of_arguments,
+    for_display, help, local, wrong_number_of_arguments,
 };
 use crate::state::{Outcome, UserId, Users, View, error};
 
@@ -49,7 +49,7 @@ pub(super) fn denial<'a>(
     command: Command<'a>,
     budget: &Budget,
 ) -> Result<Option<Denial<'a>>, Limit> {
-    if permissions.are_all() || spec.needs_no_permissions {
+    if permissions.is_unrestricted() || spec.needs_no_permissions {
         return Ok(None);
     }
     if !permissions.allow_command(spec.name, spec.categories, budget)? {
@@ -107,8 +107,12 @@ fn denied_channel<'a>(
 }
 
 /// Checks the user's permissions. Call this before the store executes a command.
-pub(super) fn permit(view: View<'_>, spec: &'static Spec, command: Command<'_>) -> Outcome {
-    if required!(PermissionsAreCheckedAtExecution, view.permissions().are_all()) {
+pub(super) fn ensure_permitted(
+    view: View<'_>,
+    spec: &'static Spec,
+    command: Command<'_>,
+) -> Outcome {
+    if required!(PermissionsAreCheckedAtExecution, view.permissions().is_unrestricted()) {
         return Ok(());
     }
     let Some(denial) = denial(view.permissions(), spec, command, view.budget())? else {
@@ -194,25 +198,27 @@ impl Denial<'_> {
     fn detailed_text(self, user: &str) -> String {
         let action = match self {
             Denial::Command(name) => format!("run the '{name}' command"),
-            Denial::Key(key) => format!("access the '{}' key", shown(key)),
-            Denial::Channel(channel) => format!("access the '{}' channel", shown(channel)),
+            Denial::Key(key) => format!("access the '{}' key", for_display(key)),
+            Denial::Channel(channel) => format!("access the '{}' channel", for_display(channel)),
         };
         format!("User {user} has no permissions to {action}")
     }
 }
 
 /// A user as reported by `ACL`, without password digests.
-struct Shown<'a> {
+struct UserView<'a> {
     flags: &'static [&'static str],
     permissions: &'a Permissions,
 }
 
 /// Returns the user with this name. If the node does not require authentication, unauthenticated
 /// clients appear as the user `default`.
-fn shown_user<'a>(users: &'a Users, is_open: bool, name: &[u8]) -> Option<Shown<'a>> {
+fn user_view<'a>(users: &'a Users, is_open: bool, name: &[u8]) -> Option<UserView<'a>> {
     match users.named(name) {
-        Some((_, permissions)) => Some(Shown { flags: &["on", "sanitize-payload"], permissions }),
-        None if is_open && name == b"default" => Some(Shown {
+        Some((_, permissions)) => {
+            Some(UserView { flags: &["on", "sanitize-payload"], permissions })
+        }
+        None if is_open && name == b"default" => Some(UserView {
             flags: &["on", "nopass", "sanitize-payload"],
             permissions: &ALL_PERMISSIONS,
         }),
@@ -220,25 +226,25 @@ fn shown_user<'a>(users: &'a Users, is_open: bool, name: &[u8]) -> Option<Shown<
     }
 }
 
-fn shown_users(users: &Users, is_open: bool) -> impl Iterator<Item = (&str, Shown<'_>)> {
+fn user_views(users: &Users, is_open: bool) -> impl Iterator<Item = (&str, UserView<'_>)> {
     let names = BTreeSet::from_iter(users.iter().map(|user| user.name.as_str()).chain(["default"]));
     names
         .into_iter()
-        .filter_map(move |name| Some((name, shown_user(users, is_open, name.as_bytes())?)))
+        .filter_map(move |name| Some((name, user_view(users, is_open, name.as_bytes())?)))
 }
 
 /// `ACL USERS`
 fn users(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let users = context.server.users();
-    let names = shown_users(&users, context.server.is_open()).map(|(name, _)| name);
+    let names = user_views(&users, context.server.is_open()).map(|(name, _)| name);
     Ok(Reply::Array(Reply::bulks(names)))
 }
 
 /// `ACL LIST`
 fn list(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let mut lines = Vec::new();
-    for (name, Shown { flags, permissions }) in
-        shown_users(&context.server.users(), context.server.is_open())
+    for (name, UserView { flags, permissions }) in
+        user_views(&context.server.users(), context.server.is_open())
     {
         let mut parts = vec![
             flags.join(" "),
@@ -255,7 +261,8 @@ fn list(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Repl
 /// `ACL GETUSER name`
 fn getuser(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let users = context.server.users();
-    let Some(Shown { flags, permissions }) = shown_user(&users, context.server.is_open(), argv[2])
+    let Some(UserView { flags, permissions }) =
+        user_view(&users, context.server.is_open(), argv[2])
     else {
         return Ok(Reply::Null);
     };
@@ -271,9 +278,10 @@ fn getuser(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Re
 
 /// `ACL DRYRUN name command [argument …]`
 fn dryrun(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let not_found = |what, name| Reply::error(format!("ERR {what} '{}' not found", shown(name)));
+    let not_found =
+        |what, name| Reply::error(format!("ERR {what} '{}' not found", for_display(name)));
     let (users, words) = (context.server.users(), CommandBuf::of(&argv[3..]));
-    let user = shown_user(&users, context.server.is_open(), argv[2])
+    let user = user_view(&users, context.server.is_open(), argv[2])
         .ok_or_else(|| not_found("User", argv[2]))?;
     let command = words.as_command();
     let spec = find(command).map_err(|_| not_found("Command", argv[3]))?;
@@ -281,7 +289,7 @@ fn dryrun(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Rep
         return Err(wrong_number_of_arguments(spec.name));
     }
     let denial = denial_at_node(user.permissions, spec, command)?;
-    Ok(denial.map_or(Reply::OK, |denial| Reply::bulk(denial.detailed_text(&shown(argv[2])))))
+    Ok(denial.map_or(Reply::OK, |denial| Reply::bulk(denial.detailed_text(&for_display(argv[2])))))
 }
 
 fn reject_change(_: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {

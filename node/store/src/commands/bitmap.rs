@@ -229,11 +229,11 @@ fn bitop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
         length = length.max(bitmap(&mut db, key)?.len());
     }
     let mut result = db.view().budget().list(length)?;
-    result.extend_from_slice(paid_bitmap(&mut db, first)?);
+    result.extend_from_slice(charged_bitmap(&mut db, first)?);
     match combine {
         Some(combine) => {
             for key in args {
-                combine(&mut result, paid_bitmap(&mut db, key)?);
+                combine(&mut result, charged_bitmap(&mut db, key)?);
             }
         }
         None => invert(&mut result),
@@ -250,7 +250,7 @@ fn bitop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
 }
 
 /// Like [`bitmap`], but also charges the steps for reading the whole string.
-fn paid_bitmap<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Outcome<&'a [u8]> {
+fn charged_bitmap<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Outcome<&'a [u8]> {
     let length = bitmap(db, key)?.len();
     db.view().spend(length / STEP_BYTES)?;
     bitmap(db, key)

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::prelude::*;
 use super::stream::reading as streams;
-use super::stream::waiting::{self, Supply};
+use super::stream::waiting::{self, Availability};
 use super::timeout::timeout_ms;
 use crate::activity::CallLog;
 use crate::keyspace::KeyId;
@@ -92,7 +92,7 @@ impl Store {
     /// Checks the key at `position` in [`BlockingCall::keys`]. Idle times are measured up to the
     /// log time `now_ms`, which may be later than the last log entry.
     pub fn readiness(&self, call: BlockingCall<'_>, position: usize, now_ms: u64) -> Readiness {
-        let readiness = self.look(call.db, |view| match call.spec.blocks {
+        let readiness = self.inspect(call.db, |view| match call.spec.blocks {
             Some(Blocks::TimeoutLast(kind) | Blocks::TimeoutFirst(kind)) => {
                 let collection = view.collection(call.keys().nth(position)?, kind);
                 Some(collection.map_or(Readiness::WrongType, |it| Readiness::For(item_count(it))))
@@ -100,12 +100,15 @@ impl Store {
             _ => {
                 let request = call.stream_request()?;
                 let stream = request.streams().nth(position)?;
-                Some(match waiting::supply(view, &request, stream, now_ms.max(self.time_ms())) {
-                    Ok(Supply::Now(count)) => Readiness::For(count),
-                    Ok(Supply::At(time_ms)) => Readiness::At(time_ms),
-                    Err(Stop::Error(error)) if call.spec.is_write() => Readiness::Gone(error),
-                    Err(_) => Readiness::WrongType,
-                })
+                Some(
+                    match waiting::availability(view, &request, stream, now_ms.max(self.time_ms()))
+                    {
+                        Ok(Availability::Now(count)) => Readiness::For(count),
+                        Ok(Availability::At(time_ms)) => Readiness::At(time_ms),
+                        Err(Stop::Error(error)) if call.spec.is_write() => Readiness::Gone(error),
+                        Err(_) => Readiness::WrongType,
+                    },
+                )
             }
         });
         readiness.unwrap_or(Readiness::For(0))
@@ -115,7 +118,7 @@ impl Store {
     pub fn would_wait(&self, call: BlockingCall<'_>, now_ms: u64) -> bool {
         // Make a single pass over the keys, because every node runs this for every pop in a chunk.
         if let Some(Blocks::TimeoutLast(kind) | Blocks::TimeoutFirst(kind)) = call.spec.blocks {
-            return self.look(call.db, |view| {
+            return self.inspect(call.db, |view| {
                 call.keys()
                     .all(|key| view.collection(key, kind).is_ok_and(|it| item_count(it) == 0))
             });
@@ -133,7 +136,7 @@ impl Store {
         let Some(Blocks::Streams) = call.spec.blocks else { return None };
         let request = call.stream_request()?;
         let is_due =
-            self.look(call.db, |view| waiting::has_unseen_consumer(view, &request, now_ms));
+            self.inspect(call.db, |view| waiting::has_unseen_consumer(view, &request, now_ms));
         is_due.ok()?.then(|| waiting::without_block(call.command))
     }
 
@@ -141,15 +144,15 @@ impl Store {
     /// retry would skip the very entries that the client was waiting for.
     pub fn pinned(&self, call: BlockingCall<'_>) -> CommandBuf {
         let pinned = |view: View<'_>| waiting::pinned(view, call.command, &call.stream_request()?);
-        self.look(call.db, pinned).unwrap_or_else(|| call.command.to_buf())
+        self.inspect(call.db, pinned).unwrap_or_else(|| call.command.to_buf())
     }
 
-    /// Calls `look` with a view of the store as of the last log entry.
-    fn look<T>(&self, db: u8, look: impl FnOnce(View<'_>) -> T) -> T {
+    /// Calls `inspect` with a view of the store as of the last log entry.
+    fn inspect<T>(&self, db: u8, inspect: impl FnOnce(View<'_>) -> T) -> T {
         let log = CallLog::default();
         let request = crate::state::Request::new(Budget::unlimited(), UserId::NOBODY, &log);
         let execution = Execution::new(db, self.time_ms(), 0, &request);
-        look(View { store: self, execution: &execution })
+        inspect(View { store: self, execution: &execution })
     }
 }
 

@@ -5,7 +5,7 @@ use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
 use crate::spec::{
     CommandContext, ConnectionEffect, ConnectionState, Spec, TO_ALL_NODES, TrackingMode, container,
-    help, keyword, local, shown, syntax_error,
+    for_display, help, keyword, local, syntax_error,
 };
 
 pub(super) const COMMANDS: &[Spec] = &[container("client", SUBCOMMANDS)];
@@ -62,7 +62,7 @@ fn setname(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Re
 
 /// `CLIENT SETINFO LIB-NAME|LIB-VER text`
 fn setinfo(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let option = shown(argv[2]);
+    let option = for_display(argv[2]);
     match &keyword(argv[2])[..] {
         b"lib-name" => context.connection.library_name = printable(&option, argv[3])?,
         b"lib-ver" => context.connection.library_version = printable(&option, argv[3])?,
@@ -108,7 +108,7 @@ fn is_on(word: &[u8]) -> Result<bool, Reply> {
 
 fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let now_ms = context.server.wall_clock().as_millis() as u64;
-    Ok(Reply::Verbatim(line(context.connection, now_ms)))
+    Ok(Reply::Verbatim(client_info_line(context.connection, now_ms)))
 }
 
 /// `CLIENT LIST [TYPE type | ID id …]`
@@ -127,7 +127,9 @@ fn list(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
         _ => return Err(syntax_error()),
     }
     let now_ms = context.server.wall_clock().as_millis() as u64;
-    Ok(Reply::Verbatim(connections.iter().map(|connection| line(connection, now_ms)).collect()))
+    Ok(Reply::Verbatim(
+        connections.iter().map(|connection| client_info_line(connection, now_ms)).collect(),
+    ))
 }
 
 /// Parses a client type and returns a predicate for it.
@@ -136,7 +138,7 @@ fn has_type(kind: &[u8]) -> Result<fn(&ConnectionState) -> bool, Reply> {
         b"normal" => Ok(|connection| !connection.is_subscriber()),
         b"pubsub" => Ok(ConnectionState::is_subscriber),
         b"master" | b"replica" | b"slave" => Ok(|_| false),
-        _ => Err(Reply::error(format!("ERR Unknown client type '{}'", shown(kind)))),
+        _ => Err(Reply::error(format!("ERR Unknown client type '{}'", for_display(kind)))),
     }
 }
 
@@ -162,7 +164,7 @@ fn unblock(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Re
 fn kill(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let mut connections = context.server.connections();
     if let [address] = argv[2..] {
-        let found = connections.iter().find(|it| it.shown_address().as_bytes() == address);
+        let found = connections.iter().find(|it| it.reported_address().as_bytes() == address);
         context.killed.push(found.ok_or(Reply::error("ERR No such client"))?.id);
         return Ok(Reply::OK);
     }
@@ -175,12 +177,14 @@ fn kill(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
                 let id = id.ok_or(Reply::error("ERR client-id should be greater than 0"))?;
                 connections.retain(|it| it.id == id as u64);
             }
-            (b"addr", _) => connections.retain(|it| it.shown_address().as_bytes() == value),
-            (b"laddr", _) => connections.retain(|it| it.shown_local_address().as_bytes() == value),
+            (b"addr", _) => connections.retain(|it| it.reported_address().as_bytes() == value),
+            (b"laddr", _) => {
+                connections.retain(|it| it.reported_local_address().as_bytes() == value)
+            }
             (b"type", _) => connections.retain(has_type(value)?),
             (b"user", _) => {
                 if value != b"default" && context.server.users().named(value).is_none() {
-                    return Err(Reply::error(format!("ERR No such user '{}'", shown(value))));
+                    return Err(Reply::error(format!("ERR No such user '{}'", for_display(value))));
                 }
                 connections.retain(|it| it.user_name().as_bytes() == value);
             }
@@ -227,7 +231,7 @@ fn reply(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
     Ok(Reply::OK)
 }
 
-fn line(connection: &ConnectionState, now_ms: u64) -> String {
+fn client_info_line(connection: &ConnectionState, now_ms: u64) -> String {
     let age = age_seconds(connection, now_ms);
     let idle = now_ms.saturating_sub(connection.last_command_ms) / 1000;
     let user = connection.user_name();
@@ -246,8 +250,8 @@ fn line(connection: &ConnectionState, now_ms: u64) -> String {
     let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).collect();
     let flags = if flags.is_empty() { "N" } else { &flags };
     let [sub, psub, ssub] = connection.subscription_counts;
-    let address = connection.shown_address();
-    let local_address = connection.shown_local_address();
+    let address = connection.reported_address();
+    let local_address = connection.reported_local_address();
     let ConnectionState { id, name, last_command, .. } = connection;
     let ConnectionState { protocol, db, watched_count, library_name, library_version, .. } =
         connection;

@@ -24,18 +24,18 @@ pub(super) const COMMANDS: &[Spec] = &[
     local("readwrite", 1, MODE_FLAGS, |_, _| Ok(Reply::OK)),
 ];
 
-const VARIES: &str = "nondeterministic_output";
+const NONDETERMINISTIC: &str = "nondeterministic_output";
 
 const SUBCOMMANDS: &[Spec] = &[
     read("cluster|countkeysinslot", 3, "stale", countkeysinslot),
-    read("cluster|getkeysinslot", 4, "stale", getkeysinslot).tips(VARIES),
-    local("cluster|info", 2, "stale", info).tips(VARIES),
+    read("cluster|getkeysinslot", 4, "stale", getkeysinslot).tips(NONDETERMINISTIC),
+    local("cluster|info", 2, "stale", info).tips(NONDETERMINISTIC),
     local("cluster|keyslot", 3, "stale", keyslot),
     local("cluster|myid", 2, "stale", myid),
-    local("cluster|myshardid", 2, "stale", myshardid).tips(VARIES),
-    local("cluster|nodes", 2, "stale", nodes).tips(VARIES),
-    local("cluster|shards", 2, "loading stale", shards).tips(VARIES),
-    local("cluster|slots", 2, "loading stale", slots).tips(VARIES),
+    local("cluster|myshardid", 2, "stale", myshardid).tips(NONDETERMINISTIC),
+    local("cluster|nodes", 2, "stale", nodes).tips(NONDETERMINISTIC),
+    local("cluster|shards", 2, "loading stale", shards).tips(NONDETERMINISTIC),
+    local("cluster|slots", 2, "loading stale", slots).tips(NONDETERMINISTIC),
     help("cluster|help", "loading stale"),
 ];
 
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redirections_name_ipv6_hosts_without_brackets() {
+    fn redirects_omit_brackets_from_ipv6_addresses() {
         let check = |address: &str, expect: &str| {
             assert_eq!(moved(12182, address), Reply::error(format!("MOVED 12182 {expect}")));
         };

@@ -4,8 +4,8 @@ use super::{access, client};
 use crate::resp::number::parse_i64;
 use crate::resp::{Args, Protocol, Reply};
 use crate::spec::{
-    AuthenticatedUser, CommandContext, ConnectionEffect, Spec, database, keyword, local, shown,
-    syntax_error, wrong_number_of_arguments,
+    AuthenticatedUser, CommandContext, ConnectionEffect, Spec, database, for_display, keyword,
+    local, syntax_error, wrong_number_of_arguments,
 };
 
 const FAST: &str = "loading stale fast @connection";
@@ -13,13 +13,13 @@ const NO_AUTH: &str = "noscript loading stale fast no_auth allow_busy @connectio
 
 pub(super) const COMMANDS: &[Spec] = &[
     local("auth", -2, NO_AUTH, auth)
-        .logging_in(credentials_of_auth)
+        .authenticating(credentials_of_auth)
         .for_unauthenticated()
         .with_secrets()
         .with_effect(ConnectionEffect::Changes),
     local("echo", 2, FAST, |_, argv| Ok(Reply::bulk(argv[1]))),
     local("hello", -1, NO_AUTH, hello)
-        .logging_in(credentials_of_hello)
+        .authenticating(credentials_of_hello)
         .for_unauthenticated()
         .with_secrets()
         .with_effect(ConnectionEffect::Changes),
@@ -77,10 +77,10 @@ fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Rep
 /// authentication, because Sentinel clients send it without a password. On error, the connection is
 /// unchanged.
 fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    const NO_NUMBER: &str = "ERR Protocol version is not an integer or out of range";
+    const INVALID_VERSION: &str = "ERR Protocol version is not an integer or out of range";
     let protocol = match argv.get(1) {
         None => context.connection.protocol,
-        Some(version) => match parse_i64(version).ok_or(Reply::error(NO_NUMBER))? {
+        Some(version) => match parse_i64(version).ok_or(Reply::error(INVALID_VERSION))? {
             2 => Protocol::Resp2,
             3 => Protocol::Resp3,
             _ => return Err(Reply::error("NOPROTO unsupported protocol version")),
@@ -99,13 +99,13 @@ fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
                 rest
             }
             _ => {
-                let shown = shown(option);
+                let shown = for_display(option);
                 return Err(Reply::error(format!("ERR Syntax error in HELLO option '{shown}'")));
             }
         };
     }
     if let Some((user, password)) = credentials {
-        access::log_in(context, user, password)?;
+        access::authenticate_connection(context, user, password)?;
     }
     if let Some(name) = new_name {
         context.connection.name = name;
@@ -129,8 +129,8 @@ fn auth(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
             "ERR AUTH <password> called without any password configured for the default user. Are \
              you sure your configuration is correct?",
         )),
-        [_, password] => access::log_in(context, b"default", password),
-        [_, user, password] => access::log_in(context, user, password),
+        [_, password] => access::authenticate_connection(context, b"default", password),
+        [_, user, password] => access::authenticate_connection(context, user, password),
         _ => Err(syntax_error()),
     }?;
     Ok(Reply::OK)

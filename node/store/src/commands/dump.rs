@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use super::expiry::{TimeForm, invalid_time};
+use super::expiry::{TimeFormat, invalid_time};
 use super::hash::payload::{self as hash, Layout};
 use super::list::chunks::{self, End, List};
 use super::prelude::*;
@@ -32,14 +32,14 @@ const SORTED_SET_WITH_TEXT_SCORES: u8 = 3;
 const HASH: u8 = 4;
 const SORTED_SET: u8 = 5;
 const LIST_IN_ZIPLIST: u8 = 10;
-const SET_OF_INTEGERS: u8 = 11;
+const SET_IN_INTSET: u8 = 11;
 const SORTED_SET_IN_ZIPLIST: u8 = 12;
 const HASH_IN_ZIPLIST: u8 = 13;
 const LIST_OF_ZIPLISTS: u8 = 14;
 const STREAM_OF_REDIS_5: u8 = 15;
 const HASH_IN_LISTPACK: u8 = 16;
 const SORTED_SET_IN_LISTPACK: u8 = 17;
-const LIST_OF_NODES: u8 = 18;
+const QUICKLIST: u8 = 18;
 const STREAM_OF_REDIS_7: u8 = 19;
 const SET_IN_LISTPACK: u8 = 20;
 const STREAM: u8 = 21;
@@ -72,7 +72,7 @@ fn dump(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> 
 
 fn write_collection(view: View<'_>, collection: Collection<'_>, out: &mut Writer<'_>) -> Outcome {
     let elements = view.unexpired(collection)?;
-    let form = match collection.kind() {
+    let rdb_type = match collection.kind() {
         Kind::List => LIST,
         Kind::Set => SET,
         Kind::Hash if elements.deadlines().next().is_some() => EXPIRING_HASH,
@@ -80,14 +80,14 @@ fn write_collection(view: View<'_>, collection: Collection<'_>, out: &mut Writer
         Kind::SortedSet => SORTED_SET,
         Kind::Stream => STREAM,
     };
-    out.bytes(&[form])?;
-    if form == STREAM {
+    out.bytes(&[rdb_type])?;
+    if rdb_type == STREAM {
         return stream::dump(view, collection, out);
     }
-    if form == EXPIRING_HASH {
+    if rdb_type == EXPIRING_HASH {
         return hash::dump(view, &elements, out);
     }
-    if form == LIST {
+    if rdb_type == LIST {
         let list = List::of(collection);
         out.count(list.len());
         return list.range(0..list.len()).try_for_each(|item| out.string(item));
@@ -95,7 +95,7 @@ fn write_collection(view: View<'_>, collection: Collection<'_>, out: &mut Writer
     out.count(elements.len());
     for [name, value] in elements.iter() {
         out.string(name)?;
-        match form {
+        match rdb_type {
             HASH => out.string(value)?,
             // The store encodes scores the same way as RDB.
             SORTED_SET => out.bytes(value)?,
@@ -143,13 +143,13 @@ fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
 }
 
 /// `IDLETIME` and `FREQ` have no effect, because the store never evicts keys.
-fn restore_options(mut args: Args<'_>) -> Outcome<(bool, TimeForm)> {
-    let (mut replaces, mut time_form) = (false, TimeForm::MS);
+fn restore_options(mut args: Args<'_>) -> Outcome<(bool, TimeFormat)> {
+    let (mut replaces, mut time_form) = (false, TimeFormat::MS);
     let (mut has_idle_time, mut has_frequency) = (false, false);
     while let Some(option) = args.keyword() {
         match &option[..] {
             b"replace" => replaces = true,
-            b"absttl" => time_form = TimeForm::UNIX_MS,
+            b"absttl" => time_form = TimeFormat::UNIX_MS,
             b"idletime" if !has_frequency => match args.integer()? {
                 0.. => has_idle_time = true,
                 _ => return Err(error("ERR Invalid IDLETIME value, must be >= 0")),
@@ -165,8 +165,8 @@ fn restore_options(mut args: Args<'_>) -> Outcome<(bool, TimeForm)> {
 }
 
 fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
-    let [form] = input.bytes()?;
-    let kind = match form {
+    let [rdb_type] = input.bytes()?;
+    let kind = match rdb_type {
         STRING => {
             let value = input.string()?;
             db.store.check_length(value.len())?;
@@ -181,16 +181,16 @@ fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
         EXPIRING_HASH_OF_VALKEY if input.is_from_valkey => {
             return hash::restore(db, key, Layout::Valkey, input);
         }
-        LIST | LIST_IN_ZIPLIST | LIST_OF_ZIPLISTS | LIST_OF_NODES => Kind::List,
-        SET | SET_OF_INTEGERS | SET_IN_LISTPACK => Kind::Set,
+        LIST | LIST_IN_ZIPLIST | LIST_OF_ZIPLISTS | QUICKLIST => Kind::List,
+        SET | SET_IN_INTSET | SET_IN_LISTPACK => Kind::Set,
         HASH | HASH_IN_ZIPLIST | HASH_IN_LISTPACK => Kind::Hash,
         SORTED_SET | SORTED_SET_WITH_TEXT_SCORES => Kind::SortedSet,
         SORTED_SET_IN_ZIPLIST | SORTED_SET_IN_LISTPACK => Kind::SortedSet,
         _ => return Err(bad_format()),
     };
-    let mut builder = Builder { db, key, kind, waiting: Vec::new(), waiting_steps: 0 };
-    match form {
-        SET_OF_INTEGERS => builder.add_integers(&input.string()?)?,
+    let mut builder = Builder { db, key, kind, pending: Vec::new(), pending_steps: 0 };
+    match rdb_type {
+        SET_IN_INTSET => builder.add_integers(&input.string()?)?,
         SET_IN_LISTPACK | HASH_IN_LISTPACK | SORTED_SET_IN_LISTPACK => {
             builder.add_listpack(&input.string()?)?;
         }
@@ -202,8 +202,8 @@ fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
                 builder.add_ziplist(&input.string()?)?;
             }
         }
-        LIST_OF_NODES => builder.add_nodes(input)?,
-        _ => builder.add_plain(form, input)?,
+        QUICKLIST => builder.add_nodes(input)?,
+        _ => builder.add_plain(rdb_type, input)?,
     }
     builder.flush()
 }
@@ -215,8 +215,8 @@ struct Builder<'a, 'b> {
     key: &'a [u8],
     kind: Kind,
     /// The names and values of the next batch. List items are stored as names.
-    waiting: Vec<[Vec<u8>; 2]>,
-    waiting_steps: usize,
+    pending: Vec<[Vec<u8>; 2]>,
+    pending_steps: usize,
 }
 
 /// Encodes the score of a sorted set member. Like `ZADD`, it stores -0 as 0.
@@ -237,10 +237,10 @@ fn read_text_score(input: &mut Reader<'_>) -> Outcome<f64> {
 }
 
 impl Builder<'_, '_> {
-    fn add_plain(&mut self, form: u8, input: &mut Reader<'_>) -> Outcome {
+    fn add_plain(&mut self, rdb_type: u8, input: &mut Reader<'_>) -> Outcome {
         for _ in 0..input.number()? {
             let name = input.string()?;
-            let value = match form {
+            let value = match rdb_type {
                 HASH => input.string()?.into_owned(),
                 SORTED_SET => score_value(f64::from_le_bytes(input.bytes()?))?,
                 SORTED_SET_WITH_TEXT_SCORES => score_value(read_text_score(input)?)?,
@@ -303,14 +303,14 @@ impl Builder<'_, '_> {
         let element_steps = if self.kind == Kind::List { 2 } else { 8 };
         let steps = element_steps + (name.len() + value.len()) / STEP_BYTES;
         self.db.view().spend(steps)?;
-        self.waiting.push([name.into_owned(), value]);
-        self.waiting_steps += steps;
-        if self.waiting_steps >= BATCH_STEPS { self.flush() } else { Ok(()) }
+        self.pending.push([name.into_owned(), value]);
+        self.pending_steps += steps;
+        if self.pending_steps >= BATCH_STEPS { self.flush() } else { Ok(()) }
     }
 
     fn flush(&mut self) -> Outcome {
-        let (batch, kind) = (std::mem::take(&mut self.waiting), self.kind);
-        self.waiting_steps = 0;
+        let (batch, kind) = (std::mem::take(&mut self.pending), self.kind);
+        self.pending_steps = 0;
         self.db.view().spend(self.key.len() / BYTES_PER_STEP)?;
         self.db.edit_silently(self.key, kind, |editor| {
             if kind == Kind::List {

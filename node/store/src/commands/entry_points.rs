@@ -74,7 +74,7 @@ impl Store {
             }
             Err(stop) => unreachable!("a write stopped with {stop:?}"),
         }
-        self.replace_expired(stats);
+        self.remove_expired_after_write(stats);
         let steps = steps_max - request.budget.steps_left() - request.budget.withheld_steps();
         Some(Cost { steps, peak_bytes: request.budget.peak_bytes() })
     }
@@ -88,9 +88,9 @@ impl Store {
         reply: &mut ReplyWriter,
     ) -> Outcome {
         if command.name() == Transaction::NAME {
-            Transaction::note_multi(execution.log(), execution.db.get());
+            Transaction::record_multi(execution.log(), execution.db.get());
             let outcome = transaction::execute(self, execution, command, local_replies, reply);
-            Transaction::note_exec(execution.log(), execution.db.get());
+            Transaction::record_exec(execution.log(), execution.db.get());
             return outcome;
         }
         let start = reply.len_bytes();
@@ -221,7 +221,7 @@ impl Store {
             &CallLog::default(),
             &mut reply,
         );
-        read_back(reply)
+        parse_reply(reply)
     }
 
     /// Like [`Store::apply`], but for a read.
@@ -235,10 +235,10 @@ impl Store {
             &CallLog::default(),
             &mut reply,
         );
-        read.map(|_| read_back(reply)).map_err(|_| PastDeadline)
+        read.map(|_| parse_reply(reply)).map_err(|_| PastDeadline)
     }
 }
 
-fn read_back(reply: ReplyWriter) -> Reply {
+fn parse_reply(reply: ReplyWriter) -> Reply {
     Reply::take(&mut &reply.into_bytes()[..]).expect("every command writes a complete reply")
 }

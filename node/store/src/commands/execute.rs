@@ -1,7 +1,7 @@
 //! Executes a single data command: looks it up in the table, checks permissions and calls its
 //! handler.
 
-use super::acl::permit;
+use super::acl::ensure_permitted;
 use super::{check, check_version};
 use crate::budget::Limit;
 use crate::resp::{Command, Reply, ReplyWriter};
@@ -38,7 +38,7 @@ pub(super) fn run_found(
     let Handler::Write(write) = spec.handler else {
         return read(View { store, execution }, spec, command, reply);
     };
-    permit(View { store, execution }, spec, command)?;
+    ensure_permitted(View { store, execution }, spec, command)?;
     let start = reply.len_bytes();
     let (budget, count_before) = (execution.budget(), store.keyspace.recorded_count());
     let outcome = execution.log().observe(spec.label(), (execution.db.get(), command), || {
@@ -55,7 +55,7 @@ pub(super) fn run_found(
         execution.request.has_added.update(|has| has || spec.may_grow);
         execution.request.consumption.update(|highest| highest.max(spec.consumption));
     }
-    budget.settle(store.keyspace.changed_bytes())?;
+    budget.reconcile(store.keyspace.changed_bytes())?;
     outcome.inspect_err(|_| discard(View { store, execution }, start, reply))
 }
 
@@ -69,7 +69,7 @@ pub(super) fn read(
     let Handler::Read(read) = spec.handler else {
         return Err(error(format!("ERR '{}' cannot be executed here", spec.name)));
     };
-    permit(view, spec, command)?;
+    ensure_permitted(view, spec, command)?;
     let (start, execution) = (reply.len_bytes(), view.execution);
     let outcome = execution.log().observe(spec.label(), (execution.db.get(), command), || {
         view.budget().for_command(|| read(spec.arguments(command), Access::to(view), reply))

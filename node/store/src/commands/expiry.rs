@@ -8,43 +8,43 @@ const WRITTEN: &[Keys] = &[key(1, "RW update")];
 const READ: &[Keys] = &[key(1, "RO access")];
 
 pub(super) const COMMANDS: &[Spec] = &[
-    write("expire", -3, WRITES, |args, db, reply| expire(args, db, reply, TimeForm::SECONDS))
+    write("expire", -3, WRITES, |args, db, reply| expire(args, db, reply, TimeFormat::SECONDS))
         .keys_at(WRITTEN),
-    write("pexpire", -3, WRITES, |args, db, reply| expire(args, db, reply, TimeForm::MS))
+    write("pexpire", -3, WRITES, |args, db, reply| expire(args, db, reply, TimeFormat::MS))
         .keys_at(WRITTEN),
     write("expireat", -3, WRITES, |args, db, reply| {
-        expire(args, db, reply, TimeForm::UNIX_SECONDS)
+        expire(args, db, reply, TimeFormat::UNIX_SECONDS)
     })
     .keys_at(WRITTEN),
-    write("pexpireat", -3, WRITES, |args, db, reply| expire(args, db, reply, TimeForm::UNIX_MS))
+    write("pexpireat", -3, WRITES, |args, db, reply| expire(args, db, reply, TimeFormat::UNIX_MS))
         .keys_at(WRITTEN),
     write("persist", 2, WRITES, persist).keys_at(WRITTEN),
-    read("ttl", 2, READS, |args, view, reply| ttl(args, view, reply, TimeForm::SECONDS))
+    read("ttl", 2, READS, |args, view, reply| ttl(args, view, reply, TimeFormat::SECONDS))
         .keys_at(READ)
         .tips("nondeterministic_output"),
-    read("pttl", 2, READS, |args, view, reply| ttl(args, view, reply, TimeForm::MS))
+    read("pttl", 2, READS, |args, view, reply| ttl(args, view, reply, TimeFormat::MS))
         .keys_at(READ)
         .tips("nondeterministic_output"),
     read("expiretime", 2, READS, |args, view, reply| {
-        ttl(args, view, reply, TimeForm::UNIX_SECONDS)
+        ttl(args, view, reply, TimeFormat::UNIX_SECONDS)
     })
     .keys_at(READ),
-    read("pexpiretime", 2, READS, |args, view, reply| ttl(args, view, reply, TimeForm::UNIX_MS))
+    read("pexpiretime", 2, READS, |args, view, reply| ttl(args, view, reply, TimeFormat::UNIX_MS))
         .keys_at(READ),
 ];
 
 /// How a command expresses a time: as a duration or as a Unix timestamp, and in which unit.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) struct TimeForm {
+pub(super) struct TimeFormat {
     pub(super) unit_ms: i64,
     absolute: bool,
 }
 
-impl TimeForm {
-    pub(super) const SECONDS: TimeForm = TimeForm { unit_ms: 1000, absolute: false };
-    pub(super) const MS: TimeForm = TimeForm { unit_ms: 1, absolute: false };
-    pub(super) const UNIX_SECONDS: TimeForm = TimeForm { unit_ms: 1000, absolute: true };
-    pub(super) const UNIX_MS: TimeForm = TimeForm { unit_ms: 1, absolute: true };
+impl TimeFormat {
+    pub(super) const SECONDS: TimeFormat = TimeFormat { unit_ms: 1000, absolute: false };
+    pub(super) const MS: TimeFormat = TimeFormat { unit_ms: 1, absolute: false };
+    pub(super) const UNIX_SECONDS: TimeFormat = TimeFormat { unit_ms: 1000, absolute: true };
+    pub(super) const UNIX_MS: TimeFormat = TimeFormat { unit_ms: 1, absolute: true };
 
     /// Converts a time argument to an expiration time, which may be in the past. A duration is
     /// relative to the log time `now_ms`. Returns `None` on overflow.
@@ -55,9 +55,9 @@ impl TimeForm {
     }
 
     /// Converts a future expiration time to a TTL or Unix timestamp in milliseconds.
-    pub(super) fn shown_ms(self, view: View<'_>, expires: ExpiresAt) -> u64 {
+    pub(super) fn reported_ms(self, view: View<'_>, expires: ExpiresAt) -> u64 {
         match self.absolute {
-            true => expires.moment_ms(view.behind_ms()),
+            true => expires.wall_ms(view.behind_ms()),
             false => expires.log_ms(view.behind_ms()) - view.now_ms(),
         }
     }
@@ -66,20 +66,20 @@ impl TimeForm {
 /// The condition under which a new expiration time replaces the old one (`NX`, `XX`, `GT` or `LT`).
 #[derive(Clone, Copy)]
 pub(super) enum Condition {
-    HasNone,
-    HasOne,
+    HasNoExpiry,
+    HasExpiry,
     IsLater,
     IsSooner,
 }
 
 impl Condition {
     pub(super) const ALL: [Condition; 4] =
-        [Self::HasNone, Self::HasOne, Self::IsLater, Self::IsSooner];
+        [Self::HasNoExpiry, Self::HasExpiry, Self::IsLater, Self::IsSooner];
 
     pub(super) fn name(self) -> &'static str {
         match self {
-            Condition::HasNone => "nx",
-            Condition::HasOne => "xx",
+            Condition::HasNoExpiry => "nx",
+            Condition::HasExpiry => "xx",
             Condition::IsLater => "gt",
             Condition::IsSooner => "lt",
         }
@@ -88,8 +88,8 @@ impl Condition {
     /// No expiration is treated as an infinite TTL.
     pub(super) fn holds(self, old: ExpiresAt, new: ExpiresAt, behind_ms: i64) -> bool {
         match self {
-            Condition::HasNone => old.is_never(),
-            Condition::HasOne => !old.is_never(),
+            Condition::HasNoExpiry => old.is_never(),
+            Condition::HasExpiry => !old.is_never(),
             Condition::IsLater => !old.is_never() && new.log_ms(behind_ms) > old.log_ms(behind_ms),
             Condition::IsSooner => old.is_never() || new.log_ms(behind_ms) < old.log_ms(behind_ms),
         }
@@ -97,7 +97,7 @@ impl Condition {
 }
 
 pub(super) fn invalid_time(command: &[u8]) -> Stop {
-    let command = shown(command).to_ascii_lowercase();
+    let command = for_display(command).to_ascii_lowercase();
     error(format!("ERR invalid expire time in '{command}' command"))
 }
 
@@ -106,7 +106,7 @@ fn expire(
     mut args: Args<'_>,
     db: Access<Db<'_>>,
     reply: &mut ReplyWriter,
-    form: TimeForm,
+    form: TimeFormat,
 ) -> Outcome {
     let (command, [key, time]) = (args.command_name(), args.words()?);
     let are_set = conditions(args)?;
@@ -133,7 +133,7 @@ fn conditions(options: Args<'_>) -> Outcome<[bool; 4]> {
     for option in options {
         let known =
             Condition::ALL.iter().position(|it| option.eq_ignore_ascii_case(it.name().as_bytes()));
-        let unknown = || error(format!("ERR Unsupported option {}", shown(option)));
+        let unknown = || error(format!("ERR Unsupported option {}", for_display(option)));
         conditions[known.ok_or_else(unknown)?] = true;
     }
     let conflict = match conditions {
@@ -160,7 +160,7 @@ fn ttl(
     mut args: Args<'_>,
     view: Access<View<'_>>,
     reply: &mut ReplyWriter,
-    form: TimeForm,
+    form: TimeFormat,
 ) -> Outcome {
     let view = view.open()?;
     let record = view.find(args.word()?)?;
@@ -168,7 +168,7 @@ fn ttl(
         reply.integer(if record.is_some() { -1 } else { -2 });
         return Ok(());
     };
-    let ms = form.shown_ms(view, record.expires());
+    let ms = form.reported_ms(view, record.expires());
     let unit_ms = form.unit_ms as u64;
     reply.integer(((ms + unit_ms / 2) / unit_ms) as i64);
     Ok(())

@@ -7,7 +7,7 @@ mod registers;
 
 use super::prelude::*;
 use crate::keyspace::Form;
-use format::{Raise, Stored};
+use format::{RegisterUpdate, Stored};
 use registers::{Observation, Registers};
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -25,7 +25,7 @@ pub(super) const COMMANDS: &[Spec] = &[
 const PASS_STEPS: usize = 256;
 /// Above this many elements, one pass over all registers is faster than updating them element by
 /// element.
-const SINGLY_MAX: usize = 8;
+const INCREMENTAL_ELEMENTS_MAX: usize = 8;
 
 /// The union of several HyperLogLogs.
 #[derive(Default)]
@@ -68,7 +68,7 @@ fn pfadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
     db.view().spend(args.len())?;
     let is_changed = match args.len() {
         0 if find(&mut db, key)?.is_some() => false,
-        1..=SINGLY_MAX => add_singly(&mut db, key, args)?,
+        1..=INCREMENTAL_ELEMENTS_MAX => add_incrementally(&mut db, key, args)?,
         _ => add_in_one_pass(&mut db, key, args.map(Observation::of))?,
     };
     if is_changed {
@@ -79,14 +79,14 @@ fn pfadd(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
 }
 
 /// Adds the elements one at a time. Returns true if the string changed.
-fn add_singly(db: &mut Db<'_>, key: &[u8], elements: Args<'_>) -> Outcome<bool> {
+fn add_incrementally(db: &mut Db<'_>, key: &[u8], elements: Args<'_>) -> Outcome<bool> {
     let mut is_changed = false;
     for seen in elements.map(Observation::of) {
-        match find(db, key)?.map_or(Ok(Raise::NeedsPass), |old| old.raise(seen))? {
-            Raise::Needless => continue,
-            Raise::WriteAt(offset, bytes) => db.write_at(key, offset, &bytes)?,
-            Raise::Replace(value) => put(db, key, &value)?,
-            Raise::NeedsPass => _ = add_in_one_pass(db, key, [seen].into_iter())?,
+        match find(db, key)?.map_or(Ok(RegisterUpdate::NeedsPass), |old| old.raise(seen))? {
+            RegisterUpdate::Unchanged => continue,
+            RegisterUpdate::WriteAt(offset, bytes) => db.write_at(key, offset, &bytes)?,
+            RegisterUpdate::Replace(value) => put(db, key, &value)?,
+            RegisterUpdate::NeedsPass => _ = add_in_one_pass(db, key, [seen].into_iter())?,
         }
         is_changed = true;
     }
@@ -103,7 +103,7 @@ fn add_in_one_pass(
     // Most elements do not change a large HyperLogLog, in which case it does not need to be
     // decoded.
     if let Some(old) = old.filter(|old| old.is_dense())
-        && observations.clone().all(|seen| matches!(old.raise(seen), Ok(Raise::Needless)))
+        && observations.clone().all(|seen| matches!(old.raise(seen), Ok(RegisterUpdate::Unchanged)))
     {
         return Ok(false);
     }

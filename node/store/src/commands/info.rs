@@ -16,14 +16,14 @@ pub(super) const COMMANDS: &[Spec] = &[local("info", -1, "loading stale @dangero
     .tips("nondeterministic_output request_policy:all_shards response_policy:special")];
 
 /// The data that the sections are rendered from.
-struct Facts<'a> {
+struct InfoData<'a> {
     stats: ServerStats,
     cluster: ClusterView,
     activity: &'a Activity,
     unix_us: u128,
 }
 
-type Section = fn(&Facts<'_>) -> String;
+type Section = fn(&InfoData<'_>) -> String;
 type ScriptSection = fn(&Store) -> String;
 
 const SECTIONS: [(&str, Section); 11] = [
@@ -37,7 +37,7 @@ const SECTIONS: [(&str, Section); 11] = [
     ("Commandstats", command_stats),
     ("Errorstats", error_stats),
     ("Cluster", cluster),
-    ("Keyspace", |facts| keyspace(&facts.stats.databases)),
+    ("Keyspace", |data| keyspace(&data.stats.databases)),
 ];
 
 /// The fields available to scripts, which are identical on all nodes. A script can write them to
@@ -59,28 +59,28 @@ const SCRIPT_SECTIONS: [(&str, ScriptSection); 6] = [
 
 /// `INFO [section …]`
 fn info(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let facts = Facts {
+    let data = InfoData {
         stats: context.server.stats(),
         cluster: context.server.cluster(),
         activity: context.activity,
         unix_us: context.server.wall_clock().as_micros(),
     };
-    Ok(show(&SECTIONS, &facts, &argv[1..]))
+    Ok(render(&SECTIONS, &data, &argv[1..]))
 }
 
 /// `redis.call('INFO', …)`
-pub(super) fn info_for_script(store: &Store, asked: &[&[u8]]) -> Reply {
-    show(&SCRIPT_SECTIONS, store, asked)
+pub(super) fn info_for_script(store: &Store, requested: &[&[u8]]) -> Reply {
+    render(&SCRIPT_SECTIONS, store, requested)
 }
 
-fn show<T>(sections: &[(&str, impl Fn(&T) -> String)], facts: &T, asked: &[&[u8]]) -> Reply {
-    let is_asked = |name| has_option(asked, name);
-    let wants_all = is_asked("all") || is_asked("everything");
-    let wants_default = asked.is_empty() || is_asked("default");
+fn render<T>(sections: &[(&str, impl Fn(&T) -> String)], data: &T, requested: &[&[u8]]) -> Reply {
+    let is_requested = |name| has_option(requested, name);
+    let wants_all = is_requested("all") || is_requested("everything");
+    let wants_default = requested.is_empty() || is_requested("default");
     let mut texts = Vec::new();
     for (title, section) in sections {
-        if wants_all || is_asked(title) || (wants_default && *title != "Commandstats") {
-            texts.push(format!("# {title}\r\n{}", section(facts)));
+        if wants_all || is_requested(title) || (wants_default && *title != "Commandstats") {
+            texts.push(format!("# {title}\r\n{}", section(data)));
         }
     }
     Reply::Verbatim(texts.join("\r\n"))
@@ -91,7 +91,7 @@ fn lines(fields: &[(&str, &dyn Display)]) -> String {
 }
 
 /// Formats a size in human-readable form, such as `1.50M`.
-fn human(bytes: u64) -> String {
+fn human_size(bytes: u64) -> String {
     let units = [(40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
     match units.into_iter().find(|(bits, _)| bytes >> bits > 0) {
         Some((bits, unit)) => format!("{:.2}{unit}", bytes as f64 / (1_u64 << bits) as f64),
@@ -99,7 +99,7 @@ fn human(bytes: u64) -> String {
     }
 }
 
-fn server(Facts { stats, cluster, unix_us, .. }: &Facts<'_>) -> String {
+fn server(InfoData { stats, cluster, unix_us, .. }: &InfoData<'_>) -> String {
     lines(&[
         ("redis_version", &REDIS_VERSION),
         ("redis_mode", &"standalone"),
@@ -115,7 +115,7 @@ fn server(Facts { stats, cluster, unix_us, .. }: &Facts<'_>) -> String {
     ])
 }
 
-fn clients(Facts { stats, .. }: &Facts<'_>) -> String {
+fn clients(InfoData { stats, .. }: &InfoData<'_>) -> String {
     lines(&[
         ("connected_clients", &stats.connection_count),
         ("maxclients", &stats.settings.connections_max),
@@ -126,22 +126,22 @@ fn clients(Facts { stats, .. }: &Facts<'_>) -> String {
     ])
 }
 
-fn memory(Facts { stats, .. }: &Facts<'_>) -> String {
+fn memory(InfoData { stats, .. }: &InfoData<'_>) -> String {
     let (used_bytes, bytes_max) = (stats.store.memory_bytes as u64, stats.settings.store_bytes_max);
     lines(&[
         ("used_memory", &used_bytes),
-        ("used_memory_human", &human(used_bytes)),
+        ("used_memory_human", &human_size(used_bytes)),
         ("used_memory_rss", &stats.resident_bytes),
-        ("used_memory_rss_human", &human(stats.resident_bytes)),
+        ("used_memory_rss_human", &human_size(stats.resident_bytes)),
         ("used_memory_peak", &stats.resident_peak_bytes),
-        ("used_memory_peak_human", &human(stats.resident_peak_bytes)),
+        ("used_memory_peak_human", &human_size(stats.resident_peak_bytes)),
         ("used_memory_dataset", &used_bytes),
         ("number_of_cached_scripts", &stats.scripts.scripts),
         ("number_of_functions", &stats.scripts.functions),
         ("number_of_libraries", &stats.scripts.libraries),
         ("mem_clients_normal", &stats.clients_bytes),
         ("maxmemory", &bytes_max),
-        ("maxmemory_human", &human(bytes_max)),
+        ("maxmemory_human", &human_size(bytes_max)),
         ("maxmemory_policy", &"noeviction"),
     ])
 }
@@ -159,7 +159,7 @@ fn persistence() -> String {
     ])
 }
 
-fn stats(Facts { stats, activity, .. }: &Facts<'_>) -> String {
+fn stats(InfoData { stats, activity, .. }: &InfoData<'_>) -> String {
     let totals = &activity.totals;
     let [channels, patterns, shard_channels] = stats.subscribed_names;
     lines(&[
@@ -185,7 +185,7 @@ fn stats(Facts { stats, activity, .. }: &Facts<'_>) -> String {
     ])
 }
 
-fn replication(Facts { cluster, .. }: &Facts<'_>) -> String {
+fn replication(InfoData { cluster, .. }: &InfoData<'_>) -> String {
     lines(&[
         ("role", &"master"),
         ("connected_slaves", &0),
@@ -196,14 +196,14 @@ fn replication(Facts { cluster, .. }: &Facts<'_>) -> String {
     ])
 }
 
-fn cpu(Facts { stats, .. }: &Facts<'_>) -> String {
+fn cpu(InfoData { stats, .. }: &InfoData<'_>) -> String {
     lines(&[
         ("used_cpu_sys", &format!("{:.6}", stats.system_seconds)),
         ("used_cpu_user", &format!("{:.6}", stats.user_seconds)),
     ])
 }
 
-fn command_stats(facts: &Facts<'_>) -> String {
+fn command_stats(data: &InfoData<'_>) -> String {
     let line = |(name, totals): (&&str, &CommandTotals)| {
         let CommandTotals { calls, took_us, rejected_calls, failed_calls } = *totals;
         let mean_us = took_us as f64 / calls.max(1) as f64;
@@ -212,19 +212,19 @@ fn command_stats(facts: &Facts<'_>) -> String {
              rejected_calls={rejected_calls},failed_calls={failed_calls}\r\n"
         )
     };
-    facts.activity.totals.commands.iter().map(line).collect()
+    data.activity.totals.commands.iter().map(line).collect()
 }
 
-fn error_stats(facts: &Facts<'_>) -> String {
-    let Totals { errors, .. } = &facts.activity.totals;
+fn error_stats(data: &InfoData<'_>) -> String {
+    let Totals { errors, .. } = &data.activity.totals;
     errors.iter().map(|(code, count)| format!("errorstat_{code}:count={count}\r\n")).collect()
 }
 
 /// Many applications switch to a cluster client if they see 1, and then lose `SELECT` and multi-key
 /// commands. Only the `redirect` setting requires such a client. Current cluster clients ignore
 /// this field.
-fn cluster(facts: &Facts<'_>) -> String {
-    lines(&[("cluster_enabled", &u8::from(facts.stats.settings.redirect))])
+fn cluster(data: &InfoData<'_>) -> String {
+    lines(&[("cluster_enabled", &u8::from(data.stats.settings.redirect))])
 }
 
 fn keyspace(databases: &[DatabaseStats]) -> String {

@@ -6,7 +6,9 @@ use super::{PATTERN_STEPS, find};
 use crate::permissions::Categories;
 use crate::resp::glob;
 use crate::resp::{Command, CommandBuf, Reply};
-use crate::spec::{Begin, CommandContext, Find, Keys, Spec, help, local, shown, syntax_error};
+use crate::spec::{
+    Begin, CommandContext, Find, Keys, Spec, for_display, help, local, syntax_error,
+};
 
 const FLAGS: &str = "loading stale @connection";
 const ANY_ORDER: &str = "nondeterministic_output_order";
@@ -152,7 +154,7 @@ pub(super) fn acl_cat(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Repl
         _ => return Err(syntax_error()),
     };
     let category = Categories::named(name)
-        .ok_or_else(|| Reply::error(format!("ERR Unknown category '{}'", shown(name))))?;
+        .ok_or_else(|| Reply::error(format!("ERR Unknown category '{}'", for_display(name))))?;
     let all = super::COMMANDS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
     let members = all.filter(|spec| spec.categories.overlap(category));
     Ok(Reply::Array(Reply::bulks(members.map(|spec| spec.name))))

@@ -15,22 +15,22 @@ pub(super) fn positive_count(argument: &[u8]) -> Outcome<usize> {
 }
 
 /// Charges the steps for reading one item.
-pub(super) fn pay(view: View<'_>, item: &[u8]) -> Outcome {
+pub(super) fn charge(view: View<'_>, item: &[u8]) -> Outcome {
     view.spend(1 + item.len() / STEP_BYTES)
 }
 
 /// Copies items out of the store so that the command can then modify it.
-pub(super) fn copies<'a>(
+pub(super) fn owned_items<'a>(
     view: View<'_>,
     items: impl IntoIterator<Item = &'a [u8]>,
 ) -> Outcome<Vec<Vec<u8>>> {
-    let mut copies = Vec::new();
+    let mut owned_items = Vec::new();
     for item in items {
-        pay(view, item)?;
+        charge(view, item)?;
         view.budget().hold(item.len())?;
-        view.budget().push(&mut copies, item.to_vec())?;
+        view.budget().push(&mut owned_items, item.to_vec())?;
     }
-    Ok(copies)
+    Ok(owned_items)
 }
 
 /// Parses a count whose sign carries a separate meaning, such as a direction.

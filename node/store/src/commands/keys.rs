@@ -2,7 +2,7 @@
 
 use super::listing::{Scan, begin_scan_reply, matches};
 use super::prelude::*;
-use super::set::has_few_integers;
+use super::set::is_intset;
 use crate::keyspace::{DATABASES, Form, Value};
 use crate::spec::{container, database, help};
 
@@ -104,7 +104,7 @@ fn encoding(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter)
         Value::Collection(collection) => match collection.kind() {
             Kind::Stream => "stream",
             Kind::Hash if collection.is_packed() && collection.has_deadlines() => "listpackex",
-            Kind::Set if has_few_integers(collection) => "intset",
+            Kind::Set if is_intset(collection) => "intset",
             _ if collection.is_packed() => "listpack",
             Kind::Hash | Kind::Set => "hashtable",
             Kind::SortedSet => "skiplist",

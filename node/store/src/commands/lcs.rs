@@ -58,7 +58,7 @@ fn lcs(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> O
 
 /// Builds the reply. It is always small, because the shorter value is under 12,000 bytes.
 fn build_reply(one: &[u8], other: &[u8], query: &Query) -> Reply {
-    let steps = steps(one, other);
+    let steps = positions(one, other);
     let integer = |value: usize| Reply::Integer(value as i64);
     if query.with_length {
         return integer(steps.len());
@@ -84,7 +84,7 @@ fn build_reply(one: &[u8], other: &[u8], query: &Query) -> Reply {
 
 /// Returns the position in both values of each byte of the subsequence, from the last byte to the
 /// first.
-fn steps(one: &[u8], other: &[u8]) -> Vec<[usize; 2]> {
+fn positions(one: &[u8], other: &[u8]) -> Vec<[usize; 2]> {
     // Cell (i, j) of the table holds the length of the longest common subsequence of `one[..=i]`
     // and `other[..=j]`, which is at most the square root of `CELLS_MAX`. To save memory, keep only
     // the last row, plus one bit per cell that records whether the cell above it is larger than the
@@ -100,18 +100,18 @@ fn steps(one: &[u8], other: &[u8]) -> Vec<[usize; 2]> {
             (diagonal, left) = (above, *cell);
         }
     }
-    let mut steps = Vec::new();
+    let mut positions = Vec::new();
     let (mut i, mut j) = (one.len(), other.len());
     while i > 0 && j > 0 {
         let at = (i - 1) * other.len() + (j - 1);
         if one[i - 1] == other[j - 1] {
             (i, j) = (i - 1, j - 1);
-            steps.push([i, j]);
+            positions.push([i, j]);
         } else if goes_up[at / 8] & (1 << (at % 8)) != 0 {
             i -= 1;
         } else {
             j -= 1;
         }
     }
-    steps
+    positions
 }

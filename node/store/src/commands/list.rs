@@ -6,7 +6,7 @@ mod labels;
 use std::ops::Range;
 
 use self::chunks::{End, List};
-use super::items::{at_least, copies, positive_count, signed_count};
+use super::items::{at_least, owned_items, positive_count, signed_count};
 use super::prelude::*;
 use super::timeout::{keys_before_timeout, timeout_ms};
 use crate::spec::{Begin, Blocks, Find};
@@ -19,7 +19,7 @@ const POP: &[Keys] = &[key(1, "RW access delete")];
 const MOVE: &[Keys] = &[key(1, "RW access delete"), key(2, "RW insert")];
 const POP_ANY: &[Keys] = &[Keys::new(Begin::At(1), Find::Counted, "RW access delete")];
 
-const WAITS: &str = "write blocking @list";
+const BLOCKING: &str = "write blocking @list";
 const BLOCKING_MOVE: &str = "write denyoom blocking @list";
 const POP_FIRST: &[Keys] = &[keys(1, -2, 1, "RW access delete")];
 const TIMEOUT_LAST: Blocks = Blocks::TimeoutLast(Kind::List);
@@ -29,8 +29,8 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("blmpop", -5, "write blocking movablekeys @list", blmpop)
         .keys_at(&[Keys::new(Begin::At(2), Find::Counted, "RW access delete")])
         .blocking(Blocks::TimeoutFirst(Kind::List)),
-    write("blpop", -3, WAITS, blpop).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
-    write("brpop", -3, WAITS, brpop).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
+    write("blpop", -3, BLOCKING, blpop).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
+    write("brpop", -3, BLOCKING, brpop).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
     write("brpoplpush", 4, BLOCKING_MOVE, rpoplpush).keys_at(MOVE).blocking(TIMEOUT_LAST),
     read("lindex", 3, "readonly @list", lindex).keys_at(READ),
     write("linsert", 5, GROWS, linsert).keys_at(INSERT),
@@ -333,7 +333,7 @@ fn move_item(
 ) -> Outcome {
     let mut moved = None;
     list(db.view(), source)?.walk(from, 1, |item| moved = Some(item));
-    let Some(item) = copies(db.view(), moved)?.pop() else {
+    let Some(item) = owned_items(db.view(), moved)?.pop() else {
         reply.null();
         return Ok(());
     };

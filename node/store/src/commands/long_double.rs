@@ -131,8 +131,8 @@ fn round(value: BigInt, exponent: i32) -> Option<LongDouble> {
 /// Divides `value` by 2^`by` and rounds to the nearest integer, ties to even. `by` may be negative.
 fn shift_and_round(value: BigInt, by: i32) -> BigInt {
     let Ok(half) = u64::try_from(by - 1) else { return value << -by };
-    let is_between = value.trailing_zeros() == Some(half);
-    let rounds_up = value.bit(half) && (!is_between || value.bit(half + 1));
+    let is_tie = value.trailing_zeros() == Some(half);
+    let rounds_up = value.bit(half) && (!is_tie || value.bit(half + 1));
     (value >> by) + u8::from(rounds_up)
 }
 

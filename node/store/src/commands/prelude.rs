@@ -4,7 +4,7 @@ pub(super) use crate::budget::{Budget, Counted, Limit, STEP_BYTES, TREE_STEPS};
 pub(super) use crate::keyspace::{Collection, Element, ExpiresAt, Kind, Parts, Record, natural};
 pub(super) use crate::resp::number::{integer, parse_i64};
 pub(super) use crate::resp::{Args, Reply, ReplyWriter};
-pub(super) use crate::spec::{Access, Keys, Spec, key, keys, read, shown, write};
+pub(super) use crate::spec::{Access, Keys, Spec, for_display, key, keys, read, write};
 pub(super) use crate::state::{Class, Db, Outcome, Stop, View, error};
 
 /// Calls `change` for each item and returns how many calls returned true.

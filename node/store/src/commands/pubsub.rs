@@ -9,13 +9,13 @@ use crate::keyspace::{Form, SUBSCRIBERS, Topic};
 use crate::resp::{Command, CommandBuf};
 use crate::spec::{ConnectionEffect, Handler, SubscriptionChange, container, help};
 use crate::state::subscribers::{
-    leases, matches, number, numbers, numbers_key, publication, subscriber_count,
+    counts_key, decode_count, leases, matches, node_counts, publication, subscriber_count,
 };
 use crate::state::{Applying, Store};
 
 const PUBLISHES: &str = "pubsub loading stale fast @pubsub";
 const SUBSCRIBES: &str = "pubsub noscript loading stale @pubsub";
-const ASKS: &str = "pubsub loading stale @pubsub";
+const QUERIES: &str = "pubsub loading stale @pubsub";
 const SHARD_CHANNELS: &[Keys] = &[keys(1, -1, 1, "not_key")];
 
 const fn subscription(name: &'static str, topic: Topic, subscribes: bool) -> Spec {
@@ -41,14 +41,18 @@ pub(super) const COMMANDS: &[Spec] = &[
 ];
 
 const PUBSUB: &[Spec] = &[
-    read("pubsub|channels", -2, ASKS, |args, view, reply| list(Topic::Channel, args, view, reply)),
+    read("pubsub|channels", -2, QUERIES, |args, view, reply| {
+        list(Topic::Channel, args, view, reply)
+    }),
     help("pubsub|help", "loading stale"),
-    read("pubsub|numpat", 2, ASKS, numpat),
-    read("pubsub|numsub", -2, ASKS, |args, view, reply| numsub(Topic::Channel, args, view, reply)),
-    read("pubsub|shardchannels", -2, ASKS, |args, view, reply| {
+    read("pubsub|numpat", 2, QUERIES, numpat),
+    read("pubsub|numsub", -2, QUERIES, |args, view, reply| {
+        numsub(Topic::Channel, args, view, reply)
+    }),
+    read("pubsub|shardchannels", -2, QUERIES, |args, view, reply| {
         list(Topic::ShardChannel, args, view, reply)
     }),
-    read("pubsub|shardnumsub", -2, ASKS, |args, view, reply| {
+    read("pubsub|shardnumsub", -2, QUERIES, |args, view, reply| {
         numsub(Topic::ShardChannel, args, view, reply)
     }),
 ];
@@ -91,13 +95,13 @@ impl Store {
         self.begin_command(applying);
         let (mut words, node) = (update.words_after(1), node.to_be_bytes());
         let resets = words.next() == Some(SubscriberUpdate::RESETS);
-        let is_over = |lease: &&Record| {
+        let is_obsolete = |lease: &&Record| {
             self.has_expired(lease.expires()) || (resets && lease.key() == node.as_slice())
         };
-        for ended in Vec::from_iter(leases(self).filter(is_over).map(|it| it.key().to_vec())) {
+        for ended in Vec::from_iter(leases(self).filter(is_obsolete).map(|it| it.key().to_vec())) {
             self.keyspace.remove(SUBSCRIBERS, &ended);
             for topic in Topic::ALL {
-                self.keyspace.remove(SUBSCRIBERS, &numbers_key(&ended, topic));
+                self.keyspace.remove(SUBSCRIBERS, &counts_key(&ended, topic));
             }
         }
         if !resets && self.keyspace.find(SUBSCRIBERS, &node).is_none() {
@@ -108,13 +112,13 @@ impl Store {
         self.keyspace.put(SUBSCRIBERS, &node, lease);
         while let Ok([&[topic, subscribes], name]) = words.words() {
             let Some(&topic) = Topic::ALL.get(usize::from(topic)) else { break };
-            let key = numbers_key(&node, topic);
+            let key = counts_key(&node, topic);
             let edited = self.keyspace.edit(
                 (SUBSCRIBERS, &key),
                 Kind::Hash,
                 &Budget::unlimited(),
                 |numbers| {
-                    let before = numbers.view().get(name).map_or(0, number);
+                    let before = numbers.view().get(name).map_or(0, decode_count);
                     match if subscribes == 1 { before + 1 } else { before.saturating_sub(1) } {
                         0 => numbers.remove(name),
                         after => numbers.set(name, &(after as u32).to_le_bytes()),
@@ -145,7 +149,7 @@ fn send(topic: Topic, mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
             reply.count(count);
         }
         None => {
-            db.store.publish_unheard(topic, channel, payload);
+            db.store.publish_unmatched(topic, channel, payload);
             reply.count(0);
         }
     }
@@ -155,7 +159,7 @@ fn send(topic: Topic, mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
 /// Returns the channels or patterns that have at least one subscriber.
 fn names(view: View<'_>, topic: Topic) -> Outcome<BTreeSet<&[u8]>> {
     let mut names = BTreeSet::new();
-    for [name, _] in numbers(view, topic).flat_map(Collection::iter) {
+    for [name, _] in node_counts(view, topic).flat_map(Collection::iter) {
         view.spend(TREE_STEPS)?;
         view.budget().hold_map_entry()?;
         names.insert(name);

@@ -122,7 +122,7 @@ impl<'a> Reader<'a> {
         require(length <= EXPANSION_MAX * compressed_length)?;
         self.execution.budget().hold(length as usize)?;
         self.execution.spend(length as usize / BYTES_PER_STEP)?;
-        lzf::expand(compressed, length as usize).ok_or_else(bad_format)
+        lzf::decompress(compressed, length as usize).ok_or_else(bad_format)
     }
 }
 

@@ -8,13 +8,13 @@ mod compiled;
 mod functions;
 mod libraries;
 mod run;
-mod texts;
+mod sources;
 
 use std::rc::Rc;
 
 use self::calls::Target;
 use self::compiled::Compiled;
-pub use self::compiled::forget_compiled_scripts;
+pub use self::compiled::clear_compiled_scripts;
 use self::run::{Arguments, Callee, run};
 use super::prelude::*;
 use crate::keyspace::{FUNCTIONS, LIBRARIES, SCRIPTS};
@@ -89,7 +89,7 @@ const fn kill(name: &'static str) -> Spec {
 impl Store {
     pub fn script_counts(&self) -> ScriptCounts {
         ScriptCounts {
-            scripts: texts::count(self),
+            scripts: sources::count(self),
             libraries: self.keyspace.database(LIBRARIES).table.len(),
             functions: self.keyspace.database(FUNCTIONS).table.len(),
         }
@@ -103,7 +103,7 @@ fn parse(mut args: Args<'_>) -> Outcome<(&[u8], Arguments<'_>)> {
 }
 
 fn parse_with_sha(args: Args<'_>) -> Outcome<(&[u8], Arguments<'_>)> {
-    if args.peek().is_some_and(|sha| sha.len() != texts::SHA_BYTES) {
+    if args.peek().is_some_and(|sha| sha.len() != sources::SHA_BYTES) {
         return Err(no_script());
     }
     parse(args)
@@ -118,7 +118,7 @@ fn eval(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome 
     let (text, arguments) = parse(args)?;
     let Db { store, execution } = db.open()?;
     let script = compile(execution, text)?;
-    texts::remember(store, &script.sha, text);
+    sources::cache_eval_script(store, &script.sha, text);
     run(Callee::script(&script), arguments, (Target::Writable(store), execution), reply)
 }
 
@@ -127,7 +127,7 @@ fn evalsha(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outco
     let (sha, arguments) = parse_with_sha(args)?;
     let db = db.open()?;
     let script = find(db.view(), sha)?;
-    texts::note_use(db.store, &script.sha);
+    sources::record_use(db.store, &script.sha);
     run(Callee::script(&script), arguments, (Target::Writable(db.store), db.execution), reply)
 }
 
@@ -149,7 +149,7 @@ fn evalsha_ro(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -
 }
 
 fn find(view: View<'_>, sha: &[u8]) -> Outcome<Rc<Compiled>> {
-    let (sha, text) = texts::find(view.store, sha).ok_or_else(no_script)?;
+    let (sha, text) = sources::find(view.store, sha).ok_or_else(no_script)?;
     compiled::get(view.execution, lua::Kind::Script, sha, text)
 }
 
@@ -162,7 +162,7 @@ fn load(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
     let text = args.word()?;
     let Db { store, execution } = db.open()?;
     let script = compile(execution, text)?;
-    texts::load(store, &script.sha, text)?;
+    sources::load(store, &script.sha, text)?;
     reply.bulk(script.sha);
     Ok(())
 }
@@ -173,7 +173,7 @@ fn exists(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Ou
     view.spend(2 * args.len())?;
     reply.array(args.len());
     for sha in args {
-        reply.integer(texts::find(view.store, sha).is_some().into());
+        reply.integer(sources::find(view.store, sha).is_some().into());
     }
     Ok(())
 }

@@ -25,11 +25,15 @@ const SUBCOMMANDS: &[Spec] = &[
 ];
 
 /// The master name that most clients ask for. The cluster name is also accepted.
-const USUAL_NAME: &str = "mymaster";
+const DEFAULT_MASTER_NAME: &str = "mymaster";
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 
 fn names(cluster: &ClusterView) -> Vec<&str> {
-    if cluster.name == USUAL_NAME { vec![USUAL_NAME] } else { vec![&cluster.name, USUAL_NAME] }
+    if cluster.name == DEFAULT_MASTER_NAME {
+        vec![DEFAULT_MASTER_NAME]
+    } else {
+        vec![&cluster.name, DEFAULT_MASTER_NAME]
+    }
 }
 
 fn check_name<'a>(cluster: &'a ClusterView, name: &[u8]) -> Result<&'a str, Reply> {
@@ -44,7 +48,7 @@ fn serving(cluster: &ClusterView) -> Option<&MemberView> {
 }
 
 /// Returns the `+switch-master` messages for a leader change, one for each master name.
-pub fn switch_master_texts(cluster: &ClusterView, previous_id: u32, new_id: u32) -> Vec<String> {
+pub fn switch_master_messages(cluster: &ClusterView, previous_id: u32, new_id: u32) -> Vec<String> {
     let Some(new) = cluster.member(new_id) else { return Vec::new() };
     // The previous leader may have been removed. Clients use only the new address.
     let previous = cluster.member(previous_id).unwrap_or(new);

@@ -7,8 +7,8 @@ use crate::resp::glob;
 use crate::resp::number::{integer, parse_i64};
 use crate::resp::{Args, Reply, ReplyWriter};
 use crate::spec::{
-    Access, CommandContext, Spec, TO_ALL_NODES, container, help, local, read, shown, syntax_error,
-    write,
+    Access, CommandContext, Spec, TO_ALL_NODES, container, for_display, help, local, read,
+    syntax_error, write,
 };
 use crate::state::{Db, EventFlags, Outcome, View};
 
@@ -159,12 +159,12 @@ fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply,
         let known = parameters.iter().find(|(own, _)| name.eq_ignore_ascii_case(own.as_bytes()));
         let is_current = known.is_some_and(|(_, current)| current.as_bytes() == value);
         if !is_current && EVICTION.iter().any(|own| name.eq_ignore_ascii_case(own.as_bytes())) {
-            return Err(set_failed(&shown(name), NO_EVICTION));
+            return Err(set_failed(&for_display(name), NO_EVICTION));
         }
         let Some((name, _)) = known else {
             return Err(Reply::error(format!(
                 "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
-                shown(name)
+                for_display(name)
             )));
         };
         let failed = |why: &str| set_failed(name, why);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::items::{at_least, copies, positive_count};
+use super::items::{at_least, owned_items, positive_count};
 use super::listing::{begin_scan_reply, choose, random_count, scan_elements};
 use super::prelude::*;
 use crate::spec::{Begin, Find};
@@ -50,20 +50,20 @@ fn members(set: Collection<'_>) -> impl ExactSizeIterator<Item = &[u8]> {
 
 /// Returns true if Redis would use the `intset` encoding for these members, and therefore list them
 /// in ascending order.
-fn are_few_integers<'a>(mut members: impl ExactSizeIterator<Item = &'a [u8]>) -> bool {
+fn fit_intset<'a>(mut members: impl ExactSizeIterator<Item = &'a [u8]>) -> bool {
     const INTEGERS_MAX: usize = 512;
     members.len() <= INTEGERS_MAX && members.all(|member| parse_i64(member).is_some())
 }
 
-/// See [`are_few_integers`].
-pub(super) fn has_few_integers(set: Collection<'_>) -> bool {
-    are_few_integers(members(set))
+/// See [`fit_intset`].
+pub(super) fn is_intset(set: Collection<'_>) -> bool {
+    fit_intset(members(set))
 }
 
 /// Writes the members without a header. Small integer sets are sorted, because applications rely on
 /// that order.
 fn write_members(mut members: Members<'_>, reply: &mut ReplyWriter) {
-    if are_few_integers(members.iter().copied()) {
+    if fit_intset(members.iter().copied()) {
         members.sort_by_cached_key(|member| parse_i64(member));
     }
     for member in members {
@@ -76,12 +76,12 @@ fn write_set(members: Members<'_>, reply: &mut ReplyWriter) {
     write_members(members, reply);
 }
 
-fn pay_lookup(view: View<'_>, member: &[u8]) -> Outcome {
+fn charge_lookup(view: View<'_>, member: &[u8]) -> Outcome {
     view.spend(TREE_STEPS + member.len() / STEP_BYTES)
 }
 
 fn contains(view: View<'_>, set: Collection<'_>, member: &[u8]) -> Outcome<bool> {
-    pay_lookup(view, member)?;
+    charge_lookup(view, member)?;
     Ok(set.get(member).is_some())
 }
 
@@ -135,7 +135,7 @@ fn smembers(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter)
     let view = view.open()?;
     let set = view.collection(args.word()?, Kind::Set)?;
     view.spend(set.len())?;
-    if has_few_integers(set) {
+    if is_intset(set) {
         write_set(members(set).collect(), reply);
         return Ok(());
     }
@@ -182,7 +182,7 @@ fn spop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
     let (count, mut db) = (count.map(positive_count).transpose()?, db.open()?);
     let view = db.view();
     let chosen = choose(view, view.collection(key, Kind::Set)?, count.unwrap_or(1) as i64)?;
-    let chosen = copies(view, chosen.into_iter().map(|[member, _]| member))?;
+    let chosen = owned_items(view, chosen.into_iter().map(|[member, _]| member))?;
     match count {
         Some(_) => write_set(chosen.iter().map(Vec::as_slice).collect(), reply),
         None => reply.bulk_or_null(chosen.first().map(Vec::as_slice)),
@@ -249,7 +249,7 @@ fn intersection<'a>(view: View<'a>, keys: Args<'_>) -> Outcome<Members<'a>> {
 fn union<'a>(view: View<'a>, keys: Args<'_>) -> Outcome<Members<'a>> {
     let mut all = BTreeSet::new();
     for member in sets(view, keys)?.into_iter().flat_map(members) {
-        pay_lookup(view, member)?;
+        charge_lookup(view, member)?;
         if all.insert(member) {
             view.budget().hold_map_entry()?;
         }
@@ -260,28 +260,28 @@ fn union<'a>(view: View<'a>, keys: Args<'_>) -> Outcome<Members<'a>> {
 fn difference<'a>(view: View<'a>, keys: Args<'_>) -> Outcome<Members<'a>> {
     let sets = sets(view, keys)?;
     let Some((first, others)) = sets.split_first() else { return Ok(Vec::new()) };
-    let mut left = BTreeSet::new();
+    let mut remaining = BTreeSet::new();
     for member in members(*first) {
-        pay_lookup(view, member)?;
+        charge_lookup(view, member)?;
         view.budget().hold_map_entry()?;
-        left.insert(member);
+        remaining.insert(member);
     }
     for other in others {
         // Iterate over the smaller side, which is fast both for many small sets and for one huge
         // set.
-        if other.len() < left.len() {
+        if other.len() < remaining.len() {
             for member in members(*other) {
-                pay_lookup(view, member)?;
-                left.remove(member);
+                charge_lookup(view, member)?;
+                remaining.remove(member);
             }
         } else {
-            for member in &left {
-                pay_lookup(view, member)?;
+            for member in &remaining {
+                charge_lookup(view, member)?;
             }
-            left.retain(|member| other.get(member).is_none());
+            remaining.retain(|member| other.get(member).is_none());
         }
     }
-    Ok(left.into_iter().collect())
+    Ok(remaining.into_iter().collect())
 }
 
 /// `SINTER key [key …]`

@@ -4,11 +4,11 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::items::pay;
+use super::items::charge;
 use super::list::chunks::{self, End, List};
 use super::prelude::*;
 use super::scores::parse_decimal;
-use super::set::has_few_integers;
+use super::set::is_intset;
 use crate::keyspace::{Value, WrongType};
 use crate::resp::Command;
 use crate::spec::{Begin, Find};
@@ -83,7 +83,7 @@ impl<'a> Pattern<'a> {
                 let Some(field) = field else {
                     return Ok(record.and_then(|it| it.string().ok()).map(|parts| parts.value));
                 };
-                pay(view, field)?;
+                charge(view, field)?;
                 let Some(Ok(hash)) = record.map(|it| it.collection(Kind::Hash)) else {
                     return Ok(None);
                 };
@@ -197,7 +197,7 @@ impl<'a> Sort<'a> {
         let mut items = items_at(view, source, 0..len)?;
         if !self.keeps_order {
             items = self.sorted(view, items, self.by, self.is_alpha)?;
-        } else if self.destination.is_none() && has_few_integers(source) {
+        } else if self.destination.is_none() && is_intset(source) {
             items.sort_by_cached_key(|item| parse_i64(item));
         } else {
             // A set has no order to preserve. Redis sorts it this way for `STORE` and in scripts.
@@ -248,7 +248,7 @@ impl<'a> Sort<'a> {
         for item in items {
             for pattern in &self.gets {
                 let found = pattern.find(view, item)?;
-                pay(view, found.unwrap_or_default())?;
+                charge(view, found.unwrap_or_default())?;
                 view.budget().push(&mut result, found)?;
             }
         }

@@ -32,15 +32,15 @@ const OUTPUT_AND_INPUTS: &[Keys] =
 const POP_ANY: &[Keys] = &[Keys::new(Begin::At(1), Find::Counted, "RW access delete")];
 const POP_FIRST: &[Keys] = &[keys(1, -2, 1, "RW access delete")];
 
-const WAITS: &str = "write blocking fast @sortedset";
+const BLOCKING: &str = "write blocking fast @sortedset";
 const TIMEOUT_LAST: Blocks = Blocks::TimeoutLast(Kind::SortedSet);
 
 pub(super) const COMMANDS: &[Spec] = &[
     write("bzmpop", -5, "write blocking movablekeys @sortedset", remove::bzmpop)
         .keys_at(&[Keys::new(Begin::At(2), Find::Counted, "RW access delete")])
         .blocking(Blocks::TimeoutFirst(Kind::SortedSet)),
-    write("bzpopmax", -3, WAITS, remove::bzpopmax).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
-    write("bzpopmin", -3, WAITS, remove::bzpopmin).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
+    write("bzpopmax", -3, BLOCKING, remove::bzpopmax).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
+    write("bzpopmin", -3, BLOCKING, remove::bzpopmin).keys_at(POP_FIRST).blocking(TIMEOUT_LAST),
     write("zadd", -4, GROWS, zadd).keys_at(&[key(1, "RW update")]),
     read("zcard", 2, FAST, zcard).keys_at(&[key(1, "RO")]),
     read("zcount", 4, FAST, range::zcount).keys_at(READ),

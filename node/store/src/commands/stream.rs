@@ -24,7 +24,7 @@ const GROWS: &str = "write denyoom fast @stream";
 const FAST_WRITE: &str = "write fast @stream";
 const WRITE: &str = "write @stream";
 const READ: &str = "readonly @stream";
-const VARIES: &str = "nondeterministic_output";
+const NONDETERMINISTIC: &str = "nondeterministic_output";
 const ADD_KEY: Keys = Keys {
     notes: "UPDATE instead of INSERT because of the optional trimming feature",
     ..key(1, "RW update")
@@ -35,21 +35,23 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("xackdel", -6, FAST_WRITE, deletion::xackdel)
         .keys_at(&[key(1, "RW update delete")])
         .acknowledging(),
-    write("xadd", -5, GROWS, entries::xadd).keys_at(&[ADD_KEY]).tips(VARIES),
+    write("xadd", -5, GROWS, entries::xadd).keys_at(&[ADD_KEY]).tips(NONDETERMINISTIC),
     write("xautoclaim", -6, FAST_WRITE, claim::xautoclaim)
         .keys_at(&[key(1, "RW delete")])
         .for_consumers()
-        .tips(VARIES),
+        .tips(NONDETERMINISTIC),
     write("xclaim", -6, FAST_WRITE, claim::xclaim)
         .keys_at(&[key(1, "RW update")])
         .for_consumers()
-        .tips(VARIES),
+        .tips(NONDETERMINISTIC),
     write("xdel", -3, FAST_WRITE, deletion::xdel).keys_at(&[key(1, "RW delete")]),
     write("xdelex", -5, FAST_WRITE, deletion::xdelex).keys_at(&[key(1, "RW delete")]),
     container("xgroup", XGROUP),
     container("xinfo", XINFO),
     read("xlen", 2, "readonly fast @stream", entries::xlen).keys_at(&[key(1, "RO")]),
-    read("xpending", -3, READ, pending::xpending).keys_at(&[key(1, "RO access")]).tips(VARIES),
+    read("xpending", -3, READ, pending::xpending)
+        .keys_at(&[key(1, "RO access")])
+        .tips(NONDETERMINISTIC),
     read("xrange", -4, READ, entries::xrange).keys_at(&[key(1, "RO access")]),
     read("xread", -4, "readonly blocking movablekeys @stream", reading::xread)
         .keys_at(&[keys_after_streams(1)])
@@ -60,7 +62,9 @@ pub(super) const COMMANDS: &[Spec] = &[
         .blocking(Blocks::Streams),
     read("xrevrange", -4, READ, entries::xrevrange).keys_at(&[key(1, "RO access")]),
     write("xsetid", -3, GROWS, entries::xsetid).keys_at(&[key(1, "RW update")]),
-    write("xtrim", -4, WRITE, entries::xtrim).keys_at(&[key(1, "RW delete")]).tips(VARIES),
+    write("xtrim", -4, WRITE, entries::xtrim)
+        .keys_at(&[key(1, "RW delete")])
+        .tips(NONDETERMINISTIC),
 ];
 
 const XGROUP: &[Spec] = &[
@@ -75,7 +79,9 @@ const XGROUP: &[Spec] = &[
 ];
 
 const XINFO: &[Spec] = &[
-    read("xinfo|consumers", 4, READ, info::consumers).keys_at(&[key(2, "RO access")]).tips(VARIES),
+    read("xinfo|consumers", 4, READ, info::consumers)
+        .keys_at(&[key(2, "RO access")])
+        .tips(NONDETERMINISTIC),
     read("xinfo|groups", 3, READ, info::groups).keys_at(&[key(2, "RO access")]),
     read("xinfo|stream", -3, READ, info::stream).keys_at(&[key(2, "RO access")]),
     help("xinfo|help", "loading stale @stream"),

@@ -1,6 +1,6 @@
 //! String commands. Those that treat a string as a number are in `counter.rs`.
 
-use super::expiry::{TimeForm, invalid_time};
+use super::expiry::{TimeFormat, invalid_time};
 use super::prelude::*;
 use crate::keyspace::{Form, WrongType};
 use crate::resp::Command;
@@ -33,14 +33,14 @@ pub(super) const COMMANDS: &[Spec] = &[
         .keys_at(&[Keys::new(Begin::At(1), Find::CountedPairs, "OW update")])
         .tips("request_policy:multi_shard response_policy:all_succeeded"),
     write("msetnx", -3, GROWS, msetnx).keys_at(&[keys(1, -1, 2, "OW insert")]),
-    write("psetex", 4, GROWS, |args, db, reply| setex(args, db, reply, TimeForm::MS))
+    write("psetex", 4, GROWS, |args, db, reply| setex(args, db, reply, TimeFormat::MS))
         .keys_at(&[key(1, "OW update")]),
     write("set", -3, GROWS, set).keys_at(&[Keys {
         notes: "RW and ACCESS due to the optional `GET` argument",
         access_of: Some(access_of_set),
         ..key(1, "RW access update variable_flags")
     }]),
-    write("setex", 4, GROWS, |args, db, reply| setex(args, db, reply, TimeForm::SECONDS))
+    write("setex", 4, GROWS, |args, db, reply| setex(args, db, reply, TimeFormat::SECONDS))
         .keys_at(&[key(1, "OW update")]),
     write("setnx", 3, GROWS_FAST, msetnx).keys_at(&[key(1, "OW insert")]),
     write("setrange", 4, GROWS, setrange).keys_at(&[key(1, "RW update")]),
@@ -130,7 +130,7 @@ struct Options<'a> {
     keep_ttl: bool,
     persist: bool,
     /// An expiration option such as `EX 10`. Its number has not been validated yet.
-    time: Option<(TimeForm, &'a [u8])>,
+    time: Option<(TimeFormat, &'a [u8])>,
 }
 
 impl<'a> Options<'a> {
@@ -147,10 +147,10 @@ impl<'a> Options<'a> {
                 (b"get", _) => parsed.get = true,
                 (b"keepttl", _) => parsed.keep_ttl = true,
                 (b"persist", _) => parsed.persist = true,
-                (b"ex", _) => parsed.set_time(TimeForm::SECONDS, args.word()?)?,
-                (b"px", _) => parsed.set_time(TimeForm::MS, args.word()?)?,
-                (b"exat", _) => parsed.set_time(TimeForm::UNIX_SECONDS, args.word()?)?,
-                (b"pxat", _) => parsed.set_time(TimeForm::UNIX_MS, args.word()?)?,
+                (b"ex", _) => parsed.set_time(TimeFormat::SECONDS, args.word()?)?,
+                (b"px", _) => parsed.set_time(TimeFormat::MS, args.word()?)?,
+                (b"exat", _) => parsed.set_time(TimeFormat::UNIX_SECONDS, args.word()?)?,
+                (b"pxat", _) => parsed.set_time(TimeFormat::UNIX_MS, args.word()?)?,
                 _ => return Err(syntax_error()),
             }
         }
@@ -160,7 +160,7 @@ impl<'a> Options<'a> {
 
     /// As in Redis, a client may repeat an expiration option but may not combine two different
     /// ones.
-    fn set_time(&mut self, form: TimeForm, text: &'a [u8]) -> Outcome {
+    fn set_time(&mut self, form: TimeFormat, text: &'a [u8]) -> Outcome {
         let earlier = self.time.replace((form, text));
         if earlier.is_none_or(|earlier| earlier.0 == form) { Ok(()) } else { Err(syntax_error()) }
     }
@@ -202,7 +202,7 @@ fn setex(
     mut args: Args<'_>,
     db: Access<Db<'_>>,
     reply: &mut ReplyWriter,
-    form: TimeForm,
+    form: TimeFormat,
 ) -> Outcome {
     let [key, time, value] = args.words()?;
     let options = Options { time: Some((form, time)), ..Options::default() };

@@ -6,7 +6,7 @@ fn with_subcommands() -> impl Iterator<Item = &'static Spec> {
 }
 
 #[test]
-fn names_are_unique_and_found() {
+fn command_names_are_unique_and_can_be_looked_up() {
     assert!(COMMANDS.is_sorted_by(|one, other| one.name < other.name));
     for spec in COMMANDS.iter() {
         let found = lookup(spec.name.to_uppercase().as_bytes())
@@ -21,7 +21,7 @@ fn names_are_unique_and_found() {
 }
 
 #[test]
-fn flags_denyoom_and_noscript_take_effect() {
+fn denyoom_and_noscript_flags_take_effect() {
     for spec in with_subcommands() {
         assert!(spec.may_grow || !spec.flags.contains("denyoom"), "{}", spec.name);
         assert_eq!(spec.serves_scripts, !spec.flags.contains("noscript"), "{}", spec.name);
@@ -31,7 +31,7 @@ fn flags_denyoom_and_noscript_take_effect() {
 /// Validates each command with the minimum number of arguments that it accepts. No handler may
 /// panic or reply without a store.
 #[test]
-fn the_shortest_call_is_validated() {
+fn every_command_validates_with_minimum_arguments() {
     for spec in with_subcommands() {
         let words = CommandBuf::of(vec!["1"; spec.arity.unsigned_abs() as usize]);
         let (args, reply) = (spec.arguments(words.as_command()), &mut ReplyWriter::default());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::resp::Reply;
 use crate::resp::number::integer;
-use crate::spec::{CommandContext, Tracking, TrackingMode, keyword, shown, syntax_error};
+use crate::spec::{CommandContext, Tracking, TrackingMode, for_display, keyword, syntax_error};
 
 /// Per-connection limits on prefixes, needed because each new prefix is compared with all the
 /// others.
@@ -26,7 +26,7 @@ struct Options<'a> {
 pub(super) fn tracking(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let options = read_options(context, &argv[3..])?;
     context.connection.tracking = match &keyword(argv[2])[..] {
-        b"on" => Some(turn_on(context.connection.tracking.as_ref(), &options)?),
+        b"on" => Some(enable(context.connection.tracking.as_ref(), &options)?),
         b"off" => None,
         _ => return Err(syntax_error()),
     };
@@ -77,7 +77,7 @@ fn redirect_target(context: &CommandContext<'_>, id: &[u8]) -> Result<u64, Reply
 }
 
 /// The new options replace the previous ones, except for prefixes, which accumulate.
-fn turn_on(previous: Option<&Tracking>, options: &Options<'_>) -> Result<Tracking, Reply> {
+fn enable(previous: Option<&Tracking>, options: &Options<'_>) -> Result<Tracking, Reply> {
     let mode = choose_mode(previous.map(|previous| previous.mode), options)?;
     let mut prefixes = previous.map_or(Vec::new(), |previous| previous.prefixes.to_vec());
     check_prefixes(&prefixes, &options.prefixes)?;
@@ -149,8 +149,8 @@ fn check_prefixes(existing: &[Vec<u8>], added: &[&[u8]]) -> Result<(), Reply> {
                 return Err(Reply::error(format!(
                     "ERR Prefix '{}' overlaps with {kind} prefix '{}'. Prefixes for a single \
                      client must not overlap.",
-                    shown(prefix),
-                    shown(other)
+                    for_display(prefix),
+                    for_display(other)
                 )));
             }
         }

@@ -12,7 +12,7 @@
 
 use rules::rule;
 
-use super::acl::permit;
+use super::acl::ensure_permitted;
 use super::execute::{check_reply, find, run, write_error};
 use super::{ConnectionEffect, Handler, Spec, TransactionStep as Step};
 use crate::activity::CallLog;
@@ -66,11 +66,11 @@ impl<'a> Transaction<'a> {
         Reply::error(format!("EXECABORT Transaction discarded because of: {because}"))
     }
 
-    pub fn note_multi(log: &CallLog, db: u8) {
+    pub fn record_multi(log: &CallLog, db: u8) {
         log.note(MULTI.label(), (db, Command::decode(b"\x05\0\0\0multi")));
     }
 
-    pub fn note_exec(log: &CallLog, db: u8) {
+    pub fn record_exec(log: &CallLog, db: u8) {
         log.note(EXEC.label(), (db, Command::decode(b"\x04\0\0\0exec")));
     }
 
@@ -134,7 +134,7 @@ pub(super) fn execute(
         reply.error("ERR the log contains a transaction that cannot be read");
         return Ok(());
     };
-    match permit_all(View { store, execution }, &commands) {
+    match ensure_all_permitted(View { store, execution }, &commands) {
         Err(Stop::Error(Reply::Error(because))) => {
             Transaction::discarded(&because).write(reply);
             return Ok(());
@@ -159,7 +159,7 @@ pub(super) fn execute(
             earlier.reply.write(reply);
         }
         // A sequence of short commands always terminates, so it needs no dry run.
-        if rule!(TransactionGetsStepsAgain, store.version() >= 3) {
+        if rule!(TransactionStepsAreRefilled, store.version() >= 3) {
             execution.budget().refill(ORDINARY_STEPS);
         }
         let start = reply.len_bytes();
@@ -188,13 +188,13 @@ pub(super) fn execute(
 
 /// Checks all permissions up front. The ACL rules may have changed since the commands were queued,
 /// and that must not leave a transaction partially executed.
-fn permit_all(view: View<'_>, commands: &[Command<'_>]) -> Outcome {
-    if view.permissions().are_all() {
+fn ensure_all_permitted(view: View<'_>, commands: &[Command<'_>]) -> Outcome {
+    if view.permissions().is_unrestricted() {
         return Ok(());
     }
-    permit(view, &EXEC, Command::default())?;
+    ensure_permitted(view, &EXEC, Command::default())?;
     for command in commands {
-        permit(view, find(view.store, *command)?, *command)?;
+        ensure_permitted(view, find(view.store, *command)?, *command)?;
     }
     Ok(())
 }
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_keys_with_the_same_tag_abort_no_transaction() {
+    fn writes_to_other_keys_with_same_hash_tag_do_not_abort() {
         let mut store = Store::new();
         for slot in 10..200 {
             run(&mut store, slot, 1, &format!("SET {{t}}{slot} v"));
@@ -289,7 +289,7 @@ mod tests {
     /// the same or another client, by expiration, or by `FLUSHALL`. This includes a change made by
     /// an earlier command in the same log entry as the transaction.
     #[test]
-    fn any_touch_of_a_watched_key_aborts() {
+    fn any_change_to_watched_key_aborts() {
         for touch in
             ["SET k x", "DEL k", "PEXPIRE k 1000", "RENAME k j", "FLUSHALL", "COPY j k REPLACE"]
         {
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn script_without_memory_undoes_its_transaction() {
+    fn out_of_memory_script_rolls_back_its_transaction() {
         let mut store = Store::new();
         run(&mut store, 9, 1, "SET a 1");
         store.set_limits(crate::Limits { data_bytes_max: 1 << 20, ..Default::default() });
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_nothing_touches_nothing() {
+    fn no_op_writes_do_not_abort() {
         for line in
             ["SET k x NX", "PERSIST k", "DEL nosuch", "EXPIRE nosuch 1", "GETEX k", "SETNX k x"]
         {
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_key_of_a_long_sweep_aborts_too() {
+    fn expired_key_aborts_even_during_long_expiry_sweep() {
         let mut store = Store::new();
         for index in 0..10_000 {
             run(&mut store, 9, 1, &format!("SET old{index} v PXAT 500"));

@@ -1,7 +1,7 @@
 //! Redis commands that do not apply to this cluster. Each error message suggests an alternative.
 
 use crate::resp::Reply;
-use crate::spec::{CommandContext, Spec, container, help, local, shown};
+use crate::spec::{CommandContext, Spec, container, for_display, help, local};
 
 const FLAGS: &str = "admin noscript unsupported";
 
@@ -47,7 +47,7 @@ pub(super) fn missing_feature(name: &str) -> Option<&'static str> {
 type ReplyResult = Result<Reply, Reply>;
 
 fn reject(argv: &[&[u8]], advice: &str) -> ReplyResult {
-    let name = shown(argv[0]).to_ascii_uppercase();
+    let name = for_display(argv[0]).to_ascii_uppercase();
     Err(Reply::error(format!("ERR {name} is not supported: {advice}")))
 }
 

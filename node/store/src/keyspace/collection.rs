@@ -17,7 +17,7 @@ use super::expires::ExpiresAt;
 use super::expiring::ExpiringFields;
 use super::kind::{Element, Field, Kind, Order, score_key};
 use super::packed;
-use super::table::{ENTRY_BYTES, Item, Place, Secret, Table, Totals};
+use super::table::{ENTRY_BYTES, Item, Position, Secret, Table, Totals};
 use super::tree::{self, Tree};
 
 /// A read-only view of a collection's elements. A missing key is treated as an empty collection.
@@ -38,7 +38,7 @@ pub(crate) struct Trees {
     /// The elements without deadlines.
     pub(super) table: Table<SharedElement>,
     /// The same elements, ordered by score. Present only for a sorted set.
-    by_score: Option<Tree<Place, SharedElement>>,
+    by_score: Option<Tree<Position, SharedElement>>,
     /// `None` while no element has a deadline.
     expiring: Option<Box<ExpiringFields>>,
 }
@@ -53,7 +53,7 @@ enum Source<'a> {
     Both(Box<Chain<Entries<'a>, Entries<'a>>>),
 }
 
-type Entries<'a> = tree::Iter<'a, Place, SharedElement>;
+type Entries<'a> = tree::Iter<'a, Position, SharedElement>;
 
 impl<'a> Collection<'a> {
     pub(crate) fn empty(kind: Kind) -> Collection<'static> {
@@ -138,7 +138,7 @@ impl<'a> Collection<'a> {
         let packed = packed::with_deadlines(bytes).map(|(_, expires)| expires);
         let packed = packed.take_while(|expires| !expires.is_never()).skip(rank);
         let entries = tree.into_iter().flat_map(move |tree| tree.iter_from(rank));
-        packed.chain(entries.map(|(place, _)| ExpiresAt(place.0)))
+        packed.chain(entries.map(|(position, _)| ExpiresAt(position.0)))
     }
 
     /// Like [`Self::partition_point`], for the deadlines.
@@ -147,7 +147,7 @@ impl<'a> Collection<'a> {
             return self.deadlines_from(0).take_while(|it| is_before(*it)).count();
         };
         let Some(tree) = trees.by_deadline() else { return 0 };
-        tree.partition_point(&|(place, _)| is_before(ExpiresAt(place.0)))
+        tree.partition_point(&|(position, _)| is_before(ExpiresAt(position.0)))
     }
 
     /// Returns the elements with these ranks. Ranks beyond the last element are ignored.
@@ -189,12 +189,12 @@ impl<'a> Collection<'a> {
     /// Returns the number of elements whose names are less than or equal to `name`. The collection
     /// must be ordered by name. Faster than [`Self::partition_point`], because it dereferences few
     /// elements.
-    pub(crate) fn rank_behind(self, name: &[u8]) -> usize {
+    pub(crate) fn rank_after(self, name: &[u8]) -> usize {
         let Collection::Trees(trees) = self else {
             return self.partition_point(|[own, _]| own <= name);
         };
         let compare = |element: &SharedElement| element.key().cmp(name).then(Ordering::Less);
-        trees.in_order().rank_of(Place::in_order_of(name), compare)
+        trees.in_order().rank_of(Position::from_name_prefix(name), compare)
     }
 
     /// Returns the next cursor, and about `count` elements starting at `cursor`. A packed
@@ -217,24 +217,26 @@ impl Trees {
         Trees { kind, secret, table: Table::default(), by_score, expiring: None }
     }
 
-    fn place_of(&self, name: &[u8]) -> Place {
+    fn position_of(&self, name: &[u8]) -> Position {
         match self.kind.order() {
-            Order::ByName => Place::in_order_of(name),
-            Order::Any | Order::ByScore => self.secret.place_of_element(name),
+            Order::ByName => Position::from_name_prefix(name),
+            Order::Any | Order::ByScore => self.secret.position_of_element(name),
         }
     }
 
-    fn in_order(&self) -> &Tree<Place, SharedElement> {
+    fn in_order(&self) -> &Tree<Position, SharedElement> {
         self.by_score.as_ref().unwrap_or(self.table.tree())
     }
 
-    fn by_deadline(&self) -> Option<&Tree<Place, SharedElement>> {
+    fn by_deadline(&self) -> Option<&Tree<Position, SharedElement>> {
         Some(self.expiring.as_ref()?.by_deadline())
     }
 
     fn get(&self, name: &[u8]) -> Option<&SharedElement> {
-        let place = self.place_of(name);
-        self.table.get(place, name).or_else(|| self.expiring.as_ref()?.by_name().get(place, name))
+        let position = self.position_of(name);
+        self.table
+            .get(position, name)
+            .or_else(|| self.expiring.as_ref()?.by_name().get(position, name))
     }
 
     fn range(&self, ranks: Range<usize>) -> Source<'_> {
@@ -256,51 +258,52 @@ impl Trees {
         let Some(next) = [next, other_next].into_iter().filter(|next| *next != 0).min() else {
             return (0, found);
         };
-        found.retain(|field| self.place_of(field.key()) < Place(next));
+        found.retain(|field| self.position_of(field.key()) < Position(next));
         (next, found)
     }
 
     /// Inserts an element. Returns the previous element with the same name, if any.
     pub(super) fn put(&mut self, element: SharedElement) -> Option<SharedElement> {
-        let place = self.place_of(element.key());
-        let moved = self.remove_expiring(place, element.key());
+        let position = self.position_of(element.key());
+        let moved = self.remove_expiring(position, element.key());
         if !element.expires().is_never() {
-            let old = moved.or_else(|| self.table.remove(place, element.key()));
-            self.expiring.get_or_insert_default().insert(place, element);
+            let old = moved.or_else(|| self.table.remove(position, element.key()));
+            self.expiring.get_or_insert_default().insert(position, element);
             return old;
         }
         let Some(by_score) = &mut self.by_score else {
-            return self.table.put(place, element).or(moved);
+            return self.table.put(position, element).or(moved);
         };
-        let old = self.table.put(place, element.clone());
+        let old = self.table.put(position, element.clone());
         if let Some(old) = &old {
             remove_by_score(by_score, old);
         }
-        by_score.insert(place_by_score(&element), element, |old, new| old.key().cmp(new.key()));
+        by_score.insert(position_by_score(&element), element, |old, new| old.key().cmp(new.key()));
         old
     }
 
     pub(super) fn remove(&mut self, name: &[u8]) -> Option<SharedElement> {
-        let place = self.place_of(name);
-        let old = self.remove_expiring(place, name).or_else(|| self.table.remove(place, name))?;
+        let position = self.position_of(name);
+        let old =
+            self.remove_expiring(position, name).or_else(|| self.table.remove(position, name))?;
         if let Some(by_score) = &mut self.by_score {
             remove_by_score(by_score, &old);
         }
         Some(old)
     }
 
-    fn remove_expiring(&mut self, place: Place, name: &[u8]) -> Option<SharedElement> {
-        let old = self.expiring.as_mut()?.remove(place, name)?;
+    fn remove_expiring(&mut self, position: Position, name: &[u8]) -> Option<SharedElement> {
+        let old = self.expiring.as_mut()?.remove(position, name)?;
         self.expiring.take_if(|expiring| expiring.by_name().len() == 0);
         Some(old)
     }
 
-    /// Drops the elements, but keeps their totals. See [`Table::keep_only_sums`].
-    pub(super) fn keep_only_sums(&mut self) {
-        self.table.keep_only_sums();
+    /// Drops the elements, but keeps their totals. See [`Table::keep_only_totals`].
+    pub(super) fn keep_only_totals(&mut self) {
+        self.table.keep_only_totals();
         self.by_score = None;
         if let Some(expiring) = &mut self.expiring {
-            expiring.keep_only_sums();
+            expiring.keep_only_totals();
         }
     }
 
@@ -317,12 +320,13 @@ impl Trees {
     }
 }
 
-fn place_by_score(element: &SharedElement) -> Place {
-    Place(score_key(element.get()[1]))
+fn position_by_score(element: &SharedElement) -> Position {
+    Position(score_key(element.get()[1]))
 }
 
-fn remove_by_score(by_score: &mut Tree<Place, SharedElement>, element: &SharedElement) {
-    let removed = by_score.remove(place_by_score(element), |other| other.key().cmp(element.key()));
+fn remove_by_score(by_score: &mut Tree<Position, SharedElement>, element: &SharedElement) {
+    let removed =
+        by_score.remove(position_by_score(element), |other| other.key().cmp(element.key()));
     removed.expect("both trees of a sorted set have the same elements");
 }
 

@@ -4,7 +4,7 @@ use super::collection::Trees;
 use super::deadlines::Deadlines;
 use super::expires::ExpiresAt;
 use super::record::Record;
-use super::table::{Place, Table};
+use super::table::{Position, Table};
 
 #[derive(Clone, Default)]
 pub(crate) struct Database {
@@ -47,43 +47,43 @@ impl Database {
     }
 
     /// Inserts a record. Returns the previous record with the same key, if any.
-    pub(super) fn put(&mut self, place: Place, record: Record) -> Option<Record> {
+    pub(super) fn put(&mut self, position: Position, record: Record) -> Option<Record> {
         let expires = record.expires();
         let fields = FieldSummary::of(&record);
-        let old = self.table.put(place, record);
-        self.deadlines.replace(place, old.as_ref().map(Record::expires), Some(expires));
-        self.replace_summary(place, old.as_ref().and_then(FieldSummary::of), fields);
+        let old = self.table.put(position, record);
+        self.deadlines.replace(position, old.as_ref().map(Record::expires), Some(expires));
+        self.replace_summary(position, old.as_ref().and_then(FieldSummary::of), fields);
         old
     }
 
-    pub(super) fn remove(&mut self, place: Place, key: &[u8]) -> Option<Record> {
-        let old = self.table.remove(place, key)?;
-        self.deadlines.replace(place, Some(old.expires()), None);
-        self.replace_summary(place, FieldSummary::of(&old), None);
+    pub(super) fn remove(&mut self, position: Position, key: &[u8]) -> Option<Record> {
+        let old = self.table.remove(position, key)?;
+        self.deadlines.replace(position, Some(old.expires()), None);
+        self.replace_summary(position, FieldSummary::of(&old), None);
         Some(old)
     }
 
     /// Modifies an existing key's large collection in place.
     pub(super) fn edit_trees<T>(
         &mut self,
-        place: Place,
+        position: Position,
         key: &[u8],
         change: impl FnOnce(&mut Trees) -> T,
     ) -> T {
         let (mut old, mut new) = (None, None);
-        let result = self.table.edit(place, key, |record| {
+        let result = self.table.edit(position, key, |record| {
             old = FieldSummary::of(record);
             let result = change(record.trees_mut().expect("the key has a large collection"));
             new = FieldSummary::of(record);
             result
         });
-        self.replace_summary(place, old, new);
+        self.replace_summary(position, old, new);
         result
     }
 
     fn replace_summary(
         &mut self,
-        place: Place,
+        position: Position,
         old: Option<FieldSummary>,
         new: Option<FieldSummary>,
     ) {
@@ -95,7 +95,7 @@ impl Database {
         let (old, new) = (old.unwrap_or_default(), new.unwrap_or_default());
         self.expiring_fields = self.expiring_fields + new.count - old.count;
         for (old, new) in old.earliest.into_iter().zip(new.earliest) {
-            self.field_deadlines.replace(place, old, new);
+            self.field_deadlines.replace(position, old, new);
         }
     }
 
@@ -105,25 +105,29 @@ impl Database {
         of_keys.into_iter().chain(self.field_deadlines.first_ms(behind_ms)).min()
     }
 
-    /// Like [`Database::first_due`], but returns the hash with the earliest expired field.
-    pub(crate) fn first_due_hash(&self, time_ms: u64, behind_ms: i64) -> Option<&[u8]> {
-        let (expires, place) = self.field_deadlines.first(behind_ms)?;
+    /// Like [`Database::first_expired_key`], but returns the hash with the earliest expired field.
+    pub(crate) fn first_hash_with_expired_field(
+        &self,
+        time_ms: u64,
+        behind_ms: i64,
+    ) -> Option<&[u8]> {
+        let (expires, position) = self.field_deadlines.first(behind_ms)?;
         if !expires.has_passed(time_ms, behind_ms) {
             return None;
         }
-        let due = self.table.tree().first_with(place, &|record| {
+        let due = self.table.tree().first_with(position, &|record| {
             FieldSummary::of(record).is_some_and(|fields| fields.earliest.contains(&Some(expires)))
         });
         Some(due.expect("each deadline in the index belongs to a hash").key())
     }
 
     /// Returns the key with the earliest deadline, if that has passed at log time `time_ms`.
-    pub(super) fn first_due(&self, time_ms: u64, behind_ms: i64) -> Option<&[u8]> {
-        let (expires, place) = self.deadlines.first(behind_ms)?;
+    pub(super) fn first_expired_key(&self, time_ms: u64, behind_ms: i64) -> Option<&[u8]> {
+        let (expires, position) = self.deadlines.first(behind_ms)?;
         if !expires.has_passed(time_ms, behind_ms) {
             return None;
         }
-        let due = self.table.tree().first_with(place, &|record| record.expires() == expires);
+        let due = self.table.tree().first_with(position, &|record| record.expires() == expires);
         Some(due.expect("each deadline in the index belongs to a record").key())
     }
 }

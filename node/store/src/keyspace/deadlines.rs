@@ -4,10 +4,10 @@
 use std::cmp::Ordering;
 
 use super::expires::ExpiresAt;
-use super::table::{ENTRY_BYTES, Place};
+use super::table::{ENTRY_BYTES, Position};
 use super::tree::{Key, Tree};
 
-impl Key for (ExpiresAt, Place) {
+impl Key for (ExpiresAt, Position) {
     fn number(self) -> u64 {
         self.0.0
     }
@@ -16,7 +16,7 @@ impl Key for (ExpiresAt, Place) {
 /// Deadlines in log time and in wall time are kept in separate trees, because the offset between
 /// the two clocks varies. Two keys with the same deadline and position have separate entries.
 #[derive(Clone, Default)]
-pub(crate) struct Deadlines([Tree<(ExpiresAt, Place), ()>; 2]);
+pub(crate) struct Deadlines([Tree<(ExpiresAt, Position), ()>; 2]);
 
 impl Deadlines {
     pub(crate) fn len(&self) -> usize {
@@ -27,25 +27,30 @@ impl Deadlines {
         ENTRY_BYTES * self.len()
     }
 
-    /// Updates the index when the record at `place` is replaced. `None` means that there is no
+    /// Updates the index when the record at `position` is replaced. `None` means that there is no
     /// record.
-    pub(crate) fn replace(&mut self, place: Place, old: Option<ExpiresAt>, new: Option<ExpiresAt>) {
+    pub(crate) fn replace(
+        &mut self,
+        position: Position,
+        old: Option<ExpiresAt>,
+        new: Option<ExpiresAt>,
+    ) {
         if old == new {
             return;
         }
         if let Some(old) = old.filter(|old| !old.is_never()) {
             let tree = &mut self.0[usize::from(old.is_in_wall_time())];
-            let removed = tree.remove((old, place), |()| Ordering::Equal);
+            let removed = tree.remove((old, position), |()| Ordering::Equal);
             removed.expect("the index contains the deadline of every record");
         }
         if let Some(new) = new.filter(|new| !new.is_never()) {
             let tree = &mut self.0[usize::from(new.is_in_wall_time())];
-            tree.insert((new, place), (), |(), ()| Ordering::Greater);
+            tree.insert((new, position), (), |(), ()| Ordering::Greater);
         }
     }
 
     /// Returns the earliest deadline. `behind_ms` is wall time minus log time.
-    pub(crate) fn first(&self, behind_ms: i64) -> Option<(ExpiresAt, Place)> {
+    pub(crate) fn first(&self, behind_ms: i64) -> Option<(ExpiresAt, Position)> {
         if self.len() == 0 {
             return None;
         }
@@ -59,7 +64,7 @@ impl Deadlines {
     }
 
     /// Estimates the average TTL at log time `time_ms`, from evenly spaced samples.
-    pub(crate) fn mean_left_ms(&self, time_ms: u64, behind_ms: i64) -> u64 {
+    pub(crate) fn mean_ttl_ms(&self, time_ms: u64, behind_ms: i64) -> u64 {
         const SAMPLES: usize = 32;
         let mut sum_ms = 0;
         for tree in &self.0 {
@@ -79,8 +84,8 @@ impl Deadlines {
         let wall_after_ms = after_ms.saturating_add_signed(behind_ms);
         let afters = [ExpiresAt::at_log_ms(after_ms), ExpiresAt::at_wall_ms(wall_after_ms)];
         let trees = self.0.iter().zip(afters);
-        let next =
-            trees.filter_map(|(tree, after)| tree.iter_from(tree.rank((after, Place(0)))).next());
+        let next = trees
+            .filter_map(|(tree, after)| tree.iter_from(tree.rank((after, Position(0)))).next());
         next.map(|((expires, _), ())| expires.log_ms(behind_ms)).min()
     }
 }

@@ -105,7 +105,7 @@ impl<'a> Editor<'a> {
 
     /// Like [`Editor::set`], with a deadline.
     pub(crate) fn set_field(&mut self, name: &[u8], field: Field<'_>) -> Result<bool, Limit> {
-        self.pay(ELEMENT_BYTES + name.len() + field.value.len())?;
+        self.charge(ELEMENT_BYTES + name.len() + field.value.len())?;
         if !field.expires.is_never() {
             self.budget.change(DEADLINE_BYTES)?;
         }
@@ -122,7 +122,7 @@ impl<'a> Editor<'a> {
         })
     }
 
-    fn pay(&self, bytes: usize) -> Result<(), Limit> {
+    fn charge(&self, bytes: usize) -> Result<(), Limit> {
         self.budget.change(bytes)?;
         self.budget.spend(match &self.target {
             Target::Packed(packed) => packed.len() / PACKED_BYTES_PER_STEP,
@@ -162,7 +162,7 @@ impl<'a> Editor<'a> {
 
     /// Returns false if there is no element with this name.
     pub(crate) fn remove(&mut self, name: &[u8]) -> Result<bool, Limit> {
-        self.pay(OLD_ELEMENT_BYTES)?;
+        self.charge(OLD_ELEMENT_BYTES)?;
         let existed = match &mut self.target {
             Target::Packed(bytes) => packed::remove(bytes, name),
             Target::Unpacked(trees) => trees.remove(name).is_some(),

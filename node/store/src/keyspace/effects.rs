@@ -2,7 +2,7 @@
 //! and published messages. They are not part of the replicated state. A change that is undone
 //! produces no effects.
 
-use super::table::Place;
+use super::table::Position;
 
 /// The limits of a [`KeyList`].
 const KEYS_MAX: usize = 16_384;
@@ -12,7 +12,7 @@ const NAMES_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyId {
     pub(super) db: u8,
-    pub(super) place: Place,
+    pub(super) position: Position,
 }
 
 /// The keys that commands have modified or read. May contain duplicates.
@@ -22,7 +22,7 @@ pub struct KeyList {
     /// The key name for each id. Empty if names are not recorded.
     names: Vec<Box<[u8]>>,
     names_bytes: usize,
-    are_all: bool,
+    covers_all_keys: bool,
 }
 
 /// What the store records about modified keys.
@@ -52,7 +52,7 @@ pub struct Publication {
     pub patterns: Vec<Box<[u8]>>,
     /// False if the store counted no subscribers. Such a message is delivered only to subscribers
     /// that are being rerouted to another node.
-    pub is_heard: bool,
+    pub has_subscribers: bool,
     /// Whether `payload` was dropped because the message had no subscribers and was too long.
     pub is_payload_dropped: bool,
 }
@@ -65,7 +65,7 @@ pub(crate) struct Effects {
     /// Whether keyspace events were dropped from `messages`.
     pub(crate) has_lost_events: bool,
     /// Whether messages without subscribers may have been dropped from `messages`.
-    pub(crate) has_lost_unheard: bool,
+    pub(crate) has_lost_unmatched: bool,
 }
 
 impl Topic {
@@ -92,8 +92,8 @@ impl KeyList {
 
     /// Whether the list represents all keys, either because of a command such as `FLUSHDB` or
     /// because it overflowed.
-    pub fn are_all(&self) -> bool {
-        self.are_all
+    pub fn covers_all_keys(&self) -> bool {
+        self.covers_all_keys
     }
 
     pub(crate) fn add(&mut self, id: KeyId, name: Option<&[u8]>) {
@@ -101,8 +101,8 @@ impl KeyList {
             return;
         }
         self.names_bytes += name.map_or(0, <[u8]>::len);
-        self.are_all |= self.ids.len() >= KEYS_MAX || self.names_bytes > NAMES_BYTES_MAX;
-        if !self.are_all {
+        self.covers_all_keys |= self.ids.len() >= KEYS_MAX || self.names_bytes > NAMES_BYTES_MAX;
+        if !self.covers_all_keys {
             self.ids.push(id);
             self.names.extend(name.map(Box::from));
         }
@@ -119,6 +119,6 @@ impl Effects {
     }
 
     pub(super) fn touch_all(&mut self) {
-        self.changed.are_all |= self.recording != Recording::Nothing;
+        self.changed.covers_all_keys |= self.recording != Recording::Nothing;
     }
 }

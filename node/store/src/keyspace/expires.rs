@@ -49,7 +49,7 @@ impl ExpiresAt {
     }
 
     /// Returns the wall time at which the deadline passes.
-    pub(crate) fn moment_ms(self, behind_ms: i64) -> u64 {
+    pub(crate) fn wall_ms(self, behind_ms: i64) -> u64 {
         match self.0 & WALL {
             0 => self.0.saturating_add_signed(behind_ms),
             _ => self.0 & !WALL,

@@ -2,7 +2,7 @@
 //! fields, so setting the first deadline in a hash moves only that one field.
 
 use super::element::SharedElement;
-use super::table::{ENTRY_BYTES, Item, Place, Table, Totals};
+use super::table::{ENTRY_BYTES, Item, Position, Table, Totals};
 use super::tree::Tree;
 
 /// Approximate memory of an empty [`ExpiringFields`].
@@ -12,7 +12,7 @@ const EMPTY_BYTES: usize = 192;
 pub(super) struct ExpiringFields {
     by_name: Table<SharedElement>,
     /// The same fields, keyed by deadline.
-    by_deadline: Tree<Place, SharedElement>,
+    by_deadline: Tree<Position, SharedElement>,
 }
 
 impl ExpiringFields {
@@ -20,26 +20,26 @@ impl ExpiringFields {
         &self.by_name
     }
 
-    pub(super) fn by_deadline(&self) -> &Tree<Place, SharedElement> {
+    pub(super) fn by_deadline(&self) -> &Tree<Position, SharedElement> {
         &self.by_deadline
     }
 
     /// The caller must first remove any field with the same name.
-    pub(super) fn insert(&mut self, place: Place, field: SharedElement) {
-        self.by_name.put(place, field.clone());
-        let deadline = Place(field.expires().0);
+    pub(super) fn insert(&mut self, position: Position, field: SharedElement) {
+        self.by_name.put(position, field.clone());
+        let deadline = Position(field.expires().0);
         self.by_deadline.insert(deadline, field, |old, new| old.key().cmp(new.key()));
     }
 
-    pub(super) fn remove(&mut self, place: Place, name: &[u8]) -> Option<SharedElement> {
-        let deadline = Place(self.by_name.remove(place, name)?.expires().0);
+    pub(super) fn remove(&mut self, position: Position, name: &[u8]) -> Option<SharedElement> {
+        let deadline = Position(self.by_name.remove(position, name)?.expires().0);
         let old = self.by_deadline.remove(deadline, |other| other.key().cmp(name));
         Some(old.expect("both trees have the same fields"))
     }
 
-    /// See [`Table::keep_only_sums`].
-    pub(super) fn keep_only_sums(&mut self) {
-        self.by_name.keep_only_sums();
+    /// See [`Table::keep_only_totals`].
+    pub(super) fn keep_only_totals(&mut self) {
+        self.by_name.keep_only_totals();
         self.by_deadline = Tree::default();
     }
 

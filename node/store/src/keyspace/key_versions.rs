@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::DATABASES;
 use super::pointer::prefetch;
 use super::record::Record;
-use super::table::{Place, Table};
+use super::table::{Position, Table};
 
 const BUCKETS: usize = 1 << 16;
 /// A bucket that applies to every key in its section. It holds the slot of the last `SWAPDB`, or of
@@ -60,17 +60,17 @@ impl KeyVersions {
         if self.has_section_per_database { usize::from(db) * SECTION_BUCKETS } else { 0 }
     }
 
-    fn bucket_of(&self, db: u8, key: Place) -> usize {
+    fn bucket_of(&self, db: u8, key: Position) -> usize {
         self.section_start(db) + (key.0 as usize + usize::from(db)) % BUCKETS
     }
 
-    pub(crate) fn last(&self, db: u8, key: Place) -> u64 {
+    pub(crate) fn last(&self, db: u8, key: Position) -> u64 {
         let last = |bucket: usize| Some(self.pages.get(bucket / PAGE)?.as_ref()?[bucket % PAGE]);
         last(self.bucket_of(db, key)).max(last(self.section_start(db) + ALL_KEYS)).unwrap_or(0)
     }
 
     /// Prefetches the memory that [`KeyVersions::touch`] needs for this key.
-    pub(super) fn prefetch(&self, db: u8, key: Place) {
+    pub(super) fn prefetch(&self, db: u8, key: Position) {
         let bucket = self.bucket_of(db, key);
         if let Some(Some(page)) = self.pages.get(bucket / PAGE) {
             prefetch(&raw const page[bucket % PAGE], 1);
@@ -79,7 +79,7 @@ impl KeyVersions {
         }
     }
 
-    pub(crate) fn touch(&mut self, db: u8, key: Place) {
+    pub(crate) fn touch(&mut self, db: u8, key: Position) {
         if self.slot != 0 {
             self.set(self.bucket_of(db, key), self.slot);
         }
@@ -90,7 +90,9 @@ impl KeyVersions {
     pub(crate) fn touch_table(&mut self, db: u8, table: &Table<Record>) {
         const ONE_BY_ONE_MAX: usize = 128;
         match table.len() {
-            ..=ONE_BY_ONE_MAX => table.iter_from(0).for_each(|(place, _)| self.touch(db, *place)),
+            ..=ONE_BY_ONE_MAX => {
+                table.iter_from(0).for_each(|(position, _)| self.touch(db, *position))
+            }
             _ => self.touch_all(db),
         }
     }
@@ -106,7 +108,7 @@ impl KeyVersions {
         let page = self.pages[bucket / PAGE].get_or_insert_with(|| Arc::new([0; PAGE]));
         let last = page[bucket % PAGE];
         if last != slot {
-            let change = weight(bucket, slot).wrapping_sub(weight(bucket, last));
+            let change = bucket_hash(bucket, slot).wrapping_sub(bucket_hash(bucket, last));
             self.sum = self.sum.wrapping_add(change);
             Arc::make_mut(page)[bucket % PAGE] = slot;
         }
@@ -142,7 +144,7 @@ impl KeyVersions {
 }
 
 /// Returns the hash of one bucket. An unmodified bucket hashes to 0.
-fn weight(bucket: usize, slot: u64) -> u128 {
+fn bucket_hash(bucket: usize, slot: u64) -> u128 {
     let both = (bucket as u128) << 64 | u128::from(slot);
     if slot == 0 { 0 } else { xxh3_128(&both.to_le_bytes()) }
 }
@@ -152,13 +154,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_comes_back_and_its_sum_is_kept() {
+    fn table_and_its_sum_survive_save_and_load() {
         let mut key_versions = KeyVersions::default();
         for slot in 1..500u64 {
             key_versions.slot = slot;
-            key_versions.touch(0, Place(slot % 70 * 100));
+            key_versions.touch(0, Position(slot % 70 * 100));
         }
-        assert_eq!(key_versions.last(0, Place(6_900)), 489);
+        assert_eq!(key_versions.last(0, Position(6_900)), 489);
         key_versions.set(ALL_KEYS, 500);
         let mut loaded = KeyVersions::default();
         for section in key_versions.save() {

@@ -23,8 +23,8 @@ impl IncompleteRecord {
     }
 
     /// Drops the elements loaded so far, but keeps their totals.
-    pub(crate) fn keep_only_sums(&mut self) {
-        self.trees().keep_only_sums();
+    pub(crate) fn keep_only_totals(&mut self) {
+        self.trees().keep_only_totals();
     }
 
     pub(crate) fn finish(self) -> Record {
@@ -49,12 +49,12 @@ impl Keyspace {
     }
 
     pub(crate) fn load(&mut self, db: u8, record: Record) {
-        let place = self.secret.place_of_key(record.key());
-        self.database_mut(db).put(place, record);
+        let position = self.secret.position_of_key(record.key());
+        self.database_mut(db).put(position, record);
     }
 
     /// Includes a record in the state hash without storing it.
-    pub(crate) fn load_sums(&mut self, db: u8, record: &Record) {
-        self.database_mut(db).table.add_to_sums(record);
+    pub(crate) fn load_totals(&mut self, db: u8, record: &Record) {
+        self.database_mut(db).table.add_to_totals(record);
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn len(packed: &[u8]) -> usize {
 }
 
 /// Returns each element with its byte range in the block. Stops at corrupt bytes.
-fn located(packed: &[u8]) -> impl Iterator<Item = (Element<'_>, Range<usize>)> {
+fn with_ranges(packed: &[u8]) -> impl Iterator<Item = (Element<'_>, Range<usize>)> {
     let mut rest = packed.get(1..).unwrap_or_default();
     std::iter::from_fn(move || {
         let start = packed.len() - rest.len();
@@ -34,7 +34,7 @@ fn located(packed: &[u8]) -> impl Iterator<Item = (Element<'_>, Range<usize>)> {
 }
 
 pub(super) fn elements(packed: &[u8]) -> impl Iterator<Item = Element<'_>> {
-    located(packed).map(|(element, _)| element)
+    with_ranges(packed).map(|(element, _)| element)
 }
 
 /// Returns the deadline of the element at byte offset `start`.
@@ -50,11 +50,11 @@ pub(super) fn has_deadlines(packed: &[u8]) -> bool {
 }
 
 pub(super) fn with_deadlines(packed: &[u8]) -> impl Iterator<Item = (Element<'_>, ExpiresAt)> {
-    located(packed).map(|(element, position)| (element, deadline_at(packed, position.start)))
+    with_ranges(packed).map(|(element, position)| (element, deadline_at(packed, position.start)))
 }
 
 pub(super) fn find<'a>(packed: &'a [u8], name: &[u8]) -> Option<(Element<'a>, ExpiresAt)> {
-    let (element, position) = located(packed).find(|(element, _)| element[0] == name)?;
+    let (element, position) = with_ranges(packed).find(|(element, _)| element[0] == name)?;
     Some((element, deadline_at(packed, position.start)))
 }
 
@@ -83,7 +83,7 @@ fn encode(element: Element<'_>, expires: ExpiresAt) -> Vec<u8> {
 }
 
 fn position(packed: &[u8], name: &[u8]) -> Option<Range<usize>> {
-    located(packed).find(|(element, _)| element[0] == name).map(|(_, position)| position)
+    with_ranges(packed).find(|(element, _)| element[0] == name).map(|(_, position)| position)
 }
 
 /// Adds or replaces an element, and returns whether it is new. If the block would become too large,
@@ -106,7 +106,7 @@ pub(super) fn set(
         Some(old) if order != Order::ByScore && deadline_at(packed, old.start) == expires => old,
         moved => {
             packed.drain(moved.unwrap_or(0..0));
-            let later = located(packed).find(|(old, position)| {
+            let later = with_ranges(packed).find(|(old, position)| {
                 if expires.is_never() {
                     return order.compare(*old, element).is_gt();
                 }

@@ -354,7 +354,7 @@ mod tests {
 
     /// Uses lengths near the short-record limit and near block boundaries.
     #[test]
-    fn changed_string_equals_a_new_one_and_its_copy_stays() {
+    fn modified_string_equals_a_new_one_and_its_copy_is_unchanged() {
         let mut random = SmallRng::seed_from_u64(1);
         let mut any_length = |max: usize| {
             let near = [1, SHORT_BYTES_MAX - 3, 5 * BLOCK_BYTES, 8 * BLOCK_BYTES]

@@ -1,8 +1,8 @@
 //! A table maps keys to records. It holds either all keys of a database or the elements of one
 //! collection.
 //!
-//! Records are ordered by [`Place`], then by key. The order is therefore the same on all nodes, and
-//! a position stays valid when records are added or removed. A `SCAN` cursor is a position.
+//! Records are ordered by [`Position`], then by key. The order is therefore the same on all nodes,
+//! and a position stays valid when records are added or removed. A `SCAN` cursor is a position.
 
 use std::hash::Hasher;
 
@@ -12,26 +12,26 @@ use crate::resp::hash_slot;
 /// A record's position in the sort order, computed from its key. Hash-based positions have 53 bits,
 /// because some client languages cannot represent larger integers exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place(pub(crate) u64);
+pub(crate) struct Position(pub(crate) u64);
 
-const PLACE_BITS: u32 = 53;
+const POSITION_BITS: u32 = 53;
 /// The position of a top-level key is its 14-bit hash slot, followed by this many hash bits.
-const BITS_IN_HASH_SLOT: u32 = PLACE_BITS - 14;
+const BITS_IN_HASH_SLOT: u32 = POSITION_BITS - 14;
 
-impl Key for Place {
+impl Key for Position {
     fn number(self) -> u64 {
         self.0
     }
 }
 
-impl Place {
-    pub(crate) fn first_of(hash_slot: u16) -> Place {
-        Place(u64::from(hash_slot) << BITS_IN_HASH_SLOT)
+impl Position {
+    pub(crate) fn first_of(hash_slot: u16) -> Position {
+        Position(u64::from(hash_slot) << BITS_IN_HASH_SLOT)
     }
 
     /// Returns a position that preserves the lexicographic order of names: their first eight bytes.
-    pub(crate) fn in_order_of(name: &[u8]) -> Place {
-        Place(u64::from_be_bytes(std::array::from_fn(|at| name.get(at).copied().unwrap_or(0))))
+    pub(crate) fn from_name_prefix(name: &[u8]) -> Position {
+        Position(u64::from_be_bytes(std::array::from_fn(|at| name.get(at).copied().unwrap_or(0))))
     }
 }
 
@@ -50,12 +50,12 @@ impl Secret {
         hasher.finish()
     }
 
-    pub(crate) fn place_of_key(self, key: &[u8]) -> Place {
-        Place(Place::first_of(hash_slot(key)).0 | self.hash(key) >> (64 - BITS_IN_HASH_SLOT))
+    pub(crate) fn position_of_key(self, key: &[u8]) -> Position {
+        Position(Position::first_of(hash_slot(key)).0 | self.hash(key) >> (64 - BITS_IN_HASH_SLOT))
     }
 
-    pub(crate) fn place_of_element(self, name: &[u8]) -> Place {
-        Place(self.hash(name) >> (64 - PLACE_BITS))
+    pub(crate) fn position_of_element(self, name: &[u8]) -> Position {
+        Position(self.hash(name) >> (64 - POSITION_BITS))
     }
 }
 
@@ -70,7 +70,7 @@ pub(crate) trait Item: Value {
 
 #[derive(Clone)]
 pub(crate) struct Table<R: Item> {
-    tree: Tree<Place, R>,
+    tree: Tree<Position, R>,
     totals: Totals,
 }
 
@@ -103,11 +103,11 @@ impl<R: Item> Table<R> {
         self.tree.len()
     }
 
-    pub(crate) fn tree(&self) -> &Tree<Place, R> {
+    pub(crate) fn tree(&self) -> &Tree<Position, R> {
         &self.tree
     }
 
-    pub(crate) fn into_tree(self) -> Tree<Place, R> {
+    pub(crate) fn into_tree(self) -> Tree<Position, R> {
         self.tree
     }
 
@@ -115,30 +115,30 @@ impl<R: Item> Table<R> {
         self.totals
     }
 
-    pub(crate) fn get(&self, place: Place, key: &[u8]) -> Option<&R> {
-        self.tree.get(place, |record| record.key().cmp(key))
+    pub(crate) fn get(&self, position: Position, key: &[u8]) -> Option<&R> {
+        self.tree.get(position, |record| record.key().cmp(key))
     }
 
     /// Returns the number of records before this position.
-    pub(crate) fn rank(&self, place: Place) -> usize {
-        self.tree.rank(place)
+    pub(crate) fn rank(&self, position: Position) -> usize {
+        self.tree.rank(position)
     }
 
     /// Iterates over the records in order, skipping the first `rank`.
-    pub(crate) fn iter_from(&self, rank: usize) -> impl Iterator<Item = &(Place, R)> {
+    pub(crate) fn iter_from(&self, rank: usize) -> impl Iterator<Item = &(Position, R)> {
         self.tree.iter_from(rank)
     }
 
     /// Inserts a record. Returns the previous record with the same key, if any.
-    pub(crate) fn put(&mut self, place: Place, record: R) -> Option<R> {
-        self.add_to_sums(&record);
-        let old = self.tree.insert(place, record, |old, new| old.key().cmp(new.key()))?;
+    pub(crate) fn put(&mut self, position: Position, record: R) -> Option<R> {
+        self.add_to_totals(&record);
+        let old = self.tree.insert(position, record, |old, new| old.key().cmp(new.key()))?;
         self.totals.replace(old.totals(), Totals::default());
         Some(old)
     }
 
-    pub(crate) fn remove(&mut self, place: Place, key: &[u8]) -> Option<R> {
-        let old = self.tree.remove(place, |record| record.key().cmp(key))?;
+    pub(crate) fn remove(&mut self, position: Position, key: &[u8]) -> Option<R> {
+        let old = self.tree.remove(position, |record| record.key().cmp(key))?;
         self.totals.replace(old.totals(), Totals::default());
         Some(old)
     }
@@ -146,11 +146,11 @@ impl<R: Item> Table<R> {
     /// Modifies the value of an existing record in place.
     pub(crate) fn edit<T>(
         &mut self,
-        place: Place,
+        position: Position,
         key: &[u8],
         change: impl FnOnce(&mut R) -> T,
     ) -> T {
-        let record = self.tree.get_mut(place, |record| record.key().cmp(key));
+        let record = self.tree.get_mut(position, |record| record.key().cmp(key));
         let record = record.expect("the caller has checked that the key exists");
         let (before, result, after) = (record.totals(), change(record), record.totals());
         self.totals.replace(before, after);
@@ -159,11 +159,11 @@ impl<R: Item> Table<R> {
 
     /// Drops the records but keeps their totals, so that a snapshot can be verified with little
     /// memory.
-    pub(crate) fn keep_only_sums(&mut self) {
+    pub(crate) fn keep_only_totals(&mut self) {
         self.tree = Tree::default();
     }
 
-    pub(crate) fn add_to_sums(&mut self, record: &R) {
+    pub(crate) fn add_to_totals(&mut self, record: &R) {
         self.totals.replace(Totals::default(), record.totals());
     }
 
@@ -178,12 +178,12 @@ impl<R: Item> Table<R> {
     ) -> (u64, Vec<&R>) {
         const BYTES_MAX: usize = 1 << 20;
         let (mut found, mut bytes, mut last) = (Vec::new(), 0, None);
-        for (place, record) in self.iter_from(self.rank(Place(cursor))) {
+        for (position, record) in self.iter_from(self.rank(Position(cursor))) {
             // A cursor cannot point between two records with the same position.
-            if (found.len() >= count || bytes >= BYTES_MAX) && last != Some(place) {
-                return (place.0, found);
+            if (found.len() >= count || bytes >= BYTES_MAX) && last != Some(position) {
+                return (position.0, found);
             }
-            last = Some(place);
+            last = Some(position);
             bytes += bytes_of(record);
             found.push(record);
         }

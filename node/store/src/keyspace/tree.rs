@@ -15,16 +15,16 @@ use std::ops::Range;
 use std::slice;
 use std::sync::Arc;
 
-use self::search::Wanted;
+use self::search::SearchKey;
 use super::pointer::prefetch;
 
 /// A node is split when it reaches this many entries or children. Tests use a small number to get
 /// deep trees.
 const WIDTH_MAX: usize = if cfg!(test) { 8 } else { 256 };
 /// An iterator prefetches the value that it will return this many calls later.
-const AHEAD: usize = 8;
+const PREFETCH_DISTANCE: usize = 8;
 /// How many bytes of a value to prefetch. The CPU's hardware prefetcher handles the rest.
-const AHEAD_BYTES: usize = 192;
+const PREFETCH_BYTES: usize = 192;
 
 pub(crate) trait Key: Ord + Copy {
     /// A number that is monotonically non-decreasing in the key. Used only to guess where a key is
@@ -138,7 +138,7 @@ impl<K: Key, V: Value> Tree<K, V> {
     }
 
     pub(crate) fn get(&self, key: K, compare: impl Fn(&V) -> Ordering) -> Option<&V> {
-        let (mut tree, mut wanted) = (self, Wanted::new(key));
+        let (mut tree, mut wanted) = (self, SearchKey::new(key));
         loop {
             match &*tree.node {
                 Node::Leaf(entries) => {
@@ -153,11 +153,11 @@ impl<K: Key, V: Value> Tree<K, V> {
     pub(crate) fn first_with(&self, key: K, is_wanted: &impl Fn(&V) -> bool) -> Option<&V> {
         match &*self.node {
             Node::Leaf(entries) => {
-                let rest = &entries[Wanted::new(key).count(entries, |other| other < key)..];
+                let rest = &entries[SearchKey::new(key).count(entries, |other| other < key)..];
                 rest.iter().take_while(|it| it.0 == key).map(|it| &it.1).find(|it| is_wanted(it))
             }
             Node::Branch(children) => {
-                let at = Wanted::new(key).count(&children[1..], |begin| begin < key);
+                let at = SearchKey::new(key).count(&children[1..], |begin| begin < key);
                 let more = children[at + 1..].iter().take_while(|it| it.0 == key).count();
                 children[at..=at + more].iter().find_map(|it| it.1.first_with(key, is_wanted))
             }
@@ -167,12 +167,12 @@ impl<K: Key, V: Value> Tree<K, V> {
     /// Prefetches the entries with these keys into the CPU cache. All searches descend in lockstep,
     /// so that their cache misses overlap.
     pub(crate) fn prefetch(&self, keys: impl Iterator<Item = K>) {
-        let mut searches = Vec::from_iter(keys.map(|key| (&*self.node, Wanted::new(key))));
+        let mut searches = Vec::from_iter(keys.map(|key| (&*self.node, SearchKey::new(key))));
         while !searches.is_empty() {
             searches.retain_mut(|(node, wanted)| match node {
                 Node::Leaf(entries) => {
                     if let Ok(at) = wanted.entry(entries, |_| Ordering::Equal) {
-                        entries[at].1.prefetch(AHEAD_BYTES);
+                        entries[at].1.prefetch(PREFETCH_BYTES);
                     }
                     false
                 }
@@ -193,7 +193,7 @@ impl<K: Key, V: Value> Tree<K, V> {
 
     /// The caller must not change the weight of the value.
     pub(crate) fn get_mut(&mut self, key: K, compare: impl Fn(&V) -> Ordering) -> Option<&mut V> {
-        let (mut tree, mut wanted) = (self, Wanted::new(key));
+        let (mut tree, mut wanted) = (self, SearchKey::new(key));
         loop {
             match Arc::make_mut(&mut tree.node) {
                 Node::Leaf(entries) => {
@@ -233,7 +233,7 @@ impl<K: Key, V: Value> Tree<K, V> {
 
     /// Returns the rank that the matching entry has, or would have.
     pub(crate) fn rank_of(&self, key: K, compare: impl Fn(&V) -> Ordering) -> usize {
-        let (mut tree, mut wanted, mut before) = (self, Wanted::new(key), 0);
+        let (mut tree, mut wanted, mut before) = (self, SearchKey::new(key), 0);
         loop {
             match &*tree.node {
                 Node::Leaf(entries) => {
@@ -289,7 +289,7 @@ impl<K: Key, V: Value> Tree<K, V> {
         value: V,
         compare: impl Fn(&V, &V) -> Ordering,
     ) -> Option<V> {
-        let (old, upper) = self.insert_below(Wanted::new(key), value, compare);
+        let (old, upper) = self.insert_below(SearchKey::new(key), value, compare);
         if let Some(upper) = upper {
             let first = self.first().map_or(key, |(first, _)| *first);
             *self = Tree::of(Node::Branch(vec![(first, std::mem::take(self)), upper]));
@@ -300,7 +300,7 @@ impl<K: Key, V: Value> Tree<K, V> {
     /// Also returns the upper part of this node, if the node was split.
     fn insert_below(
         &mut self,
-        mut wanted: Wanted<K>,
+        mut wanted: SearchKey<K>,
         value: V,
         compare: impl Fn(&V, &V) -> Ordering,
     ) -> (Option<V>, Option<(K, Self)>) {
@@ -309,14 +309,14 @@ impl<K: Key, V: Value> Tree<K, V> {
             Node::Leaf(entries) => match wanted.entry(entries, |old| compare(old, &value)) {
                 Ok(at) => (Some(std::mem::replace(&mut entries[at].1, value)), None),
                 Err(at) => {
-                    let upper = insert_or_divide(entries, at, (wanted.key, value));
+                    let upper = insert_or_split(entries, at, (wanted.key, value));
                     (None, upper.map(|upper| (upper[0].0, Tree::of(Node::Leaf(upper)))))
                 }
             },
             Node::Branch(children) => {
                 let at = wanted.child(children, |old| compare(old, &value));
                 let (old, child) = children[at].1.insert_below(wanted, value, compare);
-                let upper = child.and_then(|child| insert_or_divide(children, at + 1, child));
+                let upper = child.and_then(|child| insert_or_split(children, at + 1, child));
                 (old, upper.map(|upper| (upper[0].0, Tree::of(Node::Branch(upper)))))
             }
         };
@@ -332,7 +332,7 @@ impl<K: Key, V: Value> Tree<K, V> {
     }
 
     pub(crate) fn remove(&mut self, key: K, compare: impl Fn(&V) -> Ordering) -> Option<V> {
-        let old = self.remove_below(Wanted::new(key), compare);
+        let old = self.remove_below(SearchKey::new(key), compare);
         while let Node::Branch(children) = &*self.node
             && let [(_, only)] = &children[..]
         {
@@ -343,7 +343,7 @@ impl<K: Key, V: Value> Tree<K, V> {
 
     fn remove_below(
         &mut self,
-        mut wanted: Wanted<K>,
+        mut wanted: SearchKey<K>,
         compare: impl Fn(&V) -> Ordering,
     ) -> Option<V> {
         let old = match Arc::make_mut(&mut self.node) {
@@ -359,7 +359,7 @@ impl<K: Key, V: Value> Tree<K, V> {
                         *first = begin;
                     }
                 } else if children[at].1.width() <= WIDTH_MAX / 4 && children.len() > 1 {
-                    join(children, at.max(1));
+                    merge(children, at.max(1));
                 }
                 old
             }
@@ -386,8 +386,8 @@ impl<'a, K: Key, V: Value> Iterator for Iter<'a, K, V> {
             self.front = leaf[at..leaf.len().min(at + self.ranks.len())].iter();
             self.ranks.start += self.front.len();
         }
-        if let Some((_, later)) = self.front.as_slice().get(AHEAD) {
-            later.prefetch(AHEAD_BYTES);
+        if let Some((_, later)) = self.front.as_slice().get(PREFETCH_DISTANCE) {
+            later.prefetch(PREFETCH_BYTES);
         }
         self.front.next().or_else(|| self.back.next())
     }
@@ -405,8 +405,8 @@ impl<K: Key, V: Value> DoubleEndedIterator for Iter<'_, K, V> {
             self.back = leaf[(at + 1).saturating_sub(self.ranks.len())..=at].iter();
             self.ranks.end -= self.back.len();
         }
-        if let Some((_, later)) = self.back.clone().nth_back(AHEAD) {
-            later.prefetch(AHEAD_BYTES);
+        if let Some((_, later)) = self.back.clone().nth_back(PREFETCH_DISTANCE) {
+            later.prefetch(PREFETCH_BYTES);
         }
         self.back.next_back().or_else(|| self.front.next_back())
     }
@@ -442,7 +442,7 @@ fn len_of<K, V: Value>(children: &[(K, Tree<K, V>)]) -> usize {
 }
 
 /// Inserts an item. If that fills the node, splits off and returns its upper part.
-fn insert_or_divide<K, T>(items: &mut Vec<(K, T)>, at: usize, item: (K, T)) -> Option<Vec<(K, T)>> {
+fn insert_or_split<K, T>(items: &mut Vec<(K, T)>, at: usize, item: (K, T)) -> Option<Vec<(K, T)>> {
     // A cloned node has no spare capacity, and doubling it would exceed the size of a full node.
     items.reserve_exact((items.len() + 1).next_power_of_two() - items.len());
     items.insert(at, item);
@@ -450,12 +450,12 @@ fn insert_or_divide<K, T>(items: &mut Vec<(K, T)>, at: usize, item: (K, T)) -> O
         return None;
     }
     // Snapshots are loaded in key order, so an even split would leave every node half empty.
-    let border = if at + 1 == items.len() { WIDTH_MAX / 4 * 3 } else { WIDTH_MAX / 2 };
-    Some(items.split_off(border))
+    let split_index = if at + 1 == items.len() { WIDTH_MAX / 4 * 3 } else { WIDTH_MAX / 2 };
+    Some(items.split_off(split_index))
 }
 
 /// Merges the child `upper` into its predecessor, if both fit in one node.
-fn join<K: Key, V: Value>(children: &mut Vec<(K, Tree<K, V>)>, upper: usize) {
+fn merge<K: Key, V: Value>(children: &mut Vec<(K, Tree<K, V>)>, upper: usize) {
     if children[upper - 1].1.width() + children[upper].1.width() >= WIDTH_MAX {
         return;
     }

@@ -12,7 +12,7 @@ use super::editor::OldElement;
 use super::effects::{KeyId, Publication};
 use super::expires::ExpiresAt;
 use super::record::{Form, Record, Value};
-use super::table::{Place, free};
+use super::table::{Position, free};
 use super::{DATABASES, Keyspace};
 
 /// The undo log keeps capacity for this many changes between commands.
@@ -111,17 +111,17 @@ pub(super) struct Undo {
     /// The memory of `changes` and of their old values.
     old_bytes: usize,
     /// Each change, with its database and the position of its key.
-    changes: Vec<(u8, Place, Change)>,
+    changes: Vec<(u8, Position, Change)>,
 }
 
 impl Keyspace {
     /// Must be called after each change.
-    pub(super) fn changed(&mut self, db: u8, place: Place, change: Change) {
+    pub(super) fn changed(&mut self, db: u8, position: Position, change: Change) {
         if !self.records_changes() {
-            return self.complete(db, place, change);
+            return self.complete(db, position, change);
         }
         self.undo.old_bytes += change.memory_bytes();
-        self.undo.changes.push((db, place, change));
+        self.undo.changes.push((db, position, change));
     }
 
     pub(crate) fn records_changes(&self) -> bool {
@@ -149,10 +149,10 @@ impl Keyspace {
     }
 
     /// Commits the recorded changes, and stops recording.
-    pub(crate) fn keep_changes(&mut self) {
+    pub(crate) fn commit_changes(&mut self) {
         let mut changes = std::mem::take(&mut self.undo).changes;
-        for (db, place, change) in changes.drain(..) {
-            self.complete(db, place, change);
+        for (db, position, change) in changes.drain(..) {
+            self.complete(db, position, change);
         }
         changes.shrink_to(CAPACITY_KEPT);
         self.undo.changes = changes;
@@ -161,30 +161,34 @@ impl Keyspace {
     /// Undoes all changes except the first `kept_count`.
     pub(crate) fn undo_changes(&mut self, kept_count: usize) {
         while self.recorded_count() > kept_count
-            && let Some((db, place, change)) = self.undo.changes.pop()
+            && let Some((db, position, change)) = self.undo.changes.pop()
         {
             self.undo.old_bytes -= change.memory_bytes();
-            self.undo_change(db, place, change);
+            self.undo_change(db, position, change);
         }
     }
 
-    fn undo_change(&mut self, db: u8, place: Place, change: Change) {
+    fn undo_change(&mut self, db: u8, position: Position, change: Change) {
         let database = self.database_mut(db);
         match change {
-            Change::Inserted(key) => drop(database.remove(place, &key)),
-            Change::Replaced(old) => drop(database.put(place, old)),
-            Change::Expires { key, old } => _ = self.set_expires_at(db, place, &key, old),
+            Change::Inserted(key) => drop(database.remove(position, &key)),
+            Change::Replaced(old) => drop(database.put(position, old)),
+            Change::Expires { key, old } => _ = self.set_expires_at(db, position, &key, old),
             Change::Written { key, length, offset, bytes, form } => {
-                database.table.edit(place, &key, |new| new.write_at(length, offset, &bytes, form));
+                database
+                    .table
+                    .edit(position, &key, |new| new.write_at(length, offset, &bytes, form));
             }
-            Change::Elements { key, old_elements } => database.edit_trees(place, &key, |trees| {
-                for old_element in old_elements.into_iter().rev() {
-                    match old_element {
-                        OldElement::Missing(name) => trees.remove(&name),
-                        OldElement::Present(element) => trees.put(element),
-                    };
-                }
-            }),
+            Change::Elements { key, old_elements } => {
+                database.edit_trees(position, &key, |trees| {
+                    for old_element in old_elements.into_iter().rev() {
+                        match old_element {
+                            OldElement::Missing(name) => trees.remove(&name),
+                            OldElement::Present(element) => trees.put(element),
+                        };
+                    }
+                })
+            }
             Change::Renamed { key, from } => self.move_record((db, &key), (from.db, &from.key)),
             Change::Cleared(old) => *database = *old,
             Change::Swapped { other } => self.databases.swap(db.into(), other.into()),
@@ -194,13 +198,13 @@ impl Keyspace {
 
     /// Performs the irreversible part of a change: marks the key as modified for `WATCH`, and frees
     /// the old value.
-    fn complete(&mut self, db: u8, place: Place, change: Change) {
+    fn complete(&mut self, db: u8, position: Position, change: Change) {
         // A message does not copy any tree nodes.
         self.change_count += u64::from(!matches!(change, Change::Published(_) | Change::Event(_)));
         if let Change::Renamed { from, .. } = &change {
             let id = self.key_id(from.db, &from.key);
             self.change_count += 1;
-            self.key_versions.touch(id.db, id.place);
+            self.key_versions.touch(id.db, id.position);
             self.effects.touch(id, || Some(&from.key));
         }
         match &change {
@@ -215,14 +219,14 @@ impl Keyspace {
                 self.effects.touch_all();
             }
             _ => {
-                self.key_versions.touch(db, place);
-                self.effects.touch(KeyId { db, place }, || change.key());
+                self.key_versions.touch(db, position);
+                self.effects.touch(KeyId { db, position }, || change.key());
             }
         }
         match change {
             Change::Replaced(old) => {
                 if old.may_be_shared() {
-                    self.left_to_copies_bytes += old.memory_bytes() as u64;
+                    self.retained_by_copies_bytes += old.memory_bytes() as u64;
                 }
                 if let Value::Collection(_) = old.value() {
                     free(old.memory_bytes(), old);
@@ -233,12 +237,12 @@ impl Keyspace {
                     if let OldElement::Present(old) = old_element
                         && old.is_shared()
                     {
-                        self.left_to_copies_bytes += old.memory_bytes() as u64;
+                        self.retained_by_copies_bytes += old.memory_bytes() as u64;
                     }
                 }
             }
             Change::Cleared(old) => {
-                self.left_to_copies_bytes += old.memory_bytes() as u64;
+                self.retained_by_copies_bytes += old.memory_bytes() as u64;
                 free(old.memory_bytes(), old);
             }
             Change::Published(message) | Change::Event(message) => {

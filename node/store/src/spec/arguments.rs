@@ -32,12 +32,12 @@ pub(crate) fn syntax_error() -> Reply {
 }
 
 pub(crate) fn wrong_number_of_arguments(name: impl AsRef<[u8]>) -> Reply {
-    let name = shown(name.as_ref()).to_ascii_lowercase();
+    let name = for_display(name.as_ref()).to_ascii_lowercase();
     Reply::error(format!("ERR wrong number of arguments for '{name}' command"))
 }
 
 /// Formats an argument for an error message. As in Redis, it is truncated at the first NUL byte.
-pub(crate) fn shown(text: &[u8]) -> String {
+pub(crate) fn for_display(text: &[u8]) -> String {
     let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
     String::from_utf8_lossy(&text[..end]).into_owned()
 }

@@ -150,13 +150,13 @@ impl ConnectionState {
     }
 
     /// Returns the `addr` field of `CLIENT LIST`.
-    pub(crate) fn shown_address(&self) -> &str {
+    pub(crate) fn reported_address(&self) -> &str {
         self.application_address.as_ref().unwrap_or(&self.address)
     }
 
     /// Returns the `laddr` field of `CLIENT LIST`. For a client behind a gateway, this is the
     /// gateway's end of the upstream connection.
-    pub(crate) fn shown_local_address(&self) -> &str {
+    pub(crate) fn reported_local_address(&self) -> &str {
         if self.application_address.is_some() { &self.address } else { &self.local_address }
     }
 
@@ -165,7 +165,7 @@ impl ConnectionState {
             Some(UpstreamKind::Shared) => {
                 Caller::SharedUpstream { address: &self.address, user: self.user_name() }
             }
-            _ => Caller::Client { address: self.shown_address(), name: &self.name },
+            _ => Caller::Client { address: self.reported_address(), name: &self.name },
         }
     }
 

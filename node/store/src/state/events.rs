@@ -24,9 +24,9 @@ use crate::keyspace::{ExpiresAt, Kind, Publication, Record, SUBSCRIBERS, Topic, 
 const STEPS_MAX: usize = 1 << 25;
 /// Maximum memory per command for messages without subscribers. Beyond half of it, their payloads
 /// are dropped.
-const UNHEARD_BYTES_MAX: usize = 4 << 20;
+const UNMATCHED_BYTES_MAX: usize = 4 << 20;
 /// Approximate overhead per message without subscribers, excluding its bytes.
-const UNHEARD_BYTES: usize = 256;
+const UNMATCHED_OVERHEAD_BYTES: usize = 256;
 
 /// The key of the [`EventFlags`] in the hidden subscribers database.
 const FLAGS_KEY: &[u8] = b"notify-keyspace-events";
@@ -84,7 +84,7 @@ impl EventFlags {
     }
 
     /// Whether any event can be published.
-    pub(super) fn are_on(self) -> bool {
+    pub(super) fn is_enabled(self) -> bool {
         self.0 & (KEYSPACE_BIT | KEYEVENT_BIT) != 0
     }
 
@@ -123,7 +123,7 @@ pub(super) struct Events {
     /// The memory used so far by this command's events.
     pub(super) command_bytes: usize,
     /// The memory used so far by this command's messages without subscribers.
-    pub(super) unheard_bytes: usize,
+    pub(super) unmatched_bytes: usize,
 }
 
 impl Store {
@@ -162,14 +162,14 @@ impl Store {
         }
     }
 
-    pub(crate) fn publish_unheard(&mut self, topic: Topic, channel: &[u8], payload: &[u8]) {
-        let bytes = &mut self.events.unheard_bytes;
-        *bytes += UNHEARD_BYTES + channel.len();
-        if *bytes > UNHEARD_BYTES_MAX {
-            self.keyspace.effects.has_lost_unheard = true;
+    pub(crate) fn publish_unmatched(&mut self, topic: Topic, channel: &[u8], payload: &[u8]) {
+        let bytes = &mut self.events.unmatched_bytes;
+        *bytes += UNMATCHED_OVERHEAD_BYTES + channel.len();
+        if *bytes > UNMATCHED_BYTES_MAX {
+            self.keyspace.effects.has_lost_unmatched = true;
             return;
         }
-        let is_payload_dropped = *bytes + payload.len() > UNHEARD_BYTES_MAX / 2;
+        let is_payload_dropped = *bytes + payload.len() > UNMATCHED_BYTES_MAX / 2;
         let payload = if is_payload_dropped { b"" } else { payload };
         *bytes += payload.len();
         self.keyspace.publish_event(Publication {
@@ -177,7 +177,7 @@ impl Store {
             channel: channel.into(),
             payload: payload.into(),
             patterns: Vec::new(),
-            is_heard: false,
+            has_subscribers: false,
             is_payload_dropped,
         });
     }
@@ -194,7 +194,7 @@ impl Store {
         let outcome = publication(view, Topic::Channel, channel, payload);
         self.events.entry_steps = STEPS_MAX - request.budget.steps_left();
         match outcome {
-            Ok(None) => self.publish_unheard(Topic::Channel, channel, payload),
+            Ok(None) => self.publish_unmatched(Topic::Channel, channel, payload),
             Ok(Some((message, _))) => {
                 self.events.command_bytes += message.memory_bytes();
                 self.keyspace.publish_event(message);

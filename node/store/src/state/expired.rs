@@ -15,7 +15,7 @@ use crate::keyspace::{Collection, DATABASES, Kind, Unexpired};
 const KEYS_PER_MS: u64 = 200;
 /// Longer gaps between two entries are capped at this value. The leader proposes time marks at the
 /// same interval.
-const PASSED_MS_MAX: u64 = 10;
+const ELAPSED_MS_MAX: u64 = 10;
 /// Each entry removes this many additional keys, even if no time has passed.
 pub(super) const KEYS_PER_ENTRY: usize = 8;
 /// A write removes one key for each deadline that it adds, and one for every this many bytes that
@@ -24,21 +24,22 @@ const BYTES_PER_KEY: usize = 256;
 
 impl Store {
     /// Advances log time, unless it is already later, and removes some expired keys.
-    pub(super) fn pass_time(&mut self, time_ms: u64) {
+    pub(super) fn advance_time(&mut self, time_ms: u64) {
         if time_ms > self.time_ms {
-            let passed_ms = (time_ms - self.time_ms).min(PASSED_MS_MAX);
+            let passed_ms = (time_ms - self.time_ms).min(ELAPSED_MS_MAX);
             self.time_ms = time_ms;
             self.remove_expired((passed_ms * KEYS_PER_MS) as usize);
         }
     }
 
-    /// Returns the argument for [`Store::replace_expired`], or `None` if no key has expired.
+    /// Returns the argument for [`Store::remove_expired_after_write`], or `None` if no key has
+    /// expired.
     pub(crate) fn stats_if_expired(&self) -> Option<StoreStats> {
         self.has_expired_keys().then(|| self.stats())
     }
 
     /// Removes expired keys in proportion to the data that a write added.
-    pub(crate) fn replace_expired(&mut self, before: Option<StoreStats>) {
+    pub(crate) fn remove_expired_after_write(&mut self, before: Option<StoreStats>) {
         let Some(before) = before else { return };
         let after = self.stats();
         let added_deadlines = after.expiring.saturating_sub(before.expiring)
@@ -57,15 +58,18 @@ impl Store {
         for db in self.keyspace.used_below(DATABASES) {
             while count_max > 0
                 && self.events.command_bytes < event_bytes_max
-                && let Some(key) = self.keyspace.remove_due(db, self.time_ms, self.behind_ms)
+                && let Some(key) =
+                    self.keyspace.remove_first_expired(db, self.time_ms, self.behind_ms)
             {
                 count_max -= 1;
                 self.note_expired(db, &key);
             }
             while count_max > 0
                 && self.events.command_bytes < event_bytes_max
-                && let Some(key) =
-                    self.keyspace.database(db).first_due_hash(self.time_ms, self.behind_ms)
+                && let Some(key) = self
+                    .keyspace
+                    .database(db)
+                    .first_hash_with_expired_field(self.time_ms, self.behind_ms)
             {
                 let key = key.to_vec();
                 self.remove_if_expired(db, &key);

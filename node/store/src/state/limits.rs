@@ -132,7 +132,7 @@ impl Store {
     /// Returns the number of steps after which a write of this length is postponed if it has had no
     /// dry run. Postponed requests reduce this number as in [`Store::steps_for_write`]. Each byte
     /// adds one step, so that a long `MSET` is not postponed.
-    pub(crate) fn steps_for_untried_write(&self, request_bytes: usize) -> usize {
+    pub(crate) fn steps_before_postponing(&self, request_bytes: usize) -> usize {
         let postponed_count = rule!(PostponedRequestsShareSteps, self.postponed_count);
         let share = BRIEF_STEPS.min(self.steps_max() / 8) / 8_usize.saturating_pow(postponed_count);
         share.max(ORDINARY_STEPS) + request_bytes
@@ -152,7 +152,7 @@ impl Store {
             self.keyspace.undo_changes(earlier_count);
         }
         if is_outermost {
-            self.keyspace.keep_changes();
+            self.keyspace.commit_changes();
         }
         outcome
     }

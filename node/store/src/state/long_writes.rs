@@ -18,7 +18,7 @@ use crate::resp::{Command, CommandBuf};
 
 /// The store discards an unfinished write this long after its latest part, in log time. By then,
 /// its node or client is probably gone.
-const KEPT_MS: u64 = 60_000;
+const RETENTION_MS: u64 = 60_000;
 
 /// The header of a part, which locates its bytes within the write.
 #[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
@@ -31,7 +31,7 @@ pub struct Part {
 
 /// The state of a long write after a part was added.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Joined {
+pub enum PartOutcome {
     Unfinished,
     /// The [encoded](Command::encoded) write. The caller must execute it now.
     Complete(Vec<u8>),
@@ -63,7 +63,7 @@ impl Part {
     pub fn command(write_id: u64, encoded: &[&[u8]], range: Range<usize>) -> CommandBuf {
         let total_bytes = encoded.iter().map(|slice| slice.len()).sum();
         let part = Part { write_id, offset: range.start, total_bytes };
-        let mut command = CommandBuf::of([Part::NAME, &numbers(part)]);
+        let mut command = CommandBuf::of([Part::NAME, &serialize_numbers(part)]);
         let mut start = 0;
         for slice in encoded {
             let within = |offset: usize| offset.saturating_sub(start).min(slice.len());
@@ -76,32 +76,32 @@ impl Part {
 
 impl Store {
     /// Applies a [`Part::command`] from `node`.
-    pub(crate) fn add_part(&mut self, node: u32, command: Command<'_>) -> Joined {
+    pub(crate) fn add_part(&mut self, node: u32, command: Command<'_>) -> PartOutcome {
         let earlier = self.long_writes.0.remove(&node);
         let mut words = command.words_after(1);
         let Ok(part) = Part::try_from_slice(words.next().unwrap_or_default()) else {
-            return Joined::Lost;
+            return PartOutcome::Lost;
         };
         let mut write = match earlier {
             Some(write) if write.continues_with(part) => write,
             _ if part.offset == 0 && self.has_room_for_parts(part.total_bytes) => {
                 LongWrite::new(part)
             }
-            _ => return Joined::Lost,
+            _ => return PartOutcome::Lost,
         };
         for piece in words {
             write.push(piece, self.time_ms);
         }
         if write.next.offset < write.next.total_bytes {
             self.long_writes.0.insert(node, write);
-            return Joined::Unfinished;
+            return PartOutcome::Unfinished;
         }
         // Unlike `concat`, this loop frees each piece as soon as it is copied.
         let mut assembled = Vec::with_capacity(write.next.offset);
         for piece in write.pieces {
             assembled.extend_from_slice(&piece);
         }
-        Joined::Complete(assembled)
+        PartOutcome::Complete(assembled)
     }
 
     /// Every node reserves memory for one maximum-length write. Additional concurrent writes must
@@ -133,7 +133,7 @@ impl LongWrite {
 
 impl LongWrites {
     pub(super) fn drop_abandoned(&mut self, time_ms: u64) {
-        self.0.retain(|_, write| time_ms.saturating_sub(write.time_ms) < KEPT_MS);
+        self.0.retain(|_, write| time_ms.saturating_sub(write.time_ms) < RETENTION_MS);
     }
 
     /// Returns 0 if no write is unfinished.
@@ -141,7 +141,7 @@ impl LongWrites {
         let mut hash = 0;
         for (node, write) in &self.0 {
             hash ^= xxh3_128_with_seed(
-                &numbers((write.next, write.time_ms, write.sum)),
+                &serialize_numbers((write.next, write.time_ms, write.sum)),
                 (*node).into(),
             );
         }
@@ -151,25 +151,25 @@ impl LongWrites {
     /// Returns the keys and values for a snapshot.
     pub(super) fn save(&self) -> impl Iterator<Item = (Vec<u8>, &[u8])> {
         self.0.iter().flat_map(|(node, write)| {
-            let key = numbers((node, write.next, write.time_ms));
+            let key = serialize_numbers((node, write.next, write.time_ms));
             write.pieces.iter().map(move |piece| (key.clone(), &piece[..]))
         })
     }
 
     /// Loads the next item produced by [`LongWrites::save`]. Returns `None` if it is invalid.
-    pub(super) fn load(&mut self, key: &[u8], value: &[u8], only_checks: bool) -> Option<()> {
+    pub(super) fn load(&mut self, key: &[u8], value: &[u8], verify_only: bool) -> Option<()> {
         let (node, part, time_ms) = borsh::from_slice(key).ok()?;
         let write = self.0.entry(node).or_insert_with(|| LongWrite::new(part));
         write.push(value, time_ms);
-        if only_checks {
+        if verify_only {
             write.pieces.clear();
         }
         Some(())
     }
 }
 
-fn numbers(numbers: impl BorshSerialize) -> Vec<u8> {
-    borsh::to_vec(&numbers).expect("serializing integers cannot fail")
+fn serialize_numbers(serialize_numbers: impl BorshSerialize) -> Vec<u8> {
+    borsh::to_vec(&serialize_numbers).expect("serializing integers cannot fail")
 }
 
 #[cfg(test)]
@@ -177,28 +177,28 @@ mod tests {
     use super::*;
     use crate::Applying;
 
-    fn add(store: &mut Store, node: u32, write_id: u64, range: Range<usize>) -> Joined {
+    fn add(store: &mut Store, node: u32, write_id: u64, range: Range<usize>) -> PartOutcome {
         store.add_part(node, Part::command(write_id, &[b"abc", b"defghi"], range).as_command())
     }
 
     #[test]
-    fn parts_of_two_nodes_are_joined_at_any_cut() {
+    fn parts_from_two_nodes_are_reassembled_at_any_split_point() {
         for cut in 1..9 {
             let mut store = Store::new();
-            assert_eq!(add(&mut store, 1, 7, 0..cut), Joined::Unfinished);
-            assert_eq!(add(&mut store, 2, 7, 0..4), Joined::Unfinished);
-            assert_eq!(add(&mut store, 1, 7, cut..9), Joined::Complete(b"abcdefghi".into()));
-            assert_eq!(add(&mut store, 2, 7, 4..9), Joined::Complete(b"abcdefghi".into()));
+            assert_eq!(add(&mut store, 1, 7, 0..cut), PartOutcome::Unfinished);
+            assert_eq!(add(&mut store, 2, 7, 0..4), PartOutcome::Unfinished);
+            assert_eq!(add(&mut store, 1, 7, cut..9), PartOutcome::Complete(b"abcdefghi".into()));
+            assert_eq!(add(&mut store, 2, 7, 4..9), PartOutcome::Complete(b"abcdefghi".into()));
             assert_eq!(store.state_hash(), Store::new().state_hash());
         }
     }
 
     #[test]
-    fn part_after_a_gap_or_of_another_write_completes_nothing() {
+    fn part_after_a_gap_or_from_another_write_is_lost() {
         for (write_id, range) in [(7, 6..9), (8, 3..9)] {
             let mut store = Store::new();
             add(&mut store, 1, 7, 0..3);
-            assert_eq!(add(&mut store, 1, write_id, range), Joined::Lost);
+            assert_eq!(add(&mut store, 1, write_id, range), PartOutcome::Lost);
         }
     }
 
@@ -207,8 +207,10 @@ mod tests {
         let mut store = Store::new();
         store.limits.data_bytes_max = 1;
         store.limits.value_bytes_max = 9;
-        assert_eq!(add(&mut store, 1, 7, 0..3), Joined::Unfinished);
-        for (time_ms, expected) in [(KEPT_MS - 1, Joined::Lost), (KEPT_MS, Joined::Unfinished)] {
+        assert_eq!(add(&mut store, 1, 7, 0..3), PartOutcome::Unfinished);
+        for (time_ms, expected) in
+            [(RETENTION_MS - 1, PartOutcome::Lost), (RETENTION_MS, PartOutcome::Unfinished)]
+        {
             store.mark_time(Applying { slot: time_ms, time_ms, seed: 1 });
             assert_eq!(add(&mut store, 2, 8, 0..3), expected);
         }

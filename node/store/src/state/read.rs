@@ -7,7 +7,7 @@ use rules::rule;
 use super::Store;
 use super::execution::{Execution, Outcome, Stop};
 use crate::budget::{Budget, Counted, STEP_BYTES, TREE_STEPS};
-use crate::keyspace::{Collection, Database, ExpiresAt, Field, Kind, Place, Record, Unexpired};
+use crate::keyspace::{Collection, Database, ExpiresAt, Field, Kind, Position, Record, Unexpired};
 use crate::permissions::Permissions;
 
 /// A read-only view of the selected database, for the duration of one command.
@@ -158,7 +158,7 @@ impl<'a> View<'a> {
     /// Returns the next cursor, and about `count` records starting at `cursor`. The cursor is valid
     /// on any node.
     pub(crate) fn scan(self, cursor: u64, count: usize) -> Outcome<(u64, Vec<&'a Record>)> {
-        self.nothing_past()?;
+        self.check_no_pending_expiry()?;
         let table = &self.database().table;
         let (cursor, mut records) = table.scan(cursor, count, |record| record.key().len());
         records.retain(|record| self.is_live(record));
@@ -166,14 +166,14 @@ impl<'a> View<'a> {
     }
 
     fn ranks(self, hash_slot: Option<u16>) -> Outcome<Range<usize>> {
-        self.nothing_past()?;
+        self.check_no_pending_expiry()?;
         let table = &self.database().table;
-        let rank = |hash_slot| table.rank(Place::first_of(hash_slot));
+        let rank = |hash_slot| table.rank(Position::first_of(hash_slot));
         Ok(hash_slot.map_or(0..table.len(), |number| rank(number)..rank(number + 1)))
     }
 
     /// Returns an error if any key may have expired by the leader's clock, but not by log time.
-    fn nothing_past(self) -> Outcome {
+    fn check_no_pending_expiry(self) -> Outcome {
         // The index has only the earliest field deadlines, so it cannot tell when a hash's last
         // field expires.
         let field_ms = self.database().field_deadlines.first_ms(self.behind_ms());

@@ -98,8 +98,8 @@ impl Store {
         let index = shard_of(self.keyspace.secret, id);
         let shard = &self.sessions.shards[index];
         if shard.len() >= SHARD_SESSIONS_MAX {
-            let place = self.replaceable(shard, user_id).ok_or(TooManySessions)?;
-            self.sessions.remove(index, place);
+            let position = self.eviction_candidate(shard, user_id).ok_or(TooManySessions)?;
+            self.sessions.remove(index, position);
         }
         self.use_number(ChunkId { session: id, number: 0 }, false, user_id);
         Ok(())
@@ -107,17 +107,17 @@ impl Store {
 
     /// Returns the index of the session to evict from a full shard in favor of a new session for
     /// `user_id`.
-    fn replaceable(&self, shard: &Shard, user_id: UserId) -> Option<usize> {
+    fn eviction_candidate(&self, shard: &Shard, user_id: UserId) -> Option<usize> {
         let mut counts = BTreeMap::from([(user_id, 0)]);
         for session in shard {
             *counts.entry(session.user_id).or_default() += 1;
         }
-        let is_beyond_share = |place: &usize| {
-            let owner = shard[*place].user_id;
+        let is_beyond_share = |position: &usize| {
+            let owner = shard[*position].user_id;
             let is_removed = owner != UserId::OPEN && self.users.of(owner).is_none();
             is_removed || required!(UserKeepsItsShareOfSessions, counts[&owner] > SHARE_SESSIONS)
         };
-        let used_ms = |place: &usize| shard[*place].used_ms;
+        let used_ms = |position: &usize| shard[*position].used_ms;
         let beyond_share = (0..shard.len()).filter(is_beyond_share).min_by_key(used_ms);
         if beyond_share.is_some()
             && rule!(UserGetsItsShareOfSessions, counts[&user_id] < SHARE_SESSIONS)
@@ -125,7 +125,7 @@ impl Store {
             return beyond_share;
         }
         let oldest = beyond_share.or_else(|| (0..shard.len()).min_by_key(used_ms));
-        oldest.filter(|place| self.time_ms.saturating_sub(used_ms(place)) >= IDLE_MS_MIN)
+        oldest.filter(|position| self.time_ms.saturating_sub(used_ms(position)) >= IDLE_MS_MIN)
     }
 
     /// Whether the commands of this chunk may be executed now.
@@ -226,13 +226,13 @@ impl Sessions {
         self.hash ^= session.hash();
         let shard = self.shard_mut(shard_of(secret, session.id));
         match shard.binary_search_by_key(&session.id, |other| other.id) {
-            Ok(place) => self.hash ^= std::mem::replace(&mut shard[place], session).hash(),
-            Err(place) => shard.insert(place, session),
+            Ok(position) => self.hash ^= std::mem::replace(&mut shard[position], session).hash(),
+            Err(position) => shard.insert(position, session),
         }
     }
 
-    fn remove(&mut self, index: usize, place: usize) {
-        self.hash ^= self.shard_mut(index).remove(place).hash();
+    fn remove(&mut self, index: usize, position: usize) {
+        self.hash ^= self.shard_mut(index).remove(position).hash();
     }
 
     /// Returns 0 if there are no sessions.
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "has already used this number")]
-    fn execution_of_a_void_chunk_stops_the_node() {
+    fn executing_a_void_chunk_panics() {
         let mut store = Store::new();
         store.open_session(SessionId(7), UserId::OPEN).unwrap();
         store.settle_chunk(chunk(7, 1));
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn new_session_replaces_only_one_that_was_idle_for_a_minute() {
+    fn new_session_evicts_only_a_session_idle_for_a_minute() {
         let mut store = Store::new();
         pass_time(&mut store, 1);
         let rejected =

@@ -138,7 +138,7 @@ pub struct Loader {
     /// element.
     incomplete: Option<IncompleteRecord>,
     record_count: u64,
-    only_checks: bool,
+    verify_only: bool,
 }
 
 impl Loader {
@@ -149,13 +149,13 @@ impl Loader {
         let mut store = Store { time_ms, behind_ms, ..Store::new() };
         store.set_version(version);
         store.keyspace.secret = Secret(head.secret);
-        Loader { head, store, db: None, incomplete: None, record_count: 0, only_checks: false }
+        Loader { head, store, db: None, incomplete: None, record_count: 0, verify_only: false }
     }
 
     /// Creates a loader that verifies a snapshot without keeping its records. Its
     /// [`Loader::finish`] returns a store that contains only the [`Store::users`].
-    pub fn only_checking(head: SnapshotHead, version: u32) -> Loader {
-        Loader { only_checks: true, ..Loader::new(head, version) }
+    pub fn for_verification(head: SnapshotHead, version: u32) -> Loader {
+        Loader { verify_only: true, ..Loader::new(head, version) }
     }
 
     pub fn add(&mut self, chunk: &[u8]) -> Result<(), LoadError> {
@@ -164,10 +164,10 @@ impl Loader {
             let byte = chunk.len() - rest.len();
             self.add_piece(&mut rest).ok_or(LoadError::Chunk { byte })?;
         }
-        if self.only_checks
+        if self.verify_only
             && let Some(collection) = &mut self.incomplete
         {
-            collection.keep_only_sums();
+            collection.keep_only_totals();
         }
         Ok(())
     }
@@ -187,7 +187,7 @@ impl Loader {
             }
             (SESSIONS, _, _, ExpiresAt::NEVER) => sessions.load(keyspace.secret, key, value)?,
             (LONG_WRITE, _, _, ExpiresAt::NEVER) => {
-                long_writes.load(key, value, self.only_checks)?
+                long_writes.load(key, value, self.verify_only)?
             }
             _ if self.db.is_none() => return None,
             (COLLECTION, _, &[kind], _) => {
@@ -211,8 +211,8 @@ impl Loader {
     fn add_record(&mut self, record: Record) {
         let db = self.db.expect("a record before the first database is rejected");
         self.record_count += u64::from(db < DATABASES);
-        match self.only_checks && db != USERS {
-            true => self.store.keyspace.load_sums(db, &record),
+        match self.verify_only && db != USERS {
+            true => self.store.keyspace.load_totals(db, &record),
             false => self.store.keyspace.load(db, record),
         }
     }
@@ -222,14 +222,14 @@ impl Loader {
         self.complete_collection();
         self.store.load_event_flags();
         self.store.users = self.store.read_users().ok_or(LoadError::Users)?;
-        let Loader { head, store, record_count, only_checks, .. } = self;
+        let Loader { head, store, record_count, verify_only, .. } = self;
         if record_count != head.records {
             return Err(LoadError::Records { found: record_count, promised: head.records });
         }
         let (found, promised) = (store.state_hash(), head.state_hash);
         match required!(StateHashIsVerified, found == promised) {
             true => {
-                Ok(if only_checks { Store { users: store.users, ..Store::new() } } else { store })
+                Ok(if verify_only { Store { users: store.users, ..Store::new() } } else { store })
             }
             false => Err(LoadError::StateHash { found, promised }),
         }

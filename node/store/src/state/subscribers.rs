@@ -30,26 +30,26 @@ pub(crate) fn leases(store: &Store) -> impl Iterator<Item = &Record> {
     records.map(|(_, record)| record).filter(|record| !record.expires().is_never())
 }
 
-pub(crate) fn numbers_key(node: &[u8], topic: Topic) -> Vec<u8> {
+pub(crate) fn counts_key(node: &[u8], topic: Topic) -> Vec<u8> {
     [node, &[topic as u8]].concat()
 }
 
-pub(crate) fn number(bytes: &[u8]) -> usize {
+pub(crate) fn decode_count(bytes: &[u8]) -> usize {
     bytes.try_into().map_or(0, u32::from_le_bytes) as usize
 }
 
 /// Returns the subscriber counts of each node whose lease has not expired.
-pub(crate) fn numbers(view: View<'_>, topic: Topic) -> impl Iterator<Item = Collection<'_>> {
+pub(crate) fn node_counts(view: View<'_>, topic: Topic) -> impl Iterator<Item = Collection<'_>> {
     let is_valid = move |lease: &&Record| !lease.expires().has_passed(view.now_ms(), 0);
     leases(view.store).filter(is_valid).filter_map(move |lease| {
-        let record = view.store.keyspace.find(SUBSCRIBERS, &numbers_key(lease.key(), topic))?;
+        let record = view.store.keyspace.find(SUBSCRIBERS, &counts_key(lease.key(), topic))?;
         record.collection(Kind::Hash).ok()
     })
 }
 
 pub(crate) fn subscriber_count(view: View<'_>, topic: Topic, name: &[u8]) -> Outcome<usize> {
     view.spend(8 + name.len() / STEP_BYTES)?;
-    Ok(numbers(view, topic).filter_map(|numbers| numbers.get(name)).map(number).sum())
+    Ok(node_counts(view, topic).filter_map(|numbers| numbers.get(name)).map(decode_count).sum())
 }
 
 /// Returns whether a pattern matches a channel, and the number of comparisons made.
@@ -75,9 +75,9 @@ pub(crate) fn publication(
     let mut count = subscriber_count(view, topic, channel)?;
     let mut patterns = BTreeSet::new();
     if topic == Topic::Channel {
-        for [pattern, subscribers] in numbers(view, Topic::Pattern).flat_map(Collection::iter) {
+        for [pattern, subscribers] in node_counts(view, Topic::Pattern).flat_map(Collection::iter) {
             if matches(view, pattern, channel)? {
-                count += number(subscribers);
+                count += decode_count(subscribers);
                 patterns.insert(pattern);
             }
         }
@@ -91,7 +91,7 @@ pub(crate) fn publication(
         channel: channel.into(),
         payload: payload.into(),
         patterns,
-        is_heard: true,
+        has_subscribers: true,
         is_payload_dropped: false,
     };
     Ok(Some((message, count)))

@@ -58,13 +58,13 @@ fn load(head: &SnapshotHead, chunks: &[Vec<u8>]) -> Result<Store, LoadError> {
 /// loading the snapshot recomputes it.
 pub(super) fn check_state_hash(store: &Store) {
     let (head, chunks) = snapshot(store);
-    let mut loader = Loader::only_checking(head, store.version());
+    let mut loader = Loader::for_verification(head, store.version());
     chunks.iter().for_each(|chunk| loader.add(chunk).expect("each chunk holds complete records"));
     loader.finish().expect("the state hash matches the content");
 }
 
 #[test]
-fn equal_states_have_equal_hashes_whatever_the_way_there() {
+fn equal_states_have_equal_hashes_regardless_of_history() {
     let mut one = Store::new();
     apply(&mut one, 5, &["SET", "a", "1"]);
     apply(&mut one, 5, &["SET", "b", "2", "PXAT", "500"]);
@@ -84,7 +84,7 @@ fn equal_states_have_equal_hashes_whatever_the_way_there() {
 }
 
 #[test]
-fn time_of_the_log_expires_and_the_clock_only_asks() {
+fn keys_expire_by_log_time_and_reads_only_request_a_time_mark() {
     let mut store = Store::new();
     apply(&mut store, 100, &["SET", "k", "v", "PX", "50"]);
     assert_eq!(store.next_deadline_ms(), Some(150));
@@ -106,7 +106,7 @@ fn time_of_the_log_expires_and_the_clock_only_asks() {
 }
 
 #[test]
-fn many_keys_that_expire_at_once_go_in_slices() {
+fn keys_that_expire_at_once_are_removed_in_batches() {
     let mut store = Store::new();
     for index in 0..10_000 {
         apply(&mut store, 1, &["SET", &format!("k{index}"), "v", "PXAT", "1000"]);
@@ -132,16 +132,16 @@ fn many_keys_that_expire_at_once_go_in_slices() {
 }
 
 /// Returns two keys that have the same position when the secret is 1, as it is in most tests.
-fn keys_with_one_place() -> [Vec<u8>; 2] {
+fn keys_with_same_position() -> [Vec<u8>; 2] {
     let keys = [b"{a}1841271".to_vec(), b"{a}300927".to_vec()];
-    assert_eq!(Secret(1).place_of_key(&keys[0]), Secret(1).place_of_key(&keys[1]));
+    assert_eq!(Secret(1).position_of_key(&keys[0]), Secret(1).position_of_key(&keys[1]));
     keys
 }
 
 /// A client that knew the secret could craft keys with the same position, so the secret must come
 /// from the log. It must survive a snapshot, and later entries must not change it.
 #[test]
-fn places_of_keys_depend_on_the_seed_of_the_first_entry() {
+fn key_positions_depend_on_the_seed_of_the_first_entry() {
     let order = |seeds: [u64; 2], reloads: bool| {
         let mut store = Store::new();
         store.mark_time(Applying { slot: 1, time_ms: 1, seed: seeds[0] });
@@ -162,7 +162,7 @@ fn places_of_keys_depend_on_the_seed_of_the_first_entry() {
 /// first, because one log entry may remove only one of them.
 #[test]
 fn expired_keys_with_equal_hashes_are_removed_in_the_same_order_on_all_nodes() {
-    let keys = keys_with_one_place();
+    let keys = keys_with_same_position();
     let [mut one, mut other] = [Store::new(), Store::new()];
     let set = |store: &mut Store, key: &[u8]| {
         let applying = Applying { slot: 1, time_ms: 1, seed: 0 };
@@ -173,7 +173,7 @@ fn expired_keys_with_equal_hashes_are_removed_in_the_same_order_on_all_nodes() {
     assert_eq!(one.state_hash(), other.state_hash());
     for left in (0..keys.len()).rev() {
         for store in [&mut one, &mut other] {
-            store.keyspace.remove_due(0, 1000, 0);
+            store.keyspace.remove_first_expired(0, 1000, 0);
             assert_eq!(store.len(), left);
         }
         assert_eq!(one.state_hash(), other.state_hash(), "{left} keys are left");
@@ -183,7 +183,7 @@ fn expired_keys_with_equal_hashes_are_removed_in_the_same_order_on_all_nodes() {
 /// A binary that does not implement a command leaves the state unchanged when it finds that command
 /// in the log. A binary that does implement it must do the same until the store version is raised.
 #[test]
-fn command_of_a_later_store_version_is_applied_like_an_unknown_command() {
+fn command_from_a_later_store_version_is_applied_like_an_unknown_command() {
     let [mut newer, mut older] = [Store::new(), Store::new()];
     for line in ["? k", "MULTI 0 2 ? k 3 SET j v"] {
         for (store, name) in [(&mut newer, "SETNEXT"), (&mut older, "UNKNOWN")] {
@@ -199,7 +199,7 @@ fn command_of_a_later_store_version_is_applied_like_an_unknown_command() {
 
 /// Compare-and-set and compare-and-delete are atomic.
 #[test]
-fn values_are_compared_and_changed_in_one_step() {
+fn conditional_set_and_delete_compare_the_current_value() {
     let (ok, nil, deleted, kept) = (Reply::OK, Reply::Null, Reply::Integer(1), Reply::Integer(0));
     let value = |value: &str| Reply::bulk(value);
     // Each case starts with `k` set to `v`, and lists a command, the expected reply and the

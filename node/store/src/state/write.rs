@@ -66,7 +66,7 @@ impl<'a> Db<'a> {
         result
     }
 
-    fn pay(&self, key: &[u8], value_bytes: usize) -> Outcome {
+    fn charge(&self, key: &[u8], value_bytes: usize) -> Outcome {
         Ok(self.execution.budget().change(CHANGE_BYTES + key.len() + value_bytes)?)
     }
 
@@ -75,7 +75,7 @@ impl<'a> Db<'a> {
         self.store.remove_if_expired(self.number(), key);
         let existed = self.store.keyspace.remove(self.number(), key);
         if existed {
-            self.pay(b"", 0)?;
+            self.charge(b"", 0)?;
             self.notify(Class::Generic, "del", key);
         }
         Ok(existed)
@@ -83,8 +83,8 @@ impl<'a> Db<'a> {
 
     /// Sets a key to a string value. If the deadline has already passed, deletes the key instead.
     pub(crate) fn put(&mut self, parts: Parts<'_>) -> Outcome {
-        self.pay(parts.key, parts.value.len())?;
-        if self.store.events.flags.are_on() && !self.exists(parts.key) {
+        self.charge(parts.key, parts.value.len())?;
+        if self.store.events.flags.is_enabled() && !self.exists(parts.key) {
             self.notify(Class::New, "new", parts.key);
         }
         if self.store.has_expired(parts.expires) {
@@ -99,7 +99,7 @@ impl<'a> Db<'a> {
     /// duplicated. As in Redis, the key counts as new even if it already existed.
     pub(crate) fn put_copy(&mut self, key: &[u8], source: &Record) -> Outcome {
         // Charge for the entire value, because the next change to either key copies it.
-        self.pay(key, source.memory_bytes())?;
+        self.charge(key, source.memory_bytes())?;
         self.store.remove_if_expired(self.number(), key);
         self.store.keyspace.put(self.number(), key, source.with(key, source.expires()));
         self.notify(Class::New, "new", key);
@@ -108,7 +108,7 @@ impl<'a> Db<'a> {
 
     /// Moves an existing key to another name or database, overwriting any key at the destination.
     pub(crate) fn rename(&mut self, from: &[u8], (db, to): (u8, &[u8])) -> Outcome {
-        self.pay(to, from.len())?;
+        self.charge(to, from.len())?;
         self.store.remove_if_expired(db, to);
         self.store.keyspace.rename((self.number(), from), (db, to));
         self.store.notify(db, Class::New, "new", to);
@@ -122,7 +122,7 @@ impl<'a> Db<'a> {
         const HASH_STEPS: usize = 32;
         let old_length = self.string(key)?.map_or(0, |old| old.value.len());
         self.execution.spend(HASH_STEPS)?;
-        self.pay(key, offset.saturating_sub(old_length) + value.len())?;
+        self.charge(key, offset.saturating_sub(old_length) + value.len())?;
         self.store.keyspace.write_at(self.number(), key, offset, value);
         Ok(())
     }
@@ -137,7 +137,7 @@ impl<'a> Db<'a> {
         event: &str,
         change: impl FnOnce(&mut Editor<'_>) -> Outcome<T>,
     ) -> Outcome<T> {
-        let are_events_on = self.store.events.flags.are_on();
+        let are_events_on = self.store.events.flags.is_enabled();
         let existed = are_events_on && self.exists(key);
         let count_before = self.store.keyspace.recorded_count();
         let result = self.edit_silently(key, kind, change)?;
@@ -190,7 +190,7 @@ impl<'a> Db<'a> {
         self.store.remove_if_expired(self.number(), key);
         let budget = self.execution.budget();
         let result = self.store.keyspace.edit((self.number(), key), kind, budget, change)??;
-        budget.settle(self.store.keyspace.changed_bytes())?;
+        budget.reconcile(self.store.keyspace.changed_bytes())?;
         Ok(result)
     }
 
@@ -220,7 +220,7 @@ impl<'a> Db<'a> {
 
     /// Sets the deadline of an existing key, or deletes the key if the deadline has already passed.
     pub(crate) fn set_expires(&mut self, key: &[u8], expires: ExpiresAt) -> Outcome {
-        self.pay(key, 0)?;
+        self.charge(key, 0)?;
         if self.store.has_expired(expires) {
             return self.delete(key).map(drop);
         }

@@ -6,18 +6,18 @@ use std::fmt::Write;
 
 use store::activity::CallLog;
 use store::apply::{
-    Applied, ChunkHead, ChunkKind, DryRun, EntryFacts, LogCommand, Origin, Output, Run,
+    Applied, ChunkHead, ChunkKind, DryRun, EntryMetadata, LogCommand, Origin, Output, Run,
     SessionAction,
 };
 use store::commands::{self, Cost, SubscriberUpdate, SubscriptionChange};
 use store::resp::gateway::{ChunkId, SessionId};
 use store::resp::{Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use store::{
-    Applying, Joined, Limits, Part, Sender, Store, Topic, UserChange, UserId, UsersError,
+    Applying, Limits, Part, PartOutcome, Sender, Store, Topic, UserChange, UserId, UsersError,
     UsersRequest,
 };
 
-use crate::words::{self, Word, digest, number, shown, text};
+use crate::words::{self, Word, abbreviate, digest, number, text};
 
 const FIRST_TIME_MS: u64 = 1_700_000_000_000;
 const FIRST_LIMITS: Limits =
@@ -112,7 +112,7 @@ impl Node {
 
     fn begin_entry(&mut self) {
         let slot = self.applying.slot + 1;
-        self.applying = self.store.begin_entry(EntryFacts {
+        self.applying = self.store.begin_entry(EntryMetadata {
             slot,
             stamp_ms: self.applying.time_ms,
             behind_ms: self.store.behind_ms(),
@@ -166,7 +166,7 @@ impl Node {
             let messages = digest(results.messages.as_command().encoded());
             write!(text, " sent={}:{messages}", results.message_count).unwrap();
         }
-        match (self.store.take_has_lost_events(), self.store.take_has_lost_unheard()) {
+        match (self.store.take_has_lost_events(), self.store.take_has_lost_unmatched()) {
             (true, true) => text += " lost=both",
             (true, false) => text += " lost=events",
             (false, true) => text += " lost=unheard",
@@ -210,13 +210,13 @@ impl Node {
                 let encoded = [write.as_command().encoded()];
                 let part = Part::command(number(id), &encoded, number(start)..number(end));
                 match self.apply(number(node), part.as_command()) {
-                    Applied::Part(Joined::Complete(assembled)) => {
+                    Applied::Part(PartOutcome::Complete(assembled)) => {
                         self.request(Command::decode(&assembled), results)
                     }
-                    Applied::Part(Joined::Unfinished) => {
+                    Applied::Part(PartOutcome::Unfinished) => {
                         results.replies.push("unfinished".to_owned())
                     }
-                    Applied::Part(Joined::Lost) => results.replies.push("lost".to_owned()),
+                    Applied::Part(PartOutcome::Lost) => results.replies.push("lost".to_owned()),
                     other => panic!("unexpected result for a part: {other:?}"),
                 }
             }
@@ -224,9 +224,9 @@ impl Node {
                 let id = ChunkId { session: SessionId(number(id)), number: number(at) };
                 let kind = match &kind[..] {
                     b"blocks" => ChunkKind::Blocks,
-                    b"attempt" => ChunkKind::MaySleep,
-                    b"tried" => ChunkKind::Tried(DryRun { steps: 1 << 24, seed: 1 }),
-                    _ => ChunkKind::Untried,
+                    b"attempt" => ChunkKind::MayBlock,
+                    b"tried" => ChunkKind::DryRun(DryRun { steps: 1 << 24, seed: 1 }),
+                    _ => ChunkKind::NoDryRun,
                 };
                 let head = ChunkHead { id, kind, is_muted: false };
                 results.replies.push(self.apply_chunk(head, commands));
@@ -240,7 +240,7 @@ impl Node {
                 let origin = self.origin(1);
                 match steps(&mut self.store, origin, command.as_command()).remove(0) {
                     (Applied::Write(_, cost), reply) => {
-                        results.replies.push(shown(&reply));
+                        results.replies.push(abbreviate(&reply));
                         results.costs.push(cost);
                     }
                     (Applied::Postponed(..), _) => results.replies.push("postponed".to_owned()),
@@ -289,7 +289,7 @@ impl Node {
         {
             self.last_string = string.to_vec();
         }
-        results.replies.push(shown(&reply));
+        results.replies.push(abbreviate(&reply));
         results.costs.push(cost);
     }
 
@@ -297,11 +297,11 @@ impl Node {
     fn apply_chunk(&mut self, head: ChunkHead, words: &[Word]) -> String {
         let mut commands = words.split(|word| word == b",");
         let first = commands.next().expect("a chunk has a command");
-        let mut further = CommandBuf::default();
+        let mut subsequent = CommandBuf::default();
         for command in commands {
-            further.push(CommandBuf::of(command).as_command().encoded());
+            subsequent.push(CommandBuf::of(command).as_command().encoded());
         }
-        let mut chunk = head.command(&[], Protocol::Resp3, further.as_command().encoded());
+        let mut chunk = head.command(&[], Protocol::Resp3, subsequent.as_command().encoded());
         for word in first {
             chunk.push(word);
         }
@@ -312,7 +312,7 @@ impl Node {
             [(Applied::Postponed(..), _)] => "postponed".to_owned(),
             [(Applied::EmptyAttempt(_), _)] => "sleeps".to_owned(),
             [earlier @ .., (_, reply), (Applied::ChunkEnded, _)] => {
-                format!("{} executed, the last {}", earlier.len() + 1, shown(reply))
+                format!("{} executed, the last {}", earlier.len() + 1, abbreviate(reply))
             }
             other => panic!("unexpected result for a chunk: {other:?}"),
         }
@@ -322,7 +322,7 @@ impl Node {
         let (log, mut reply) = (CallLog::default(), ReplyWriter::default());
         match self.store.read_in_log(self.origin(1), command, steps_max, output(&mut reply, &log)) {
             Some(steps) => {
-                results.replies.push(shown(&reply.into_bytes()));
+                results.replies.push(abbreviate(&reply.into_bytes()));
                 results.costs.push(Cost { steps, peak_bytes: 0 });
             }
             None => results.replies.push("unfinished".to_owned()),
@@ -331,8 +331,11 @@ impl Node {
 
     fn take_messages(&mut self, results: &mut Results) {
         for message in self.store.take_messages() {
-            let kind =
-                [message.topic as u8, message.is_heard.into(), message.is_payload_dropped.into()];
+            let kind = [
+                message.topic as u8,
+                message.has_subscribers.into(),
+                message.is_payload_dropped.into(),
+            ];
             results.message_count += 1;
             results.messages.push(&kind);
             for word in [message.channel, message.payload].into_iter().chain(message.patterns) {
@@ -394,7 +397,7 @@ impl Node {
             }
             ("execute", [id, at]) => {
                 let head =
-                    ChunkHead { id: chunk(id, at), kind: ChunkKind::Untried, is_muted: false };
+                    ChunkHead { id: chunk(id, at), kind: ChunkKind::NoDryRun, is_muted: false };
                 let mut command = head.command(&[], Protocol::Resp3, b"");
                 command.push(b"DEL");
                 command.push(b"a key that no line has");

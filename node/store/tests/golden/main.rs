@@ -133,15 +133,18 @@ impl Run {
                 writeln!(today, "{line}").unwrap();
                 continue;
             }
-            let place = format!("node/store/tests/golden/{}/{name}:{number}", self.version);
+            let location = format!("node/store/tests/golden/{}/{name}:{number}", self.version);
             let (requests, recorded) = line.split_once(ARROW).unwrap_or((line, ""));
-            assert!(self.records || !recorded.is_empty(), "{place} has no results: run {RECORD}");
+            assert!(
+                self.records || !recorded.is_empty(),
+                "{location} has no results: run {RECORD}"
+            );
             let results = node.apply_line(requests);
             self.succeeded.append(&mut node.succeeded);
             if results != recorded && !recorded.is_empty() && !self.rewrites && !section_differs {
                 section_differs = true;
                 let changes = entry::changes(recorded, &results);
-                self.differences.push(format!("{place}: {requests}\n{changes}"));
+                self.differences.push(format!("{location}: {requests}\n{changes}"));
             }
             writeln!(today, "{requests}{ARROW}{results}").unwrap();
         }

@@ -43,7 +43,7 @@ pub(crate) fn digest(bytes: &[u8]) -> String {
 }
 
 /// Formats the start of a reply, with `·` for each CRLF. The rest is replaced by a digest.
-pub(crate) fn shown(bytes: &[u8]) -> String {
+pub(crate) fn abbreviate(bytes: &[u8]) -> String {
     let bytes_max = if bytes.starts_with(b"-") { 180 } else { 48 };
     let mut rest = &bytes[..bytes.len().min(bytes_max)];
     let mut text = String::new();

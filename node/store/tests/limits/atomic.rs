@@ -76,11 +76,11 @@ fn filled() -> Node {
         ("ZADD z0", "# #"),
         ("MSET", "k# #"),
     ] {
-        node.ask(&format!("{start} {}", numbered(pattern, 300)));
+        node.run_line(&format!("{start} {}", numbered(pattern, 300)));
     }
-    node.ask(&format!("HEXPIRE h0 99 FIELDS 100 {}", numbered("#", 100)));
+    node.run_line(&format!("HEXPIRE h0 99 FIELDS 100 {}", numbered("#", 100)));
     for line in ["XGROUP CREATE x g 0 MKSTREAM", "SETRANGE big 999999 x"] {
-        node.ask(line);
+        node.run_line(line);
     }
     node.slot += 1;
     node

@@ -25,7 +25,7 @@ fn make_full(node: &mut Node, working_bytes: u64) {
 #[ignore = "slow"]
 fn transaction_moves_400_of_200_000_jobs_or_none() {
     let mut node = Node::new(SMALL_NODE);
-    node.ask(&format!("RPUSH from {}", numbered("#", 200_000)));
+    node.run_line(&format!("RPUSH from {}", numbered("#", 200_000)));
     let request = move_jobs(100_000..100_400);
 
     let mut limited = node.clone();
@@ -34,27 +34,30 @@ fn transaction_moves_400_of_200_000_jobs_or_none() {
     assert_eq!(limited.store.state_hash(), node.store.state_hash());
 
     node.run(&request);
-    assert_eq!([node.ask("LLEN from"), node.ask("LLEN to")], [199_600, 400].map(Reply::Integer));
+    assert_eq!(
+        [node.run_line("LLEN from"), node.run_line("LLEN to")],
+        [199_600, 400].map(Reply::Integer)
+    );
 }
 
 #[test]
-fn endless_scripts_share_their_steps_and_tear_no_later_transaction() {
+fn infinite_scripts_share_their_steps_and_later_transactions_stay_atomic() {
     const STEPS: usize = 10_000_000;
     let mut node = Node::new(Limits { steps_max: STEPS as u64, ..SMALL_NODE });
-    node.ask(&format!("RPUSH from {}", numbered("#", 5_000)));
+    node.run_line(&format!("RPUSH from {}", numbered("#", 5_000)));
     let endless = script("while true do end");
     let steps: usize = (0..50).map(|_| node.apply(&endless, 0).cost.steps).sum();
     assert!((STEPS..2 * STEPS).contains(&steps), "{steps}");
 
     node.run(&move_jobs(1..2));
     assert!(node.apply(&move_jobs(2..200), 1_000).reply.starts_with(b"-BUSY"));
-    assert_eq!(node.ask("LLEN to"), Reply::Integer(1));
+    assert_eq!(node.run_line("LLEN to"), Reply::Integer(1));
     node.slot += 1;
     node.run(&move_jobs(2..200));
 }
 
 #[test]
-fn long_requests_that_end_take_no_steps_from_others_in_their_entry() {
+fn long_requests_that_finish_take_no_steps_from_others_in_their_entry() {
     let long = script("for i = 1, 1e6 do end");
     let steps_max = Node::new(SMALL_NODE).apply(&long, 0).cost.steps as u64 + 100;
     let mut node = Node::new(Limits { steps_max, ..SMALL_NODE });
@@ -65,18 +68,18 @@ fn long_requests_that_end_take_no_steps_from_others_in_their_entry() {
 
 /// PITFALLS 67: a short transaction requests gigabytes of replies.
 #[test]
-fn data_stays_if_its_client_cannot_get_it() {
+fn data_is_not_deleted_if_the_reply_is_too_long() {
     let mut node = Node::new(SMALL_NODE);
     node.run(&script("for i = 1, 20 do redis.call('RPUSH', 'l', ('x'):rep(1e6)) end"));
     for request in [transaction(["LRANGE l 0 -1", "DEL l"].map(command)), command("LPOP l 20")] {
         assert_eq!(node.rejection(&request), Some(Limit::Reply));
     }
-    assert_eq!(node.ask("LLEN l"), Reply::Integer(20));
+    assert_eq!(node.run_line("LLEN l"), Reply::Integer(20));
 }
 
 #[test]
 #[ignore = "slow"]
-fn undo_does_not_keep_a_chunk_for_each_push() {
+fn undo_log_does_not_retain_a_chunk_for_each_push() {
     for call in ["'RPUSH', 'k', i", "'XADD', 'k', '*', 'f', i", "'HINCRBY', 'k', i % 100, 1"] {
         let mut node =
             Node::new(Limits { data_bytes_max: 4 << 20, working_bytes: 4 << 20, ..SMALL_NODE });
@@ -86,7 +89,7 @@ fn undo_does_not_keep_a_chunk_for_each_push() {
 
 #[test]
 #[ignore = "slow"]
-fn undo_stays_small_while_a_transaction_writes_to_many_keys_in_turn() {
+fn undo_log_stays_small_while_a_transaction_cycles_through_many_keys() {
     let write = |number| command(&format!("HSET h{} {number} {number:030}", number % 1_000));
     Node::new(SMALL_NODE).run(&transaction((0..100_000).map(write)));
 }
@@ -94,13 +97,13 @@ fn undo_stays_small_while_a_transaction_writes_to_many_keys_in_turn() {
 #[test]
 fn full_store_renames_and_empties_a_large_key_but_does_not_copy_it() {
     let mut node = Node::new(SMALL_NODE);
-    node.ask(&format!("ZADD k {}", numbered("# #", 50_000)));
+    node.run_line(&format!("ZADD k {}", numbered("# #", 50_000)));
     make_full(&mut node, 1 << 20);
     for line in ["ZUNIONSTORE out 1 k", "COPY k out", "SORT k"] {
         assert!(node.apply(&command(line), 1_000).reply.starts_with(b"-OOM"), "{line}");
     }
-    node.ask("RENAME k old");
-    assert_eq!(node.ask("ZREMRANGEBYSCORE old -inf inf"), Reply::Integer(50_000));
+    node.run_line("RENAME k old");
+    assert_eq!(node.run_line("ZREMRANGEBYSCORE old -inf inf"), Reply::Integer(50_000));
 }
 
 #[test]
@@ -136,7 +139,7 @@ fn workers_drain_a_full_store_while_producers_are_rejected() {
         }
         node.run(&finish);
     }
-    assert_eq!(node.ask("EXISTS wait active"), Reply::Integer(0));
+    assert_eq!(node.run_line("EXISTS wait active"), Reply::Integer(0));
     node.run(&add);
 }
 
@@ -146,20 +149,20 @@ fn workers_drain_a_full_store_while_producers_are_rejected() {
 fn script_moves_20_000_due_jobs_of_1_kb() {
     let mut node = Node::new(SMALL_NODE);
     let job = format!("# {0}#{0}", "x".repeat(500));
-    node.ask(&format!("ZADD delayed {}", numbered(&job, 20_000)));
+    node.run_line(&format!("ZADD delayed {}", numbered(&job, 20_000)));
     node.run(&script(
         "local due = redis.call('ZRANGEBYSCORE', 'delayed', '-inf', 'inf')
          redis.call('ZREMRANGEBYRANK', 'delayed', 0, #due - 1)
          for first = 1, #due, 100 do redis.call('RPUSH', 'ready', unpack(due, first, first + 99)) end",
     ));
-    assert_eq!(node.ask("LLEN ready"), Reply::Integer(20_000));
+    assert_eq!(node.run_line("LLEN ready"), Reply::Integer(20_000));
 }
 
 /// If these copies were free, an infinite loop would run for hours.
 #[test]
-fn script_pays_for_replies_even_if_they_are_discarded() {
+fn script_is_charged_for_replies_even_if_they_are_discarded() {
     let mut node = Node::new(Limits { steps_max: 1_000_000, ..SMALL_NODE });
-    node.ask("SETRANGE b 999999 x");
+    node.run_line("SETRANGE b 999999 x");
     // The second command detects its invalid expire time only after it has copied the value.
     for call in ["'GET', 'b'", "'GETEX', 'b', 'EX', 0"] {
         node.slot += 1;

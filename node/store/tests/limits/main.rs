@@ -66,7 +66,7 @@ impl Node {
         reply
     }
 
-    fn ask(&mut self, line: &str) -> Reply {
+    fn run_line(&mut self, line: &str) -> Reply {
         self.run(&command(line))
     }
 

@@ -96,7 +96,7 @@ fn expanded(node: &mut Node, line: &str) -> CommandBuf {
 fn prepared(case: &str) -> (Node, CommandBuf) {
     let mut node = Node::new(Limits::default());
     // The `WATCH` table has a fixed size, but allocates its pages on first use.
-    node.ask(&format!("MSET {}", numbered("page# v", 2_000)));
+    node.run_line(&format!("MSET {}", numbered("page# v", 2_000)));
     let mut created = BTreeSet::new();
     for word in case.split([' ', ':']).filter(|word| created.insert(*word)) {
         create(&mut node, word);
@@ -114,7 +114,7 @@ fn measured(node: &mut Node, request: &CommandBuf) -> (Applied, usize) {
 }
 
 #[test]
-fn each_command_on_data_has_a_case() {
+fn each_data_command_has_a_case() {
     let name_of = |case: &str| commands::find(command(case).as_command()).unwrap().name;
     let tested = BTreeSet::from_iter(cases().map(name_of));
     let all = COMMANDS.iter().flat_map(|spec| spec.subcommands.iter().chain([spec]));
@@ -126,8 +126,8 @@ fn each_command_on_data_has_a_case() {
 
 #[test]
 #[ignore = "slow"]
-fn real_memory_stays_within_a_factor_of_the_counted_memory() {
-    let mut faults = Vec::new();
+fn actual_memory_stays_within_a_factor_of_the_accounted_memory() {
+    let mut failures = Vec::new();
     for case in cases() {
         let (mut node, request) = prepared(case);
         let (hash, data_bytes_max) = (node.store.state_hash(), node.store.memory_bytes() as u64);
@@ -141,19 +141,19 @@ fn real_memory_stays_within_a_factor_of_the_counted_memory() {
         if applied.rejection.is_some() {
             assert_eq!(node.store.state_hash(), hash, "{case}");
             if real_bytes > FACTOR * SMALL_BYTES + FIXED_BYTES {
-                faults.push(format!("{case}: not aborted until {real_bytes} bytes"));
+                failures.push(format!("{case}: not aborted until {real_bytes} bytes"));
             }
             node.store.set_limits(Limits { working_bytes: 4 << 20, ..Limits::default() });
             (applied, real_bytes) = measured(&mut node, &request);
         }
         let counted_bytes = applied.cost.peak_bytes;
         if applied.reply.starts_with(b"-") {
-            faults.push(format!("{case}: {}", applied.reply.escape_ascii()));
+            failures.push(format!("{case}: {}", applied.reply.escape_ascii()));
         } else if real_bytes > FACTOR * counted_bytes + FIXED_BYTES {
-            faults.push(format!(
+            failures.push(format!(
                 "{case}: allocates {real_bytes} bytes, but accounts for {counted_bytes}"
             ));
         }
     }
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

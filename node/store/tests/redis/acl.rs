@@ -158,7 +158,7 @@ fn random_commands_and_scripts_are_denied_as_in_redis() {
         let mut pair = Pair::new(&real, Protocol::Resp2);
         pair.check(&["FUNCTION", "LOAD", "REPLACE", LIBRARY].map(str::to_owned), |_, reply| reply);
         pair.add_user(&rules);
-        pair.log_in();
+        pair.authenticate();
         for _ in 0..200 {
             let command = GRAMMARS.choose(random).unwrap().draw(random);
             if is_unchecked_in_redis(&command) || is_invalid_bitfield(&command) {
@@ -223,7 +223,7 @@ fn acl_dryrun_of_each_command_matches_redis() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn users_are_shown_as_by_redis_but_without_digests() {
+fn users_are_listed_as_in_redis_but_without_digests() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp3);
     pair.add_user("~a* %R~r* %W~w* %W~r* &c* +@all -del");

@@ -161,7 +161,7 @@ impl Pair {
         self.store.apply_users_request(applying, request.command().as_command()).unwrap();
     }
 
-    pub(crate) fn log_in(&mut self) {
+    pub(crate) fn authenticate(&mut self) {
         assert_eq!(self.theirs(&["AUTH", "u", "password"]), b"+OK\r\n");
         self.sender.user_id = UserId(1);
     }
@@ -171,7 +171,8 @@ impl Pair {
         let text = |channel: &[u8], payload: &[u8]| {
             format!("{} {}", channel.escape_ascii(), payload.escape_ascii())
         };
-        let messages = self.store.take_messages().into_iter().filter(|message| message.is_heard);
+        let messages =
+            self.store.take_messages().into_iter().filter(|message| message.has_subscribers);
         let ours = Vec::from_iter(messages.map(|it| text(&it.channel, &it.payload)));
         // The reply to `PING` arrives after all earlier messages.
         let subscriber = self.subscriber.as_mut().expect("events are enabled");

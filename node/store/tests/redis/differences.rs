@@ -32,7 +32,7 @@ fn matches(pattern: &str, text: &str) -> bool {
 
 #[test]
 #[ignore = "needs Redis"]
-fn replies_that_libraries_rely_on_are_those_of_redis() {
+fn replies_that_libraries_rely_on_match_redis() {
     let Some(real) = Real::start() else { return };
     for block in include_str!("differences.txt").split("\n\n") {
         let protocol = if block.starts_with("# RESP3") { Protocol::Resp3 } else { Protocol::Resp2 };

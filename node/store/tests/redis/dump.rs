@@ -92,7 +92,7 @@ fn restore(payload: &[u8]) -> [&[u8]; 5] {
 }
 
 /// Appends the RDB version and the checksum.
-fn sealed(value: &[u8]) -> Vec<u8> {
+fn with_footer(value: &[u8]) -> Vec<u8> {
     let checked = [value, &[10, 0]].concat();
     [&checked[..], &Crc::<u64>::new(&CRC_64_REDIS).checksum(&checked).to_le_bytes()].concat()
 }
@@ -174,7 +174,7 @@ fn field_deadlines_transfer_in_both_directions() {
             pair.check_line(deadlines);
             pair.check_line("OBJECT ENCODING k");
         }
-        let expired = sealed(b"\x18\x09\0\0\0\0\0\0\0\x01\x01\x01a\x01b");
+        let expired = with_footer(b"\x18\x09\0\0\0\0\0\0\0\x01\x01\x01a\x01b");
         assert_eq!(pair.ours(&[&b"RESTORE"[..], b"k", b"900", &expired, b"REPLACE"]), OK);
         assert_eq!(pair.ours(&["EXISTS", "k"]), b":0\r\n");
     }
@@ -182,12 +182,13 @@ fn field_deadlines_transfer_in_both_directions() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn options_and_errors_of_restore_are_as_in_redis() {
+fn restore_options_and_errors_match_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = strict_pair(&real);
     let options = ",REPLACE,ABSTTL,absttl replace,IDLETIME,IDLETIME 1 REPLACE,IDLETIME -1,FREQ x,\
                    FREQ 255,FREQ 256,FREQ 1 IDLETIME 1,IDLETIME 1 FREQ 1,other";
-    for payload in [sealed(b"\x00\x01v"), sealed(b"\x63"), b"short".to_vec(), vec![0; 20]] {
+    for payload in [with_footer(b"\x00\x01v"), with_footer(b"\x63"), b"short".to_vec(), vec![0; 20]]
+    {
         for ttl in ["0", "-1", "x", "900000", "99999999999999"] {
             for option in options.split(',') {
                 let mut command = vec![&b"RESTORE"[..], b"k", ttl.as_bytes(), &payload];
@@ -225,7 +226,12 @@ fn invalid_value_is_rejected_and_keeps_the_old_one() {
         b"\x0d\x0d\x0d\0\0\0\x0a\0\0\0\x01\0\0\xf2\xff",
         b"\x0a\x0d\x0d\0\0\0\x0a\0\0\0\x02\0\0\xf2\xff",
     ] {
-        assert_eq!(pair.ours(&restore(&sealed(value))), BAD_FORMAT, "{}", value.escape_ascii());
+        assert_eq!(
+            pair.ours(&restore(&with_footer(value))),
+            BAD_FORMAT,
+            "{}",
+            value.escape_ascii()
+        );
         pair.check_line("GET k");
     }
 }
@@ -252,7 +258,7 @@ fn mutated_payload_is_rejected_or_gives_a_value_that_redis_accepts() {
                         _ => value.truncate(place + 1),
                     }
                 }
-                if pair.ours(&restore(&sealed(&value))) == OK {
+                if pair.ours(&restore(&with_footer(&value))) == OK {
                     accepted_count += 1;
                     let read = reader(&pair.ours(&["TYPE", "k"]));
                     assert_ne!(pair.ours(&read)[0], b'-');
@@ -294,7 +300,7 @@ fn samples() -> Vec<Sample> {
 
 #[test]
 #[ignore = "needs Redis"]
-fn values_of_older_and_newer_releases_are_restored() {
+fn values_from_older_and_newer_releases_are_restored() {
     let Some(real) = Real::start() else { return };
     for Sample { title, commands, payload } in samples() {
         let mut pair = strict_pair(&real);

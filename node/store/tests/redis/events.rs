@@ -63,13 +63,13 @@ pub(crate) const KEYS_AND_STRINGS: Grammar = Grammar {
 
 #[test]
 #[ignore = "needs Redis"]
-fn keys_and_strings_have_the_events_of_redis() {
+fn key_and_string_events_match_redis() {
     compare(&KEYS_AND_STRINGS);
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn deadlines_blocking_pops_and_restore_have_the_events_of_redis() {
+fn expiry_blocking_pop_and_restore_events_match_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::with_events(&real, Protocol::Resp2, "KEAn");
     for lines in [
@@ -100,7 +100,7 @@ fn deadlines_blocking_pops_and_restore_have_the_events_of_redis() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn flags_are_checked_and_shown_as_in_redis() {
+fn flags_are_validated_and_printed_as_in_redis() {
     let Some(real) = Real::start() else { return };
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut pair = Pair::new(&real, protocol);
@@ -137,7 +137,7 @@ fn subscribed(flags: &str, patterns: impl IntoIterator<Item = impl AsRef<[u8]>>)
 fn messages(store: &mut Store) -> Vec<String> {
     assert!(!store.take_has_lost_events());
     let mut lines = Vec::new();
-    for message in store.take_messages().into_iter().filter(|message| message.is_heard) {
+    for message in store.take_messages().into_iter().filter(|message| message.has_subscribers) {
         lines.push(format!(
             "{} {}",
             message.channel.escape_ascii(),

@@ -182,7 +182,7 @@ fn libraries_are_in_the_state_hash_and_in_snapshots() {
 }
 
 #[test]
-fn variables_of_a_library_do_not_outlive_a_call() {
+fn library_variables_do_not_outlive_a_call() {
     let mut store = Store::new();
     load(&mut store, "local n = 0 redis.register_function('f', function() n = n + 1 return n end)");
     for _ in 0..2 {
@@ -191,7 +191,7 @@ fn variables_of_a_library_do_not_outlive_a_call() {
 }
 
 #[test]
-fn text_of_a_library_is_no_script() {
+fn eval_rejects_library_source() {
     let (mut store, text) = (Store::new(), library("one", &["a"]));
     apply(&mut store, &["FUNCTION", "LOAD", &text]);
     assert_error(&apply(&mut store, &["EVAL", &text, "0"]), "Unknown lua shebang option");

@@ -32,7 +32,7 @@ fn hyperloglogs_behave_as_in_redis() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn growing_hyperloglog_has_the_bytes_and_counts_of_redis() {
+fn growing_hyperloglog_matches_redis_in_bytes_and_counts() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
     for round in 0..80 {
@@ -55,7 +55,7 @@ fn set(pair: &mut Pair, value: &[u8]) {
 
 #[test]
 #[ignore = "needs Redis"]
-fn imported_and_corrupt_hyperloglogs_get_the_replies_of_redis() {
+fn imported_and_corrupt_hyperloglogs_behave_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
     let mut random = SmallRng::seed_from_u64(0);
@@ -95,7 +95,7 @@ fn hyperloglog_with_only_impossible_ranks_has_the_highest_count() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn single_additions_give_the_bytes_of_redis_in_both_encodings() {
+fn single_additions_match_redis_byte_for_byte_in_both_encodings() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
     for number in 0..1_500 {

@@ -5,7 +5,7 @@ use crate::real::Real;
 
 #[test]
 #[ignore = "needs Redis"]
-fn small_and_large_collections_have_the_encodings_of_redis() {
+fn encodings_of_small_and_large_collections_match_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
     for start in ["RPUSH k a-long-item-", "SADD k ", "SADD k a", "ZADD k 1 a"] {

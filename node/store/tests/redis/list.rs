@@ -85,7 +85,7 @@ fn list_items_of_any_length_survive_changes_in_the_middle() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn list_takes_any_number_of_insertions_at_one_place() {
+fn list_accepts_any_number_of_insertions_at_one_position() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
     pair.check_line("RPUSH k first pivot last");

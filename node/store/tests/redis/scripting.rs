@@ -68,7 +68,7 @@ fn json_arrays_keep_their_type_as_in_redis() {
 
 #[test]
 #[ignore = "needs Valkey"]
-fn scripts_and_libraries_know_the_name_server_as_in_valkey() {
+fn scripts_and_libraries_have_the_server_alias_as_in_valkey() {
     let Some(real) = Real::start_named("valkey-9") else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
     let body = "return {server == redis, server.call('incr', 'n')}";
@@ -177,7 +177,7 @@ fn lock_is_released_when_memory_is_full() {
 }
 
 #[test]
-fn oldest_texts_of_eval_are_evicted_but_loaded_texts_stay() {
+fn oldest_eval_scripts_are_evicted_but_loaded_scripts_are_not() {
     let mut store = Store::new();
     for number in 0..503 {
         apply(&mut store, &["EVAL", &format!("return {number}"), "0"]);
@@ -202,7 +202,7 @@ fn scripts_run_in_transactions() {
 }
 
 #[test]
-fn nodes_agree_whatever_their_caches_and_clients_are() {
+fn nodes_agree_regardless_of_their_caches_and_clients() {
     let text = "redis.call('set', 'a', table.concat(redis.call('time'), ' ')) \
                 return {map = {redis.call('set', 'b', math.random() .. os.clock() .. tostring({}))}}";
     let node = move |protocol, bytes_max| {
@@ -224,7 +224,7 @@ fn nodes_agree_whatever_their_caches_and_clients_are() {
 }
 
 #[test]
-fn read_only_script_asks_for_more_steps_or_a_time_mark() {
+fn read_only_script_requests_more_steps_or_a_time_mark() {
     let mut store = Store::new();
     apply(&mut store, &["SET", "a", "1", "PX", "10"]);
     let reading = Reading { clock_ms: APPLYING.time_ms + 20, seed: 1 };

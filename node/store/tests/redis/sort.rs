@@ -41,7 +41,7 @@ fn sort_behaves_as_in_redis() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn sort_handles_texts_constant_patterns_and_bad_numbers_as_redis_does() {
+fn sort_handles_strings_constant_patterns_and_bad_numbers_as_redis_does() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
     for line in [

@@ -174,7 +174,7 @@ fn range_with_a_negative_offset_is_empty() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn random_scores_have_the_text_of_redis() {
+fn random_scores_are_formatted_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
     let mut random = SmallRng::seed_from_u64(0);

@@ -147,7 +147,7 @@ fn streams_with_extreme_counters_or_block_behave_as_in_redis() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn streams_beyond_the_packed_form_behave_as_in_redis() {
+fn streams_beyond_the_packed_encoding_behave_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
     for number in 0..3_000 {
@@ -317,7 +317,7 @@ fn full_store() -> Store {
 
 #[test]
 #[ignore = "slow"]
-fn consumer_can_empty_a_full_store() {
+fn consumer_can_drain_a_full_store() {
     let store = &mut full_store();
     for first in (0..20_000).step_by(50) {
         let reply = apply(store, 1, "XREADGROUP GROUP g c COUNT 50 STREAMS s >");

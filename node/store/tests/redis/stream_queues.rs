@@ -123,7 +123,7 @@ fn trims_across_blocks_treat_references_as_in_redis_8_8() {
 /// Most edge cases of the counters occur in very short streams.
 #[test]
 #[ignore = "needs Redis"]
-fn lag_after_deletions_and_trims_is_as_in_redis_8_8() {
+fn lag_after_deletions_and_trims_matches_redis_8_8() {
     const CHANGES: &[&str] = &[
         "XADD s 0-* a 1",
         "XADD s 0-* a 1",

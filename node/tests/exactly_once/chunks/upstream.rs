@@ -19,15 +19,15 @@ pub(crate) fn chunk(number: u64, further: &str) -> Chunk {
 }
 
 /// Settles a chunk on a new upstream connection.
-pub(crate) fn settle(cluster: &mut Cluster, place: usize, number: u64) -> String {
-    let upstream = Upstream::open(cluster, place);
+pub(crate) fn settle(cluster: &mut Cluster, index: usize, number: u64) -> String {
+    let upstream = Upstream::open(cluster, index);
     upstream.request(cluster, &Request::Settle(ChunkId { session: SESSION, number }));
     upstream.await_reply(cluster)
 }
 
 impl Upstream {
-    pub(crate) fn with_session(cluster: &mut Cluster, place: usize) -> Upstream {
-        let upstream = Upstream::open(cluster, place);
+    pub(crate) fn with_session(cluster: &mut Cluster, index: usize) -> Upstream {
+        let upstream = Upstream::open(cluster, index);
         upstream.request(cluster, &Request::Open(SESSION));
         assert_eq!(upstream.await_reply(cluster), "end");
         upstream
@@ -36,7 +36,7 @@ impl Upstream {
     pub(crate) fn send_chunk(self, cluster: &mut Cluster, number: u64, lines: &str) {
         let (first, further) = lines.split_once("; ").unwrap_or((lines, ""));
         self.request(cluster, &Request::Chunk(chunk(number, further)));
-        cluster.send(self.place, self.id, first);
+        cluster.send(self.index, self.id, first);
     }
 
     pub(crate) fn ask_chunk(self, cluster: &mut Cluster, number: u64, lines: &str) -> String {
@@ -45,7 +45,7 @@ impl Upstream {
     }
 
     pub(crate) fn ask_plain(self, cluster: &mut Cluster, lines: &str) -> String {
-        cluster.send(self.place, self.id, lines);
+        cluster.send(self.index, self.id, lines);
         self.await_reply(cluster)
     }
 
@@ -53,7 +53,7 @@ impl Upstream {
     /// Returns the frames received.
     pub(crate) fn await_reply(self, cluster: &mut Cluster) -> String {
         for _ in 0..4_000 {
-            let client = cluster.nodes[self.place].data.clients.table.get(self.id).unwrap();
+            let client = cluster.nodes[self.index].data.clients.table.get(self.id).unwrap();
             if !client.has_pending() || client.connection.is_blocked || client.is_closing() {
                 return self.short_frames(cluster);
             }
@@ -65,7 +65,7 @@ impl Upstream {
     /// Formats the received frames, with each [`Frame::Executed`] in brackets and without the
     /// lengths of bulk strings.
     fn short_frames(self, cluster: &mut Cluster) -> String {
-        let clients = &mut cluster.nodes[self.place].data.clients;
+        let clients = &mut cluster.nodes[self.index].data.clients;
         let bytes = clients.table.update(self.id, |client| client.take_replies()).unwrap();
         let mut shown = Vec::new();
         for frame in parse(&bytes) {

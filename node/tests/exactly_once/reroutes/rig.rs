@@ -17,7 +17,7 @@ pub(crate) const ADDRESS: &str = "10.0.0.9:4711";
 const STEPS_MAX: usize = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Direction {
     ToNode,
     FromNode,
 }
@@ -25,7 +25,7 @@ pub(crate) enum Way {
 /// A scheduled break: the upstream connection breaks after this many more bytes in this direction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Break {
-    pub(crate) way: Way,
+    pub(crate) direction: Direction,
     pub(crate) after_bytes: usize,
 }
 
@@ -41,26 +41,26 @@ pub(crate) struct Rig {
     pub(crate) is_closed: bool,
     pub(crate) settled_count: usize,
     pub(crate) doubt_count: usize,
-    received_by_neighbour: Vec<u8>,
+    received_by_neighbor: Vec<u8>,
     /// The bytes received by each client added with [`Rig::add_worker`].
     pub(crate) workers: BTreeMap<Socket, Vec<u8>>,
     /// Whether the client has closed its connection without the gateway having read the EOF yet.
-    has_unread_end: bool,
+    has_unread_eof: bool,
     gateway: Gateway,
     client: Socket,
-    neighbour: Socket,
+    neighbor: Socket,
     wires: BTreeMap<Socket, Wire>,
     next_tick_us: u64,
 }
 
 /// A connection from the gateway to a node.
 struct Wire {
-    place: usize,
+    index: usize,
     id: ClientId,
     unread: Vec<u8>,
     is_heartbeat: bool,
     /// Whether the gateway has closed the connection. The node still reads what was already sent.
-    is_left: bool,
+    is_closed_by_gateway: bool,
 }
 
 impl Rig {
@@ -83,11 +83,11 @@ impl Rig {
             is_closed: false,
             settled_count: 0,
             doubt_count: 0,
-            received_by_neighbour: Vec::new(),
+            received_by_neighbor: Vec::new(),
             workers: BTreeMap::new(),
-            has_unread_end: false,
+            has_unread_eof: false,
             client: gateway.accept_from(ADDRESS.parse().unwrap()),
-            neighbour: gateway.accept(),
+            neighbor: gateway.accept(),
             gateway,
             wires: BTreeMap::new(),
             next_tick_us: 0,
@@ -103,8 +103,8 @@ impl Rig {
         self.send_as(self.client, lines);
     }
 
-    pub(crate) fn send_as_neighbour(&mut self, lines: &str) {
-        self.send_as(self.neighbour, lines);
+    pub(crate) fn send_as_neighbor(&mut self, lines: &str) {
+        self.send_as(self.neighbor, lines);
     }
 
     /// Connects one more client, which sends these commands.
@@ -116,10 +116,10 @@ impl Rig {
 
     /// Sends commands from the neighbor and then from the client, at the same instant. Returns the
     /// replies to each.
-    pub(crate) fn ask_both(&mut self, of_neighbour: &str, own: &str) -> [String; 2] {
-        self.send_as(self.neighbour, of_neighbour);
+    pub(crate) fn ask_both(&mut self, neighbor_lines: &str, own: &str) -> [String; 2] {
+        self.send_as(self.neighbor, neighbor_lines);
         let own = self.ask(own);
-        [as_text(std::mem::take(&mut self.received_by_neighbour)), own]
+        [as_text(std::mem::take(&mut self.received_by_neighbor)), own]
     }
 
     /// All workers send these commands at the same moment.
@@ -138,12 +138,12 @@ impl Rig {
     /// commands are sent. The neighbor sends its command twice.
     pub(crate) fn ask_both_and_break_own_upstream(
         &mut self,
-        of_neighbour: &str,
+        neighbor_lines: &str,
         own: &str,
     ) -> [String; 2] {
-        self.send_as(self.neighbour, of_neighbour);
+        self.send_as(self.neighbor, neighbor_lines);
         self.send(own);
-        self.carry_out();
+        self.process_outputs();
         let upstreams = self.wires.iter().filter(|(_, wire)| !wire.is_heartbeat);
         let oldest = *upstreams
             .map(|(socket, _)| socket)
@@ -151,21 +151,21 @@ impl Rig {
             .expect("the client has an upstream connection");
         self.gateway.failed(self.now_us(), oldest, "reset");
         // The new connection is slow, and the neighbor writes again in the meantime.
-        self.carry_out();
+        self.process_outputs();
         let newest = self.wires.values().last().expect("the client has a new upstream connection");
-        self.stalled = Some(newest.place);
-        self.await_neighbour();
-        self.send_as(self.neighbour, of_neighbour);
-        self.await_neighbour();
+        self.stalled = Some(newest.index);
+        self.await_neighbor();
+        self.send_as(self.neighbor, neighbor_lines);
+        self.await_neighbor();
         self.stalled = None;
         let own = self.replies();
-        [as_text(std::mem::take(&mut self.received_by_neighbour)), own]
+        [as_text(std::mem::take(&mut self.received_by_neighbor)), own]
     }
 
-    fn await_neighbour(&mut self) {
-        let count = self.received_by_neighbour.len();
+    fn await_neighbor(&mut self) {
+        let count = self.received_by_neighbor.len();
         for _ in 0..STEPS_MAX {
-            if self.received_by_neighbour.len() > count {
+            if self.received_by_neighbor.len() > count {
                 return;
             }
             self.step();
@@ -207,25 +207,25 @@ impl Rig {
 
     /// Sends commands from another client directly to the leader. The gateway does not run in the
     /// meantime.
-    pub(crate) fn tell(&mut self, lines: &str) -> String {
+    pub(crate) fn ask_directly(&mut self, lines: &str) -> String {
         let other = self.cluster.client(self.leader);
         let replies = self.cluster.ask(self.leader, other, lines);
         self.cluster.nodes[self.leader].data.close(other);
         replies
     }
 
-    pub(crate) fn break_after(&mut self, way: Way, after_bytes: usize) {
-        self.breaks.push(Break { way, after_bytes });
+    pub(crate) fn break_after(&mut self, direction: Direction, after_bytes: usize) {
+        self.breaks.push(Break { direction, after_bytes });
     }
 
-    pub(crate) fn retransmit_heartbeat(&mut self, place: usize) {
-        let found = self.wires.iter().find(|(_, wire)| wire.is_heartbeat && wire.place == place);
+    pub(crate) fn retransmit_heartbeat(&mut self, index: usize) {
+        let found = self.wires.iter().find(|(_, wire)| wire.is_heartbeat && wire.index == index);
         self.gateway.retransmitted(*found.expect("each node gets heartbeats").0);
     }
 
     /// Returns the node index of every upstream connection, whether dedicated or shared.
     pub(crate) fn upstream_nodes(&self) -> Vec<usize> {
-        self.wires.values().filter(|wire| !wire.is_heartbeat).map(|wire| wire.place).collect()
+        self.wires.values().filter(|wire| !wire.is_heartbeat).map(|wire| wire.index).collect()
     }
 
     pub(crate) fn hang_up(&mut self) {
@@ -233,17 +233,17 @@ impl Rig {
     }
 
     /// Like [`Rig::hang_up`], but the gateway only notices when it next reads from the client.
-    pub(crate) fn hang_up_behind_input(&mut self) {
-        self.has_unread_end = true;
+    pub(crate) fn hang_up_after_input(&mut self) {
+        self.has_unread_eof = true;
     }
 
     /// Restarts all nodes from snapshots, so that none retains an earlier reply or Pub/Sub message.
     /// The gateway does not run in the meantime.
     pub(crate) fn restart_all_from_snapshots(&mut self) {
         self.cluster.wait(200);
-        for place in 0..3 {
-            let snapshot = self.cluster.snapshot(place);
-            self.cluster.restart_from(place, snapshot);
+        for index in 0..3 {
+            let snapshot = self.cluster.snapshot(index);
+            self.cluster.restart_from(index, snapshot);
         }
         self.leader = self.cluster.leader();
         for socket in std::mem::take(&mut self.wires).into_keys() {
@@ -252,11 +252,11 @@ impl Rig {
     }
 
     /// Runs the gateway for some ticks during which no node reads or replies.
-    pub(crate) fn pass_without_nodes(&mut self, ticks: u64) {
+    pub(crate) fn tick_without_nodes(&mut self, ticks: u64) {
         for _ in 0..ticks {
             self.cluster.wait(TICK_US / 1_000);
             self.gateway.tick(self.now_us());
-            self.carry_out();
+            self.process_outputs();
         }
     }
 
@@ -270,9 +270,9 @@ impl Rig {
             self.gateway.tick(self.now_us());
             self.next_tick_us = self.now_us() + TICK_US;
         }
-        self.carry_out();
+        self.process_outputs();
         for wire in self.wires.values_mut() {
-            if self.stalled != Some(wire.place) {
+            if self.stalled != Some(wire.index) {
                 wire.deliver(&mut self.cluster);
             }
         }
@@ -281,13 +281,13 @@ impl Rig {
         for socket in Vec::from_iter(self.wires.keys().copied()) {
             is_busy |= self.read(socket);
         }
-        self.carry_out();
+        self.process_outputs();
         is_busy
     }
 
-    fn carry_out(&mut self) {
-        if self.has_unread_end && self.gateway.may_read(self.client) {
-            self.has_unread_end = false;
+    fn process_outputs(&mut self) {
+        if self.has_unread_eof && self.gateway.may_read(self.client) {
+            self.has_unread_eof = false;
             self.hang_up();
         }
         self.gateway.flush();
@@ -298,7 +298,7 @@ impl Rig {
                 Output::Close(socket) if socket == self.client => self.is_closed = true,
                 Output::Close(socket) => {
                     if let Some(wire) = self.wires.get_mut(&socket) {
-                        wire.is_left = true;
+                        wire.is_closed_by_gateway = true;
                     }
                 }
                 Output::Event(Event::Settled { .. }) => self.settled_count += 1,
@@ -310,17 +310,19 @@ impl Rig {
 
     fn connect(&mut self, socket: Socket, address: &str) {
         let members = configuration(3).members;
-        let place = members.values().position(|it| it.client_address == address).unwrap();
+        let index = members.values().position(|it| it.client_address == address).unwrap();
         let mut parser = RequestParser::default();
         let first = parser.parse(self.gateway.unsent(socket), &limits()).unwrap();
         let first = first.and_then(|parsed| Request::read(parsed.command));
         let is_heartbeat = matches!(first, Some(Request::Status { .. }));
-        let profile = &mut self.cluster.nodes[place].data.profile;
-        profile.node = id_of(place).0;
+        let profile = &mut self.cluster.nodes[index].data.profile;
+        profile.node = id_of(index).0;
         profile.is_open = true;
-        let id = self.cluster.client(place);
-        self.wires
-            .insert(socket, Wire { place, id, unread: Vec::new(), is_heartbeat, is_left: false });
+        let id = self.cluster.client(index);
+        self.wires.insert(
+            socket,
+            Wire { index, id, unread: Vec::new(), is_heartbeat, is_closed_by_gateway: false },
+        );
     }
 
     fn write(&mut self, socket: Socket) {
@@ -329,25 +331,25 @@ impl Rig {
         if socket == self.client {
             return self.received.extend(bytes);
         }
-        if socket == self.neighbour {
-            return self.received_by_neighbour.extend(bytes);
+        if socket == self.neighbor {
+            return self.received_by_neighbor.extend(bytes);
         }
         if let Some(received) = self.workers.get_mut(&socket) {
             return received.extend(bytes);
         }
-        if self.cut_at_break(socket, Way::ToNode, &mut bytes) {
+        if self.cut_at_break(socket, Direction::ToNode, &mut bytes) {
             self.gateway.failed(self.now_us(), socket, "reset");
         }
         self.wires.get_mut(&socket).unwrap().unread.extend(bytes);
     }
 
     fn read(&mut self, socket: Socket) -> bool {
-        let Wire { place, id, is_left, .. } = self.wires[&socket];
-        let data = &mut self.cluster.nodes[place].data;
-        if self.stalled == Some(place) {
+        let Wire { index, id, is_closed_by_gateway, .. } = self.wires[&socket];
+        let data = &mut self.cluster.nodes[index].data;
+        if self.stalled == Some(index) {
             return false;
         }
-        if is_left {
+        if is_closed_by_gateway {
             data.close(id);
             self.wires.remove(&socket);
             return false;
@@ -355,7 +357,7 @@ impl Rig {
         let client = data.clients.table.get_mut(id).expect("the client is connected");
         let (is_closing, mut bytes) = (client.is_closing(), client.take_replies());
         data.clients.table.recount(id);
-        let breaks = self.cut_at_break(socket, Way::FromNode, &mut bytes);
+        let breaks = self.cut_at_break(socket, Direction::FromNode, &mut bytes);
         self.gateway.received(self.now_us(), socket, &bytes);
         if breaks || is_closing {
             self.gateway.ended(self.now_us(), socket);
@@ -364,9 +366,10 @@ impl Rig {
     }
 
     /// Truncates `bytes` at the next scheduled break. Returns whether the connection breaks now.
-    fn cut_at_break(&mut self, socket: Socket, way: Way, bytes: &mut Vec<u8>) -> bool {
+    fn cut_at_break(&mut self, socket: Socket, direction: Direction, bytes: &mut Vec<u8>) -> bool {
         let counts = !self.wires[&socket].is_heartbeat && !bytes.is_empty();
-        let Some(next) = self.breaks.last_mut().filter(|it| counts && it.way == way) else {
+        let Some(next) = self.breaks.last_mut().filter(|it| counts && it.direction == direction)
+        else {
             return false;
         };
         bytes.truncate(next.after_bytes);
@@ -377,8 +380,8 @@ impl Rig {
 
 impl Wire {
     fn deliver(&mut self, cluster: &mut Cluster) {
-        let now = cluster.now(self.place);
-        let (data, mut parser) = (&mut cluster.nodes[self.place].data, RequestParser::default());
+        let now = cluster.now(self.index);
+        let (data, mut parser) = (&mut cluster.nodes[self.index].data, RequestParser::default());
         while data.clients.table.has_room(self.id)
             && let Some(parsed) = parser.parse(&self.unread, &limits()).unwrap()
         {

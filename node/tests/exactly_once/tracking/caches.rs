@@ -31,7 +31,7 @@ enum Use {
 }
 
 struct CachingClient {
-    place: usize,
+    index: usize,
     options: &'static str,
     id: ClientId,
     /// With `REDIRECT`, the connection that receives the invalidations.
@@ -46,8 +46,8 @@ fn random_key(random: &mut SmallRng) -> String {
 }
 
 /// Returns the replies that have arrived, each with whether it is a push.
-fn receive(cluster: &mut Cluster, place: usize, id: ClientId) -> Vec<(bool, Reply)> {
-    let mut bytes = cluster.nodes[place].data.clients.table.get_mut(id).unwrap().take_replies();
+fn receive(cluster: &mut Cluster, index: usize, id: ClientId) -> Vec<(bool, Reply)> {
+    let mut bytes = cluster.nodes[index].data.clients.table.get_mut(id).unwrap().take_replies();
     let (mut replies, mut start) = (Vec::new(), 0);
     while start < bytes.len() {
         let is_push = bytes[start] == b'>';
@@ -61,51 +61,51 @@ fn receive(cluster: &mut Cluster, place: usize, id: ClientId) -> Vec<(bool, Repl
     replies
 }
 
-fn has_room(cluster: &Cluster, place: usize, id: ClientId) -> bool {
-    cluster.nodes[place].data.clients.table.has_room(id)
+fn has_room(cluster: &Cluster, index: usize, id: ClientId) -> bool {
+    cluster.nodes[index].data.clients.table.has_room(id)
 }
 
 impl CachingClient {
-    fn connect(cluster: &mut Cluster, place: usize, options: &'static str) -> CachingClient {
+    fn connect(cluster: &mut Cluster, index: usize, options: &'static str) -> CachingClient {
         let on = format!("CLIENT TRACKING ON{options}");
         let (id, target) = if options == " REDIRECT" {
-            let (id, target) = (cluster.client(place), cluster.client(place));
-            assert!(ask(cluster, place, target, "SUBSCRIBE __redis__:invalidate").ends_with(":1"));
-            assert_eq!(ask(cluster, place, id, &format!("{on} {}", target.0)), "+OK");
+            let (id, target) = (cluster.client(index), cluster.client(index));
+            assert!(ask(cluster, index, target, "SUBSCRIBE __redis__:invalidate").ends_with(":1"));
+            assert_eq!(ask(cluster, index, id, &format!("{on} {}", target.0)), "+OK");
             (id, Some(target))
         } else {
-            (tracker(cluster, place, &on), None)
+            (tracker(cluster, index, &on), None)
         };
-        CachingClient { place, options, id, target, uses: VecDeque::new(), cache: BTreeMap::new() }
+        CachingClient { index, options, id, target, uses: VecDeque::new(), cache: BTreeMap::new() }
     }
 
     fn is_closed(&self, cluster: &Cluster) -> bool {
-        self.target.into_iter().chain([self.id]).any(|id| cluster.is_closing(self.place, id))
+        self.target.into_iter().chain([self.id]).any(|id| cluster.is_closing(self.index, id))
     }
 
     fn request(&mut self, cluster: &mut Cluster, command: &str, reply_use: Use) {
-        cluster.send(self.place, self.id, command);
+        cluster.send(self.index, self.id, command);
         self.uses.push_back(reply_use);
     }
 
     /// Reads a key in one of several ways. Like a real cache, it never reads a key that is already
     /// cached.
     fn read(&mut self, cluster: &mut Cluster, random: &mut SmallRng) {
-        let way = random.random_range(0..6);
-        let key = if way == 5 { STREAM.to_owned() } else { random_key(random) };
-        if self.cache.contains_key(&key) || !has_room(cluster, self.place, self.id) {
+        let variant = random.random_range(0..6);
+        let key = if variant == 5 { STREAM.to_owned() } else { random_key(random) };
+        if self.cache.contains_key(&key) || !has_room(cluster, self.index, self.id) {
             return;
         }
         let written = random_key(random);
         let write = format!("SET {written} {}", random.random::<u32>());
-        if way == 1 {
+        if variant == 1 {
             // The read joins the batch of this write.
             self.request(cluster, &write, Use::Remove(written.clone()));
         }
         if self.options == " OPTIN" {
             self.request(cluster, "CLIENT CACHING YES", Use::Ignore);
         }
-        let command = match way {
+        let command = match variant {
             0 | 1 => format!("GET {key}"),
             2 => {
                 for command in ["MULTI", &format!("GET {key}"), &write] {
@@ -123,11 +123,11 @@ impl CachingClient {
     fn receive(&mut self, cluster: &mut Cluster) {
         // A real client can read its two connections in any order. This order is the harder one.
         if let Some(target) = self.target {
-            for (_, message) in receive(cluster, self.place, target) {
+            for (_, message) in receive(cluster, self.index, target) {
                 self.invalidate(&message);
             }
         }
-        for (is_push, reply) in receive(cluster, self.place, self.id) {
+        for (is_push, reply) in receive(cluster, self.index, self.id) {
             if is_push {
                 self.invalidate(&reply);
             } else {
@@ -211,16 +211,16 @@ fn random_write(random: &mut SmallRng) -> String {
 
 /// Runs the clients for 0.8 s and injects one fault.
 fn work(cluster: &mut Cluster, clients: &mut [CachingClient], random: &mut SmallRng) {
-    let writers = [0, 1, 2].map(|place| cluster.client(place));
+    let writers = [0, 1, 2].map(|index| cluster.client(index));
     let (fault, victim) = (random.random_range(0..3), random.random_range(0..3));
     let mut long_reads: [Option<BackgroundTask>; 3] = Default::default();
     for step in 0..160 {
-        match (step, fault, cluster.who_leads()) {
+        match (step, fault, cluster.current_leader()) {
             (20, 0, Some(leader)) => {
                 let now = cluster.now(leader);
                 let _ = cluster.nodes[leader].transfer_leadership(now, Some(id_of(victim)));
             }
-            (20, _, _) => cluster.cut_off(victim),
+            (20, _, _) => cluster.partition(victim),
             (120, 2, Some(leader)) if is_far_behind(cluster, victim, leader) => {
                 cluster.transfer_snapshot(leader, victim);
                 cluster.heal();
@@ -228,9 +228,9 @@ fn work(cluster: &mut Cluster, clients: &mut [CachingClient], random: &mut Small
             (120, _, _) => cluster.heal(),
             _ => {}
         }
-        let place = random.random_range(0..3);
-        if has_room(cluster, place, writers[place]) {
-            cluster.send(place, writers[place], &random_write(random));
+        let index = random.random_range(0..3);
+        if has_room(cluster, index, writers[index]) {
+            cluster.send(index, writers[index], &random_write(random));
         }
         for client in clients.iter_mut() {
             client.receive(cluster);
@@ -238,28 +238,28 @@ fn work(cluster: &mut Cluster, clients: &mut [CachingClient], random: &mut Small
                 client.read(cluster, random);
             }
         }
-        for (place, long_read) in long_reads.iter_mut().enumerate() {
+        for (index, long_read) in long_reads.iter_mut().enumerate() {
             if let Some(read) = long_read.take_if(|_| random.random_ratio(1, 4)) {
-                cluster.nodes[place].data.finish_task(read.run());
+                cluster.nodes[index].data.finish_task(read.run());
             }
-            *long_read = long_read.take().or_else(|| begin_long_read(cluster, place));
+            *long_read = long_read.take().or_else(|| begin_long_read(cluster, index));
         }
         cluster.step();
     }
-    for (place, long_read) in long_reads.into_iter().enumerate() {
+    for (index, long_read) in long_reads.into_iter().enumerate() {
         if let Some(read) = long_read {
-            cluster.nodes[place].data.finish_task(read.run());
+            cluster.nodes[index].data.finish_task(read.run());
         }
     }
 }
 
-fn is_far_behind(cluster: &Cluster, place: usize, leader: usize) -> bool {
-    cluster.nodes[place].first_unapplied().0 + 10 < cluster.nodes[leader].first_unapplied().0
+fn is_far_behind(cluster: &Cluster, index: usize, leader: usize) -> bool {
+    cluster.nodes[index].first_unapplied().0 + 10 < cluster.nodes[leader].first_unapplied().0
 }
 
 #[test]
 #[ignore = "slow"]
-pub(crate) fn caches_equal_the_store_when_writes_and_faults_have_ended() {
+pub(crate) fn caches_match_the_store_once_writes_and_faults_stop() {
     let (mut checked_count, mut closed_count) = (0, 0);
     for seed in 0..3 {
         let (mut cluster, mut random) = (Cluster::with_follower().0, SmallRng::seed_from_u64(seed));
@@ -278,10 +278,10 @@ pub(crate) fn caches_equal_the_store_when_writes_and_faults_have_ended() {
                     continue;
                 }
                 for id in client.target.into_iter().chain([client.id]) {
-                    cluster.nodes[client.place].data.close(id);
+                    cluster.nodes[client.index].data.close(id);
                 }
                 let options = OPTIONS.choose(&mut random).expect("there are options");
-                *client = CachingClient::connect(&mut cluster, client.place, options);
+                *client = CachingClient::connect(&mut cluster, client.index, options);
                 closed_count += 1;
             }
         }

@@ -31,7 +31,7 @@ pub enum Role {
         last: Option<(u64, BTreeSet<Bytes>)>,
     },
     Reader {
-        asked_at: u64,
+        sent_at: u64,
         /// The id that `$` resolved to, as first reported to the gateway.
         blocked_at: Option<u64>,
     },
@@ -46,13 +46,13 @@ impl Role {
         [
             Role::Writer,
             Role::Subscriber { subscribed_at: None, last: None },
-            Role::Reader { asked_at: 0, blocked_at: None },
+            Role::Reader { sent_at: 0, blocked_at: None },
             Role::Cache { is_tracking: false, cached: None },
         ]
     }
 
     /// Returns the next commands. Each has one reply.
-    pub fn ask(&mut self, written: &mut Written) -> Vec<String> {
+    pub fn next_commands(&mut self, written: &mut Written) -> Vec<String> {
         let lines: &[&str] = match self {
             Role::Writer => {
                 written.sent_count += 1;
@@ -62,7 +62,7 @@ impl Role {
                 &["SUBSCRIBE feed:news", "PSUBSCRIBE feed:*", "PSUBSCRIBE feed:n*"]
             }
             Role::Reader { .. } => {
-                *self = Role::Reader { asked_at: written.acknowledged, blocked_at: None };
+                *self = Role::Reader { sent_at: written.acknowledged, blocked_at: None };
                 &["XREAD COUNT 1 BLOCK 0 STREAMS feed:stream $"]
             }
             Role::Cache { is_tracking: false, .. } => &["HELLO 3", "CLIENT TRACKING ON"],
@@ -101,9 +101,9 @@ impl Role {
                 return Ok(false);
             }
             (Role::Subscriber { .. }, _) => return Err("impossible reply"),
-            (Role::Reader { asked_at, blocked_at }, _) => {
+            (Role::Reader { sent_at, blocked_at }, _) => {
                 let number = last_number(reply);
-                if number <= *asked_at || blocked_at.is_some_and(|at| number != at + 1) {
+                if number <= *sent_at || blocked_at.is_some_and(|at| number != at + 1) {
                     return Err("a reader did not get the next entry");
                 }
             }

@@ -18,7 +18,7 @@ const RETRY_US: u64 = 40 * MS;
 const LATE_US: u64 = 150 * MS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Way {
+pub enum Direction {
     ToGateway,
     FromGateway,
 }
@@ -31,8 +31,8 @@ pub struct Wire {
     pub node: Option<NodeId>,
     pub tap: Tap,
     /// Whether the node or the client has closed the connection.
-    is_deserted: bool,
-    /// Indexed by [`Way`].
+    is_closed_remotely: bool,
+    /// Indexed by [`Direction`].
     pipes: [Pipe; 2],
 }
 
@@ -48,11 +48,11 @@ impl Wire {
     pub fn new(gateway: usize, socket: Socket, node: Option<NodeId>) -> Wire {
         let (tap, pipes) = Default::default();
         let socket = Some(socket);
-        Wire { gateway, socket, node, tap, is_deserted: false, pipes }
+        Wire { gateway, socket, node, tap, is_closed_remotely: false, pipes }
     }
 
     pub fn has_client(&self) -> bool {
-        self.node.is_none() && !self.is_deserted
+        self.node.is_none() && !self.is_closed_remotely
     }
 }
 
@@ -77,27 +77,32 @@ impl Simulation {
         self.gateways.wires.contains_key(&connection)
     }
 
-    pub(crate) fn write_wire(&mut self, connection: Connection, way: Way, bytes: &[u8]) {
+    pub(crate) fn write_wire(
+        &mut self,
+        connection: Connection,
+        direction: Direction,
+        bytes: &[u8],
+    ) {
         let Some(wire) = self.gateways.wires.get_mut(&connection) else { return };
-        let pipe = &mut wire.pipes[way as usize];
+        let pipe = &mut wire.pipes[direction as usize];
         if wire.socket.is_none() {
             wire.tap.node_writes_late(bytes, &mut self.coverage);
         } else if !pipe.ends {
             pipe.bytes.extend_from_slice(bytes);
-            let is_fragile = wire.node.is_some() && !self.calm;
+            let is_fragile = wire.node.is_some() && !self.is_recovering;
             if is_fragile && self.time_us < self.gateways.fragile_until_us && self.chance.one_in(4)
             {
                 self.break_wire(connection);
             }
-            self.schedule_flow(connection, way);
+            self.schedule_flow(connection, direction);
         }
     }
 
     /// The node or the client closes its connection to a gateway.
-    pub(crate) fn desert_wire(&mut self, connection: Connection) {
+    pub(crate) fn close_wire_remotely(&mut self, connection: Connection) {
         let Some(wire) = self.gateways.wires.get_mut(&connection) else { return };
-        wire.is_deserted = true;
-        self.end_pipe(connection, Way::ToGateway);
+        wire.is_closed_remotely = true;
+        self.end_pipe(connection, Direction::ToGateway);
     }
 
     /// The gateway closes a connection.
@@ -105,7 +110,7 @@ impl Simulation {
         let wire = self.gateways.wires.get_mut(&connection).expect("an open socket has a wire");
         wire.socket = None;
         wire.tap.gateway_leaves(&mut self.coverage);
-        self.end_pipe(connection, Way::FromGateway);
+        self.end_pipe(connection, Direction::FromGateway);
     }
 
     pub(super) fn break_wire(&mut self, connection: Connection) {
@@ -114,8 +119,8 @@ impl Simulation {
             pipe.lose_tail(&mut self.chance);
         }
         self.trace(|| format!("wire {} breaks", connection.0));
-        self.end_pipe(connection, Way::ToGateway);
-        self.end_pipe(connection, Way::FromGateway);
+        self.end_pipe(connection, Direction::ToGateway);
+        self.end_pipe(connection, Direction::FromGateway);
     }
 
     /// Call this when a node's process has exited.
@@ -123,74 +128,76 @@ impl Simulation {
         let wires = self.gateways.wires.iter().filter(|(_, wire)| wire.node == Some(node));
         for connection in Vec::from_iter(wires.map(|(connection, _)| *connection)) {
             self.break_wire(connection);
-            self.desert_wire(connection);
+            self.close_wire_remotely(connection);
         }
     }
 
-    fn end_pipe(&mut self, connection: Connection, way: Way) {
+    fn end_pipe(&mut self, connection: Connection, direction: Direction) {
         let wire = self.gateways.wires.get_mut(&connection).expect("the wire exists");
-        if !std::mem::replace(&mut wire.pipes[way as usize].ends, true) {
-            self.schedule_flow(connection, way);
+        if !std::mem::replace(&mut wire.pipes[direction as usize].ends, true) {
+            self.schedule_flow(connection, direction);
         }
     }
 
-    fn schedule_flow(&mut self, connection: Connection, way: Way) {
+    fn schedule_flow(&mut self, connection: Connection, direction: Direction) {
         let wire = self.gateways.wires.get_mut(&connection).expect("the wire exists");
-        if std::mem::replace(&mut wire.pipes[way as usize].is_scheduled, true) {
+        if std::mem::replace(&mut wire.pipes[direction as usize].is_scheduled, true) {
             return;
         }
-        let longest_us = match way {
-            _ if wire.node.is_none() || self.calm => 200,
-            Way::FromGateway if wire.pipes[way as usize].ends => {
+        let longest_us = match direction {
+            _ if wire.node.is_none() || self.is_recovering => 200,
+            Direction::FromGateway if wire.pipes[direction as usize].ends => {
                 *self.chance.pick(&[MS, LATE_US, LATE_US])
             }
             _ => self.plan.delay_us.1,
         };
         let delay_us = self.chance.between(20, longest_us);
-        self.after(delay_us, Event::Flow { connection, way });
+        self.after(delay_us, Event::Flow { connection, direction });
     }
 
-    fn is_held_up(&self, wire: &Wire, way: Way) -> bool {
+    fn is_stalled(&self, wire: &Wire, direction: Direction) -> bool {
         let host = &self.gateways.hosts[wire.gateway];
         let is_cut = |node| {
             // Without `hints`, a dead process's machine stays silent instead of closing the
             // connection.
             let is_dead = !self.plan.hints && self.process(node).is_none() && wire.socket.is_some();
-            is_dead || host.cut_until_us.get(&(node, way)) > Some(&self.time_us)
+            is_dead || host.cut_until_us.get(&(node, direction)) > Some(&self.time_us)
         };
         wire.node.is_some_and(is_cut)
-            || match way {
-                Way::ToGateway => wire.socket.is_some_and(|socket| !host.gateway.may_read(socket)),
-                Way::FromGateway => {
+            || match direction {
+                Direction::ToGateway => {
+                    wire.socket.is_some_and(|socket| !host.gateway.may_read(socket))
+                }
+                Direction::FromGateway => {
                     wire.node.is_some_and(|it| self.paused_until_us.contains_key(&it))
                 }
             }
     }
 
     /// Delivers some bytes, or the EOF.
-    pub(crate) fn flow(&mut self, connection: Connection, way: Way) {
+    pub(crate) fn flow(&mut self, connection: Connection, direction: Direction) {
         let Some(wire) = self.gateways.wires.get(&connection) else { return };
-        if self.is_held_up(wire, way) {
+        if self.is_stalled(wire, direction) {
             let delay_us = self.chance.between(MS, RETRY_US);
-            return self.after(delay_us, Event::Flow { connection, way });
+            return self.after(delay_us, Event::Flow { connection, direction });
         }
         let wire = self.gateways.wires.get_mut(&connection).expect("the wire exists");
-        let pipe = &mut wire.pipes[way as usize];
+        let pipe = &mut wire.pipes[direction as usize];
         pipe.is_scheduled = false;
         if pipe.bytes.is_empty() {
-            return self.deliver_end(connection, way);
+            return self.deliver_eof(connection, direction);
         }
         let bytes = pipe.take(&mut self.chance);
-        let Wire { node, is_deserted, .. } = *wire;
-        let pipe = &wire.pipes[way as usize];
+        let Wire { node, is_closed_remotely, .. } = *wire;
+        let pipe = &wire.pipes[direction as usize];
         if pipe.ends || !pipe.bytes.is_empty() {
-            self.schedule_flow(connection, way);
+            self.schedule_flow(connection, direction);
         }
         let start = bytes[..bytes.len().min(160)].escape_ascii();
-        self.trace(|| format!("wire {} of {node:?} {way:?} {start}", connection.0));
-        match (way, node) {
-            (Way::ToGateway, _) => self.gateway_receives(connection, &bytes),
-            _ if is_deserted => {}
+        self.trace(|| format!("wire {} of {node:?} {direction:?} {start}", connection.0));
+        match (direction, node) {
+            (Direction::ToGateway, _) => self.gateway_receives(connection, &bytes),
+            _ if is_closed_remotely => {}
             (_, Some(node)) => {
                 self.at(node, |process, now| process.request(now, connection, &bytes))
             }
@@ -198,20 +205,21 @@ impl Simulation {
         }
     }
 
-    fn deliver_end(&mut self, connection: Connection, way: Way) {
-        let Wire { gateway, socket, node, is_deserted, .. } = self.gateways.wires[&connection];
-        match (way, socket) {
-            (Way::ToGateway, None) => {}
-            (Way::ToGateway, Some(socket)) => {
+    fn deliver_eof(&mut self, connection: Connection, direction: Direction) {
+        let Wire { gateway, socket, node, is_closed_remotely, .. } =
+            self.gateways.wires[&connection];
+        match (direction, socket) {
+            (Direction::ToGateway, None) => {}
+            (Direction::ToGateway, Some(socket)) => {
                 self.trace(|| format!("wire {} EOF at the gateway", connection.0));
                 self.at_gateway(gateway, |gateway, now_us| gateway.ended(now_us, socket));
             }
             // The gateway notices a break before the node does.
-            (Way::FromGateway, Some(_)) => self.schedule_flow(connection, way),
-            (Way::FromGateway, None) => {
+            (Direction::FromGateway, Some(_)) => self.schedule_flow(connection, direction),
+            (Direction::FromGateway, None) => {
                 self.gateways.wires.remove(&connection);
                 match node {
-                    _ if is_deserted => {}
+                    _ if is_closed_remotely => {}
                     Some(node) => self.at(node, |process, _| process.hang_up(connection)),
                     None => self.closed(connection),
                 }

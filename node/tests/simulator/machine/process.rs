@@ -6,7 +6,7 @@ use journal::Disk;
 use node::data::{self, clients::ClientId};
 use node::disk::log_writer::Append;
 use node::exchange::Event;
-use node::peers::Remembered;
+use node::peers::VotingState;
 use node::snapshot::{Done, SnapshotTask, verify_checksums};
 use node::wire::{Frame, PeerDisks};
 use paxos::{Envelope, Message, NodeId, Now, Position};
@@ -16,7 +16,7 @@ use store::resp::{RequestLimits, RequestParser};
 use crate::broken::Broken;
 use crate::dispatch;
 
-use super::{Client, Connection, DataTurned, Process, Turned};
+use super::{Client, Connection, DataIterationResult, IterationResult, Process};
 
 impl Process {
     // ---- input --------------------------------------------------------------------------------
@@ -29,7 +29,7 @@ impl Process {
         match read {
             Ok(Some(Frame::Paxos(message))) => {
                 self.connections.heard(from, &message);
-                if self.state.takes_in(&message, &self.node.replica) {
+                if self.state.admits(&message, &self.node.replica) {
                     self.node.received(now, Envelope { from, to, message });
                 }
             }
@@ -37,7 +37,7 @@ impl Process {
                 self.snapshots.received(now, from, part, &self.node.replica, &self.outbox);
             }
             Ok(Some(Frame::Durable { promised, last_slot })) => {
-                self.connections.stated(from, Remembered { promised, last_slot });
+                self.connections.stated(from, VotingState { promised, last_slot });
             }
             Ok(Some(Frame::States(states))) => {
                 self.node.receive_states(from, states);
@@ -87,7 +87,7 @@ impl Process {
             consumed += request.consumed;
             self.data_is_woken = true;
             let is_read = request.command.name() == b"GET";
-            let ballot = node.replica.reads_under().filter(|_| is_read);
+            let ballot = node.replica.lease_read_ballot().filter(|_| is_read);
             self.reads_without_lease +=
                 u64::from(ballot.is_some_and(|ballot| !node.replica.holds_lease(now, ballot)));
             dispatch::send(&mut node.data, now, client.session, request.command);
@@ -126,7 +126,7 @@ impl Process {
         self.node.set_can_accept(can_accept, state.is_full());
         self.node.tick(now);
         self.node.evict();
-        let _ = self.leaving.transfer(&mut self.node, now);
+        let _ = self.shutdown.transfer(&mut self.node, now);
         let journal_bytes = state.written_bytes.load(std::sync::atomic::Ordering::Relaxed);
         if !self.appender.journal.reader().take_corrupt_segments().is_empty() {
             self.snapshots.renew(&self.node.replica);
@@ -140,7 +140,7 @@ impl Process {
             self.node.ask_for_confirmation();
             self.send_states();
         }
-        let Remembered { promised, last_slot } = self.connections.durable;
+        let VotingState { promised, last_slot } = self.connections.durable;
         for peer in self.connections.due(now) {
             self.outbox.push(peer, Frame::Durable { promised, last_slot }, false);
         }
@@ -153,11 +153,11 @@ impl Process {
     }
 
     /// The process is told to stop.
-    pub fn leave(&mut self, now: Now) {
+    pub fn begin_shutdown(&mut self, now: Now) {
         self.is_stopping = true;
         match self.broken {
-            Some(Broken::StopsWithoutTransfer) => self.stops_at_once = true,
-            _ => self.leaving.begin(&mut self.node, now),
+            Some(Broken::StopsWithoutTransfer) => self.stops_immediately = true,
+            _ => self.shutdown.begin(&mut self.node, now),
         }
     }
 
@@ -172,38 +172,38 @@ impl Process {
         self.data_is_woken || now.mono_us >= self.node.data.next_due_us(false)
     }
 
-    pub fn turn_data(&mut self, now: Now) -> DataTurned {
-        let (mut turned, mut effects) = (DataTurned::default(), data::Effects::default());
-        let (data, news) = (&mut self.node.data, &mut self.node.consensus.to_data);
+    pub fn run_data_iteration(&mut self, now: Now) -> DataIterationResult {
+        let (mut result, mut effects) = (DataIterationResult::default(), data::Effects::default());
+        let (data, mailbox) = (&mut self.node.data, &mut self.node.consensus.to_data);
         if let Some(served) = self.served.take() {
             data.finish_task(served);
         }
-        turned.has_installed =
-            news.events.iter().any(|event| matches!(event, Event::Install { .. }));
-        data.turn(now, news, &mut effects);
+        result.has_installed =
+            mailbox.events.iter().any(|event| matches!(event, Event::Install { .. }));
+        data.run_iteration(now, mailbox, &mut effects);
         effects.more |= dispatch::resume_deferred(data, now);
         self.served = data.begin_task().map(data::BackgroundTask::run);
         self.data_is_woken = effects.more || self.served.is_some();
-        turned.is_urgent = data.to_consensus.is_urgent();
-        turned.counts = std::mem::take(&mut data.counts);
-        turned.reads_without_lease = std::mem::take(&mut self.reads_without_lease);
-        effects.dirty.into_iter().for_each(|session| self.write_out(now, session, &mut turned));
-        turned
+        result.is_urgent = data.to_consensus.is_urgent();
+        result.counts = std::mem::take(&mut data.counts);
+        result.reads_without_lease = std::mem::take(&mut self.reads_without_lease);
+        effects.dirty.into_iter().for_each(|session| self.write_out(now, session, &mut result));
+        result
     }
 
     /// Handles all input in the same order as the consensus thread of a real node.
-    pub fn turn(&mut self, now: Now) -> Turned {
+    pub fn run_iteration(&mut self, now: Now) -> IterationResult {
         self.take_from_data(now);
-        let mut turned = Turned::default();
+        let mut result = IterationResult::default();
         let synced = self.state.synced();
         if synced > self.synced {
             self.synced = synced;
             self.node.synced(now, synced);
-            turned.synced = Some(synced);
+            result.synced = Some(synced);
         }
         self.log_reader.finish(now, &mut self.node);
         let mut effects = std::mem::take(&mut self.effects);
-        self.node.consensus.turn(now, &mut effects);
+        self.node.consensus.run_iteration(now, &mut effects);
         self.data_is_woken |= std::mem::take(&mut effects.wakes_data);
         for mut envelope in effects.sends.drain(..) {
             self.distort(&mut envelope.message);
@@ -211,12 +211,12 @@ impl Process {
             let is_bulk =
                 matches!(envelope.message, Message::Chosen { .. } | Message::Forward { .. });
             self.outbox.push(envelope.to, frame, is_bulk);
-            turned.messages.push(envelope.message);
+            result.messages.push(envelope.message);
         }
-        turned.more = std::mem::take(&mut effects.more);
-        turned.records = effects.records.clone();
-        turned.position = effects.position;
-        turned.records_hash = effects.confirmed.is_some();
+        result.more = std::mem::take(&mut effects.more);
+        result.records = effects.records.clone();
+        result.position = effects.position;
+        result.records_hash = effects.confirmed.is_some();
         let disks = match effects.has_records() {
             true => self.connections.disks_for_journal(),
             false => PeerDisks::default(),
@@ -226,57 +226,61 @@ impl Process {
             self.appender.take(append);
             if self.broken == Some(Broken::SpeaksBeforeSync) {
                 self.node.synced(now, effects.position);
-                turned.synced = Some(effects.position);
+                result.synced = Some(effects.position);
             }
         }
         let (position, remembered) = self.claim;
         if position <= self.synced {
-            turned.claimed = Some(remembered);
+            result.claimed = Some(remembered);
             self.connections.durable = remembered;
-            self.claim = (effects.position, Remembered::durable(&self.node.replica));
+            self.claim = (effects.position, VotingState::durable(&self.node.replica));
         }
         for read in effects.journal_reads.drain(..) {
-            turned.reads_journal = true;
+            result.reads_journal = true;
             self.log_reader.begin(read);
         }
         for peer in effects.snapshot_for.drain(..) {
-            self.snapshots.wanted(now, peer, &self.node.replica, &self.outbox);
+            self.snapshots.offer_to(now, peer, &self.node.replica, &self.outbox);
         }
-        effects.notes.iter().for_each(|note| self.leaving.on_note(&self.node, now, note));
-        turned.notes.append(&mut effects.notes);
-        turned.has_left = self.stops_at_once || self.leaving.is_over(&self.node, now);
-        self.connections.follow(now, self.node.configuration(), self.node.replica.happy_with(now));
-        turned.is_gone =
-            turned.notes.iter().any(|note| matches!(note, paxos::Note::Removed { .. }));
+        effects.notes.iter().for_each(|note| self.shutdown.on_note(&self.node, now, note));
+        result.notes.append(&mut effects.notes);
+        result.may_exit = self.stops_immediately || self.shutdown.is_over(&self.node, now);
+        self.connections.follow(
+            now,
+            self.node.configuration(),
+            self.node.replica.working_leader(now),
+        );
+        result.is_removed =
+            result.notes.iter().any(|note| matches!(note, paxos::Note::Removed { .. }));
         self.node.take_outcomes();
         // A real node exposes these counters on its HTTP endpoints. The simulator counts them as
         // events instead.
-        turned.counts = std::mem::take(&mut self.node.counts);
-        turned.slows = self.snapshots.slowed_for().next().is_some();
-        turned.frames = std::mem::take(&mut self.outbox.frames.borrow_mut());
+        result.counts = std::mem::take(&mut self.node.counts);
+        result.throttles = self.snapshots.throttled_for().next().is_some();
+        result.frames = std::mem::take(&mut self.outbox.frames.borrow_mut());
         self.effects = effects;
-        turned
+        result
     }
 
     fn distort(&mut self, message: &mut Message) {
         if let Message::Heartbeat(heartbeat) = message
-            && self.broken == Some(Broken::ContentForEver)
+            && self.broken == Some(Broken::HappyForever)
         {
-            self.was_happy_with = heartbeat.happy_with.or(self.was_happy_with);
-            heartbeat.happy_with = self.was_happy_with;
+            self.was_happy_with = heartbeat.working_leader.or(self.was_happy_with);
+            heartbeat.working_leader = self.was_happy_with;
         }
     }
 
-    fn write_out(&mut self, now: Now, id: ClientId, turned: &mut DataTurned) {
+    fn write_out(&mut self, now: Now, id: ClientId, result: &mut DataIterationResult) {
         let Some(connection) = self.sessions.get(&id).copied() else { return };
         let Some(session) = self.node.data.clients.table.get_mut(id) else { return };
         let closing = session.is_closing();
         if session.has_unsent() {
-            turned.replies.push((connection, session.take_replies().into()));
+            result.replies.push((connection, session.take_replies().into()));
         }
         if closing {
             self.hang_up(connection);
-            turned.closed.push(connection);
+            result.closed.push(connection);
         }
         self.read_requests(now, connection);
     }
@@ -303,7 +307,7 @@ impl Process {
     }
 
     /// Returns true if a snapshot file task is pending.
-    pub fn has_file_work(&mut self) -> bool {
+    pub fn has_file_task(&mut self) -> bool {
         if self.task.is_none() {
             self.task = self.tasks.received.try_recv().ok();
         }
@@ -315,14 +319,15 @@ impl Process {
         matches!(self.task, Some(SnapshotTask::Check { .. }))
     }
 
-    /// Runs the next snapshot file task. The result must be passed to [`Process::filed`].
-    pub fn file_work(&mut self) -> Option<Done> {
+    /// Runs the next snapshot file task. The result must be passed to
+    /// [`Process::finish_file_task`].
+    pub fn run_file_task(&mut self) -> Option<Done> {
         let task = self.task.take()?;
         self.files.work(task)
     }
 
     /// Passes the result of a file task to the snapshot logic.
-    pub fn filed(&mut self, done: Done) {
+    pub fn finish_file_task(&mut self, done: Done) {
         self.tasks.results.send(done).expect("the snapshot logic holds the receiver");
     }
 

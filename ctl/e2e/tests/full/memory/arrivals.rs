@@ -120,7 +120,7 @@ async fn receive(
         }
         while let Some(reply) = resp::take(&mut bytes).unwrap() {
             reply_count += 1;
-            match reply.error_word() {
+            match reply.error_code() {
                 Some(word) => *results.rejected.entry(word.to_owned()).or_default() += 1,
                 None => {
                     assert_eq!(reply, Reply::Simple("OK".into()));

@@ -70,7 +70,7 @@ fn chaos_run_explains_the_harm_of_a_broken_rule() {
         args(dir.path(), free_base_port(), &["--chaos", "--seed", "7", "--duration", "8s"]);
     let binary = args.iter().position(|arg| arg == "--binary").unwrap() + 1;
     args[binary] = node_that_can_break_rules().to_str().unwrap().to_owned();
-    args.extend(["--broken-rule", "PopWithoutElementSleepsAgain"].map(Into::into));
+    args.extend(["--broken-rule", "PopWithoutElementBlocksAgain"].map(Into::into));
     let html = report(&paxosctl(&args, 6).stdout);
     assert!(html.contains("The database violated its guarantees."), "{html}");
     assert!(html.contains("Incorrect delivery to a blocked client or a subscriber"), "{html}");

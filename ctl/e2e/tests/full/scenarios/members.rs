@@ -105,11 +105,11 @@ async fn prove(mut finished: Finished, target: &Target, also: &[&str]) {
     let total = finished.stats.total();
     show(&format!(
         "{} writes acknowledged; errors {:?}; unknown outcome {}",
-        total.writes_ok, total.words, total.unknown
+        total.writes_ok, total.error_codes, total.unknown
     ));
-    assert_eq!(total.unknown, 0, "{:?}", total.words);
+    assert_eq!(total.unknown, 0, "{:?}", total.error_codes);
     let allowed = |word: &str| word == "TRYAGAIN" || also.contains(&word);
-    assert!(total.words.keys().all(|word| allowed(word)), "{:?}", total.words);
+    assert!(total.error_codes.keys().all(|word| allowed(word)), "{:?}", total.error_codes);
     let verification = finished.verify(target, SOON, Limits::default()).await;
     assert_eq!(verification.verdict, Verdict::Holds, "{:#?}", verification.audit.findings);
 }

@@ -122,13 +122,13 @@ fn history_is_linearizable_under_all_faults() {
         "succeeded: {succeeded:?}; unknown {}; reads at any node {}; states equal at {compared} \
          slots; {led} ballots with a leader; {} nodes in total",
         history.operations.iter().filter(is_unknown).count(),
-        shared.followed(),
+        shared.follower_reads(),
         fleet.all.len()
     ));
-    let (encoded, varied) = (shared.encoded(), shared.varied());
+    let (encoded, varied) = (shared.encoded(), shared.generated());
     show(&format!("checked writes of other types: {encoded:?}; random commands {varied}"));
     assert_eq!(
-        shared.strange(),
+        shared.impossible_replies(),
         Vec::<String>::new(),
         "replies that are impossible for their command"
     );
@@ -147,7 +147,7 @@ fn history_is_linearizable_under_all_faults() {
     clients_had_an_effect(&shared, &history, &missing);
     let idle: Vec<&Fault> = Fault::ALL.iter().filter(|fault| !acted.contains(fault)).collect();
     assert!(idle.is_empty(), "unknown: these faults had no visible effect: {idle:?}");
-    let followed = shared.followed();
+    let followed = shared.follower_reads();
     assert!(followed >= OK_MIN as u64, "unknown: only {followed} reads at any node succeeded");
     assert!(led > 3, "unknown: only {led} ballots had a leader");
     lies_are_found(&history);

@@ -63,7 +63,7 @@ impl Cluster {
         // A verdict needs 100 operations, and only a third of the operations are recorded.
         wait_for_writes(&load, 400).await;
         let finished = load.stop().await;
-        let errors = finished.stats.total().words;
+        let errors = finished.stats.total().error_codes;
         assert!(errors.is_empty(), "{errors:?}");
         assert_no_lost_writes(finished, &self.target(true)).await;
     }

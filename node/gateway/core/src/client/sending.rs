@@ -1,7 +1,7 @@
 //! Decides how to send a client's next commands: as plain commands, as a chunk, or on a shared
 //! upstream connection.
 
-use resp::gateway::{Abilities, Chunk, Request};
+use resp::gateway::{Capabilities, Chunk, Request};
 use rules::{required, rule};
 
 use super::{Client, PAUSE_BYTES, Shared};
@@ -21,8 +21,8 @@ impl Client {
             // The chunk was sent on a different connection, so settle it on this one.
             if !matches!(upstream.awaited.back(), Some(Awaited::Chunk(_) | Awaited::Settle)) {
                 let request =
-                    chunk.begin_settle(shared.nodes.has(upstream.node, Abilities::RELEASE_0_3));
-                upstream.ask(&request, Some(Awaited::Settle), &mut shared.sockets);
+                    chunk.begin_settle(shared.nodes.has(upstream.node, Capabilities::RELEASE_0_3));
+                upstream.send_request(&request, Some(Awaited::Settle), &mut shared.sockets);
             }
             return;
         }
@@ -36,7 +36,7 @@ impl Client {
         }
         match upstream.awaited.back() {
             None if self.requests.is_empty() => self.search.end(),
-            None => upstream.queues = self.state.is_in_transaction(),
+            None => upstream.is_in_multi = self.state.is_in_transaction(),
             Some(Awaited::Plain) => {}
             Some(_) => return,
         }
@@ -75,7 +75,7 @@ impl Client {
                 && has_access
                 && !self.is_declined
                 && self.state.reroutes_transparently()
-                && shared.nodes.has(upstream.node, Abilities::BLOCKS)
+                && shared.nodes.has(upstream.node, Capabilities::BLOCKS)
             {
                 let unsent = self.requests.iter().take(self.further_count_max);
                 let count = new_chunk::further_count(unsent, shared.nodes.further_bytes_max());
@@ -84,7 +84,7 @@ impl Client {
                 }
             }
             let may_write = match effect {
-                Effect::None => !upstream.queues && !shared.nodes.is_repeatable(command),
+                Effect::None => !upstream.is_in_multi && !shared.nodes.is_repeatable(command),
                 _ => effect == Effect::Exec,
             };
             if may_write {
@@ -94,15 +94,15 @@ impl Client {
                 if has_access {
                     let bytes_max =
                         shared.nodes.further_bytes_max().saturating_sub(command.encoded().len());
-                    let behind = self.requests.iter().skip(upstream.awaited.len() + 1);
+                    let following = self.requests.iter().skip(upstream.awaited.len() + 1);
                     let count =
-                        new_chunk::further_count(behind.take(self.further_count_max), bytes_max);
+                        new_chunk::further_count(following.take(self.further_count_max), bytes_max);
                     return self.send_chunk(Form::Command, 1 + count, shared);
                 }
             }
             match effect {
-                Effect::Multi => upstream.queues = true,
-                Effect::Discard | Effect::Reset => upstream.queues = false,
+                Effect::Multi => upstream.is_in_multi = true,
+                Effect::Discard | Effect::Reset => upstream.is_in_multi = false,
                 _ => {}
             }
             upstream.send(command, Awaited::Plain, &mut shared.sockets);
@@ -119,7 +119,11 @@ impl Client {
         let upstream = self.upstream.as_mut().expect("the caller has an upstream connection");
         let Some(id) = shared.sessions.take() else {
             let id = shared.sessions.new_id();
-            return upstream.ask(&Request::Open(id), Some(Awaited::Open(id)), &mut shared.sockets);
+            return upstream.send_request(
+                &Request::Open(id),
+                Some(Awaited::Open(id)),
+                &mut shared.sockets,
+            );
         };
         assert!(id.number > 0, "a chunk has number 0, which the store never executes");
         let waited_us = shared.now_us - *self.first_sent_us.get_or_insert(shared.now_us);

@@ -12,7 +12,7 @@ use crate::sent_chunk::SentChunk;
 use crate::sockets::Socket;
 
 /// How long a client that delayed others is restricted to its own upstream connection.
-const ALONE_US: u64 = 10_000_000;
+const SHARING_COOLDOWN_US: u64 = 10_000_000;
 
 /// The sharing state of a client's oldest pending command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(super) enum Sharing {
     No,
     Offered(Key, Offer),
     /// The command is in a batch on the shared connection with this socket.
-    Lent(Socket),
+    InBatch(Socket),
     /// The command was returned to the client, and must be sent on the client's own connection.
     Returned,
 }
@@ -46,7 +46,7 @@ impl Client {
             return;
         }
         let Some(offer) = Offer::of(&self.requests, upstream.node, &shared.nodes) else { return };
-        if offer.kind == Kind::Pop && std::mem::take(&mut self.has_waited) {
+        if offer.kind == Kind::Pop && std::mem::take(&mut self.last_pop_blocked) {
             self.sharing = Sharing::Returned;
             return;
         }
@@ -58,7 +58,7 @@ impl Client {
 
     /// Whether the oldest command is waiting for a shared connection or is in flight on one.
     pub(super) fn is_sharing(&self) -> bool {
-        matches!(self.sharing, Sharing::Offered(..) | Sharing::Lent(_))
+        matches!(self.sharing, Sharing::Offered(..) | Sharing::InBatch(_))
     }
 
     pub(crate) fn offer_for(&self, key: &Key) -> Option<Offer> {
@@ -68,8 +68,8 @@ impl Client {
         }
     }
 
-    pub(crate) fn has_lent_to(&self, upstream: Socket) -> bool {
-        self.sharing == Sharing::Lent(upstream)
+    pub(crate) fn is_in_batch_on(&self, upstream: Socket) -> bool {
+        self.sharing == Sharing::InBatch(upstream)
     }
 
     pub(crate) fn pending_commands(&self) -> impl Iterator<Item = Command<'_>> {
@@ -84,7 +84,7 @@ impl Client {
 
     /// Call this when the offered commands are sent. For writes, `chunk` is the shared chunk and
     /// `indexes` are their positions in it.
-    pub(crate) fn lend(
+    pub(crate) fn join_batch(
         &mut self,
         upstream: Socket,
         chunk: Option<ChunkId>,
@@ -95,7 +95,7 @@ impl Client {
             self.chunk.is_none(),
             "a write joined a batch while the outcome of the previous one was unknown"
         );
-        self.sharing = Sharing::Lent(upstream);
+        self.sharing = Sharing::InBatch(upstream);
         self.first_sent_us.get_or_insert(now_us);
         let indexes = rule!(SettleSkipsRepliesOfOthers, indexes, instead_of = 0..indexes.len());
         self.chunk = chunk.map(|id| SentChunk::shared(id, indexes));
@@ -112,13 +112,13 @@ impl Client {
         self.chunk
             .take_if(|chunk| required!(ChunkIsKeptUntilAllRepliesArrive, chunk.is_complete()));
         if self.chunk.is_some() {
-            self.sharing = Sharing::Lent(upstream);
+            self.sharing = Sharing::InBatch(upstream);
         }
     }
 
     /// Call this when a shared chunk ended just before this client's oldest command. If that is a
     /// read, the client stops sharing, because a long read would cut every chunk short.
-    pub(crate) fn note_cut(&mut self, shared: &Shared) {
+    pub(crate) fn note_chunk_ended_early(&mut self, shared: &Shared) {
         let is_read =
             |command| shared.nodes.is_shareable(command) && shared.nodes.is_repeatable(command);
         if self.requests.get(0).is_some_and(is_read) {
@@ -128,8 +128,8 @@ impl Client {
 
     /// Stops waiting for a shared connection. A write that may have been executed keeps its chunk,
     /// which is settled next.
-    pub(crate) fn take_back(&mut self, upstream: Socket, may_be_executed: bool) {
-        if self.has_lent_to(upstream) {
+    pub(crate) fn leave_batch(&mut self, upstream: Socket, may_be_executed: bool) {
+        if self.is_in_batch_on(upstream) {
             self.sharing = Sharing::Returned;
             self.chunk.take_if(|_| !may_be_executed);
         }
@@ -141,6 +141,6 @@ impl Client {
     }
 
     pub(crate) fn stop_sharing(&mut self, shared: &Shared) {
-        self.shares_from_us = shared.now_us + ALONE_US;
+        self.shares_from_us = shared.now_us + SHARING_COOLDOWN_US;
     }
 }

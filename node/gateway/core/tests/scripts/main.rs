@@ -1,9 +1,9 @@
 //! Scripted tests in which the test plays the role of the nodes. `node/tests` runs the gateway
 //! against real nodes.
 
+mod harness;
 mod limits;
 mod members;
 mod paths;
 mod reroutes;
 mod sharing;
-mod stage;

@@ -3,86 +3,86 @@
 use gateway_core::Socket;
 use resp::gateway::Frame::{End, Executed, Reply};
 
-use crate::stage::{OK, Stage};
+use crate::harness::{Harness, OK};
 
 /// Returns the node that receives this client's next read.
-fn node_of(stage: &mut Stage, client: Socket) -> String {
-    stage.send(client, "GET k");
-    let (upstream, address) = stage.upstream();
-    stage.reply(upstream, &[Reply(OK)]);
+fn node_of(harness: &mut Harness, client: Socket) -> String {
+    harness.send(client, "GET k");
+    let (upstream, address) = harness.upstream();
+    harness.reply(upstream, &[Reply(OK)]);
     address
 }
 
-fn make_lossy(stage: &mut Stage, address: &str) {
+fn make_lossy(harness: &mut Harness, address: &str) {
     for _ in 0..4 {
-        stage.retransmit_heartbeat(address);
-        stage.pass(3);
+        harness.retransmit_heartbeat(address);
+        harness.run_ticks(3);
     }
 }
 
-fn silence_leader(stage: &mut Stage, ticks: u64) {
-    stage.nodes.remove("n1");
-    stage.pass(ticks);
-    stage.set_members(&[1, 2, 3]);
-    stage.pass(1);
+fn silence_leader(harness: &mut Harness, ticks: u64) {
+    harness.nodes.remove("n1");
+    harness.run_ticks(ticks);
+    harness.set_members(&[1, 2, 3]);
+    harness.run_ticks(1);
 }
 
 #[test]
-fn client_returns_to_a_lossy_leader_only_after_a_clean_minute() {
-    let mut stage = Stage::new(&["n1"]);
-    let client = stage.gateway.accept();
-    assert_eq!(node_of(&mut stage, client), "n1");
-    make_lossy(&mut stage, "n1");
-    assert_eq!(Vec::from_iter(stage.gateway.lossy_nodes()), ["n1"]);
-    assert_eq!(stage.gateway.serving_nodes(), ["n2", "n3", "n1"]);
+fn client_returns_to_a_lossy_leader_only_after_a_minute_without_loss() {
+    let mut harness = Harness::new(&["n1"]);
+    let client = harness.gateway.accept();
+    assert_eq!(node_of(&mut harness, client), "n1");
+    make_lossy(&mut harness, "n1");
+    assert_eq!(Vec::from_iter(harness.gateway.lossy_nodes()), ["n1"]);
+    assert_eq!(harness.gateway.serving_nodes(), ["n2", "n3", "n1"]);
     for _ in 0..50 {
-        silence_leader(&mut stage, 10);
-        assert_eq!(node_of(&mut stage, client), "n2");
+        silence_leader(&mut harness, 10);
+        assert_eq!(node_of(&mut harness, client), "n2");
     }
-    stage.pass(50);
-    assert_eq!(node_of(&mut stage, client), "n1");
+    harness.run_ticks(50);
+    assert_eq!(node_of(&mut harness, client), "n1");
 }
 
 #[test]
 fn lossy_path_is_used_only_if_no_other_node_serves() {
-    let mut stage = Stage::new(&["n1"]);
-    let client = stage.gateway.accept();
-    make_lossy(&mut stage, "n1");
-    make_lossy(&mut stage, "n2");
-    assert_eq!(node_of(&mut stage, client), "n3");
-    stage.nodes.remove("n3");
-    stage.pass(10);
-    assert_eq!(node_of(&mut stage, client), "n1");
+    let mut harness = Harness::new(&["n1"]);
+    let client = harness.gateway.accept();
+    make_lossy(&mut harness, "n1");
+    make_lossy(&mut harness, "n2");
+    assert_eq!(node_of(&mut harness, client), "n3");
+    harness.nodes.remove("n3");
+    harness.run_ticks(10);
+    assert_eq!(node_of(&mut harness, client), "n1");
 }
 
 #[test]
 fn late_replies_stalls_and_rare_losses_cause_no_reroute() {
-    let mut stage = Stage::new(&["n1"]);
-    let client = stage.gateway.accept();
-    node_of(&mut stage, client);
-    let (upstream, _) = stage.upstream();
+    let mut harness = Harness::new(&["n1"]);
+    let client = harness.gateway.accept();
+    node_of(&mut harness, client);
+    let (upstream, _) = harness.upstream();
     for _ in 0..20 {
-        stage.retransmit_heartbeat("n1");
-        stage.stall(30);
+        harness.retransmit_heartbeat("n1");
+        harness.stall(30);
         for _ in 0..10 {
-            silence_leader(&mut stage, 3);
+            silence_leader(&mut harness, 3);
         }
     }
-    assert!(!stage.is_closed(upstream));
+    assert!(!harness.is_closed(upstream));
 }
 
 #[test]
-fn reply_that_has_waited_for_a_stalled_gateway_is_in_doubt_if_its_client_has_closed() {
+fn reply_delayed_by_a_gateway_stall_is_in_doubt_if_the_client_disconnected() {
     // A client that disconnects much later was still connected, and received the reply.
     for (stall_ticks, open_ticks, doubt_count) in [(10, 0, 1), (10, 10, 0), (0, 0, 0)] {
-        let mut stage = Stage::new(&["n1"]);
-        let client = stage.gateway.accept();
-        stage.send(client, "INCR n");
-        stage.expect("link; open 1", &[End]);
-        stage.stall(stall_ticks);
-        stage.expect("chunk 1.1+0; INCR n", &[Executed(OK), End]);
-        stage.pass(open_ticks);
-        stage.end(client);
-        assert_eq!(stage.doubt_count(), doubt_count);
+        let mut harness = Harness::new(&["n1"]);
+        let client = harness.gateway.accept();
+        harness.send(client, "INCR n");
+        harness.expect("link; open 1", &[End]);
+        harness.stall(stall_ticks);
+        harness.expect("chunk 1.1+0; INCR n", &[Executed(OK), End]);
+        harness.run_ticks(open_ticks);
+        harness.end(client);
+        assert_eq!(harness.doubt_count(), doubt_count);
     }
 }

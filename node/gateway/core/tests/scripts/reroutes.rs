@@ -4,30 +4,30 @@ use gateway_core::{Reason, Socket};
 use resp::CommandBuf;
 use resp::gateway::Frame::{Blocked, Close, End, Executed, Reply, Unknown};
 
-use crate::stage::{HOLD_TICKS, OK, Stage};
+use crate::harness::{HOLD_TICKS, Harness, OK};
 
 /// Returns a client with a write in flight to n1.
-fn writing(command: &str) -> (Stage, Socket) {
-    let mut stage = Stage::new(&["n1"]);
-    let client = stage.gateway.accept();
-    stage.send(client, command);
-    stage.expect("link; open 1", &[End]);
-    stage.expect(&format!("chunk 1.1+0; {command}"), &[]);
-    (stage, client)
+fn writing(command: &str) -> (Harness, Socket) {
+    let mut harness = Harness::new(&["n1"]);
+    let client = harness.gateway.accept();
+    harness.send(client, command);
+    harness.expect("link; open 1", &[End]);
+    harness.expect(&format!("chunk 1.1+0; {command}"), &[]);
+    (harness, client)
 }
 
 #[test]
-fn pipeline_continues_behind_the_last_executed_command() {
-    let mut stage = Stage::new(&["n1"]);
-    let client = stage.gateway.accept();
-    stage.send(client, "GET n; Object Encoding n; INCR n; GET n; INCR n");
-    stage.expect("link; GET n; Object Encoding n", &[Reply(b"a"), Reply(b"b")]);
-    stage.expect("open 1", &[End]);
-    stage.expect("chunk 1.1+2; INCR n", &[Executed(b"c")]);
-    stage.break_upstream();
-    stage.expect("link; settle 1.1", &[Executed(b"c"), Executed(b"d"), End]);
-    stage.expect("chunk 1.2+0; INCR n", &[Executed(b"e"), End]);
-    assert_eq!(stage.replies(client), "abcde");
+fn pipeline_resumes_after_the_last_executed_command() {
+    let mut harness = Harness::new(&["n1"]);
+    let client = harness.gateway.accept();
+    harness.send(client, "GET n; Object Encoding n; INCR n; GET n; INCR n");
+    harness.expect("link; GET n; Object Encoding n", &[Reply(b"a"), Reply(b"b")]);
+    harness.expect("open 1", &[End]);
+    harness.expect("chunk 1.1+2; INCR n", &[Executed(b"c")]);
+    harness.break_upstream();
+    harness.expect("link; settle 1.1", &[Executed(b"c"), Executed(b"d"), End]);
+    harness.expect("chunk 1.2+0; INCR n", &[Executed(b"e"), End]);
+    assert_eq!(harness.replies(client), "abcde");
 }
 
 #[test]
@@ -40,55 +40,56 @@ fn only_complete_transactions_and_select_join_a_chunk() {
         ("MULTI; EXEC; EXEC", 2),
         ("WATCH n; MULTI; INCR n; EXEC", 0),
     ] {
-        let mut stage = Stage::new(&["n1"]);
-        let client = stage.gateway.accept();
-        stage.send(client, &format!("INCR n; {further}"));
-        stage.expect("link; open 1", &[End]);
-        stage.expect(&format!("chunk 1.1+{count}; INCR n"), &[]);
+        let mut harness = Harness::new(&["n1"]);
+        let client = harness.gateway.accept();
+        harness.send(client, &format!("INCR n; {further}"));
+        harness.expect("link; open 1", &[End]);
+        harness.expect(&format!("chunk 1.1+{count}; INCR n"), &[]);
     }
 }
 
 #[test]
-fn node_that_cuts_before_each_transaction_gets_the_long_pipeline_only_once() {
-    let mut stage = Stage::new(&["n1"]);
-    let client = stage.gateway.accept();
-    stage.send(client, &format!("INCR n{}", "; MULTI; INCR n; EXEC".repeat(100)));
-    stage.expect("link; open 1", &[End]);
-    stage.expect("chunk 1.1+300; INCR n", &[Executed(OK), End]);
+fn long_pipeline_is_sent_only_once_if_the_node_ends_chunks_at_each_transaction() {
+    let mut harness = Harness::new(&["n1"]);
+    let client = harness.gateway.accept();
+    harness.send(client, &format!("INCR n{}", "; MULTI; INCR n; EXEC".repeat(100)));
+    harness.expect("link; open 1", &[End]);
+    harness.expect("chunk 1.1+300; INCR n", &[Executed(OK), End]);
     for number in 2..=100 {
-        stage.expect("MULTI; INCR n", &[Reply(OK), Reply(OK)]);
-        stage.expect(&format!("chunk 1.{number}+3; EXEC"), &[Executed(OK), End]);
+        harness.expect("MULTI; INCR n", &[Reply(OK), Reply(OK)]);
+        harness.expect(&format!("chunk 1.{number}+3; EXEC"), &[Executed(OK), End]);
     }
 }
 
 #[test]
 fn new_upstream_gets_the_last_successful_settings() {
-    let mut stage = Stage::new(&["n1"]);
-    let client = stage.gateway.accept();
+    let mut harness = Harness::new(&["n1"]);
+    let client = harness.gateway.accept();
     let commands = "SELECT 1; HELLO 3 AUTH app right SETNAME me; SELECT 2; AUTH wrong";
-    stage.send(client, commands);
-    stage.expect(&format!("link; {commands}"), &[Reply(OK), Reply(OK), Reply(OK), Reply(b"-NO")]);
-    stage.break_upstream();
-    stage.send(client, "GET k");
-    stage
+    harness.send(client, commands);
+    harness.expect(&format!("link; {commands}"), &[Reply(OK), Reply(OK), Reply(OK), Reply(b"-NO")]);
+    harness.break_upstream();
+    harness.send(client, "GET k");
+    harness
         .expect("link; AUTH app right; HELLO 2 SETNAME me; HELLO 3; SELECT 2", &vec![Reply(OK); 4]);
-    stage.expect("GET k", &[]);
+    harness.expect("GET k", &[]);
 }
 
 #[test]
 fn new_upstream_gets_no_touch_and_the_library_name_from_before_a_reset() {
-    let mut stage = Stage::new(&["n1"]);
-    let client = stage.gateway.accept();
-    stage.send(client, "CLIENT SETINFO LIB-NAME mine");
-    stage.expect("link; CLIENT SETINFO LIB-NAME mine", &[Reply(OK)]);
+    let mut harness = Harness::new(&["n1"]);
+    let client = harness.gateway.accept();
+    harness.send(client, "CLIENT SETINFO LIB-NAME mine");
+    harness.expect("link; CLIENT SETINFO LIB-NAME mine", &[Reply(OK)]);
     for command in ["CLIENT NO-EVICT ON", "RESET", "CLIENT NO-TOUCH ON"] {
-        stage.send(client, command);
-        stage.expect(command, &[Reply(OK)]);
+        harness.send(client, command);
+        harness.expect(command, &[Reply(OK)]);
     }
-    stage.break_upstream();
-    stage.send(client, "GET k");
-    stage.expect("link; CLIENT SETINFO LIB-NAME mine; CLIENT NO-TOUCH ON", &[Reply(OK), Reply(OK)]);
-    stage.expect("GET k", &[]);
+    harness.break_upstream();
+    harness.send(client, "GET k");
+    harness
+        .expect("link; CLIENT SETINFO LIB-NAME mine; CLIENT NO-TOUCH ON", &[Reply(OK), Reply(OK)]);
+    harness.expect("GET k", &[]);
 }
 
 #[test]
@@ -96,245 +97,245 @@ fn reroute_closes_the_client_if_a_suppressed_reply_may_hide_a_state_change() {
     for (muted, is_closed) in
         [("SELECT 1", true), ("AUTH maybe", true), ("RESET x", true), ("GET k", false)]
     {
-        let mut stage = Stage::new(&["n1"]);
-        let client = stage.gateway.accept();
+        let mut harness = Harness::new(&["n1"]);
+        let client = harness.gateway.accept();
         let commands = format!("CLIENT REPLY SKIP; {muted}; GET k");
-        stage.send(client, &commands);
-        stage.expect(&format!("link; {commands}"), &[Reply(b""), Reply(b""), Reply(OK)]);
-        stage.replies(client);
-        stage.break_upstream();
-        assert_eq!(stage.is_closed(client), is_closed, "{muted}");
+        harness.send(client, &commands);
+        harness.expect(&format!("link; {commands}"), &[Reply(b""), Reply(b""), Reply(OK)]);
+        harness.replies(client);
+        harness.break_upstream();
+        assert_eq!(harness.is_closed(client), is_closed, "{muted}");
     }
 }
 
 #[test]
 fn writes_after_a_rejected_multi_are_sent_in_a_chunk() {
-    let mut stage = Stage::new(&["n1"]);
-    let client = stage.gateway.accept();
-    stage.send(client, "MULTI; INCR n; EXEC");
-    stage.expect("link; MULTI; INCR n", &[Reply(b"-NOPERM\r\n")]);
-    stage.break_upstream();
-    stage.expect("link; open 1", &[End]);
-    stage.expect("chunk 1.1+0; INCR n", &[]);
+    let mut harness = Harness::new(&["n1"]);
+    let client = harness.gateway.accept();
+    harness.send(client, "MULTI; INCR n; EXEC");
+    harness.expect("link; MULTI; INCR n", &[Reply(b"-NOPERM\r\n")]);
+    harness.break_upstream();
+    harness.expect("link; open 1", &[End]);
+    harness.expect("chunk 1.1+0; INCR n", &[]);
 }
 
 #[test]
 fn client_is_closed_without_a_reply_if_no_node_knows_the_outcome() {
-    let (mut stage, client) = writing("INCR n");
-    stage.break_upstream();
+    let (mut harness, client) = writing("INCR n");
+    harness.break_upstream();
     for address in ["n2", "n3", "n1"] {
-        assert_eq!(stage.upstream().1, address);
-        stage.pass(u64::from(address == "n3"));
-        stage.expect("link; settle 1.1", &[Unknown]);
+        assert_eq!(harness.upstream().1, address);
+        harness.run_ticks(u64::from(address == "n3"));
+        harness.expect("link; settle 1.1", &[Unknown]);
     }
-    assert!(stage.is_closed(client));
-    assert_eq!(stage.reasons(), [Reason::UnknownOutcome]);
+    assert!(harness.is_closed(client));
+    assert_eq!(harness.reasons(), [Reason::UnknownOutcome]);
 }
 
 #[test]
-fn without_a_cluster_clients_are_closed_without_a_reply() {
-    let (mut stage, in_doubt) = writing("INCR n");
-    stage.nodes.clear();
-    stage.pass(10);
-    let late = stage.gateway.accept();
-    stage.send(late, "INCR n");
-    stage.pass(HOLD_TICKS - 10);
-    assert_eq!(stage.reasons(), []);
-    stage.pass(10);
-    assert!(stage.is_closed(in_doubt));
-    assert_eq!(stage.replies(late), "");
-    assert!(stage.is_closed(late));
-    assert_eq!(stage.reasons(), [Reason::NoService; 2]);
+fn clients_are_closed_without_a_reply_if_the_cluster_is_down() {
+    let (mut harness, in_doubt) = writing("INCR n");
+    harness.nodes.clear();
+    harness.run_ticks(10);
+    let late = harness.gateway.accept();
+    harness.send(late, "INCR n");
+    harness.run_ticks(HOLD_TICKS - 10);
+    assert_eq!(harness.reasons(), []);
+    harness.run_ticks(10);
+    assert!(harness.is_closed(in_doubt));
+    assert_eq!(harness.replies(late), "");
+    assert!(harness.is_closed(late));
+    assert_eq!(harness.reasons(), [Reason::NoService; 2]);
 }
 
 #[test]
 fn client_cannot_reconnect_in_a_busy_loop_during_a_long_outage() {
-    let mut stage = Stage::new(&["n1"]);
-    stage.nodes.clear();
-    stage.pass(2 * HOLD_TICKS);
-    let client = stage.gateway.accept();
-    stage.send(client, "BRPOP jobs 2");
-    stage.pass(2);
-    assert!(!stage.is_closed(client));
-    stage.pass(1);
-    assert!(stage.is_closed(client));
+    let mut harness = Harness::new(&["n1"]);
+    harness.nodes.clear();
+    harness.run_ticks(2 * HOLD_TICKS);
+    let client = harness.gateway.accept();
+    harness.send(client, "BRPOP jobs 2");
+    harness.run_ticks(2);
+    assert!(!harness.is_closed(client));
+    harness.run_ticks(1);
+    assert!(harness.is_closed(client));
 }
 
 #[test]
-fn pop_of_a_client_that_has_left_becomes_void() {
-    let (mut stage, client) = writing("BLPOP jobs 0");
-    stage.expect("", &[Blocked(CommandBuf::of(["BLPOP", "jobs", "0"]).as_command())]);
-    stage.end(client);
-    stage.expect("link; settle 1.1", &[End]);
-    assert!(stage.is_closed(client));
+fn pop_of_a_disconnected_client_is_voided() {
+    let (mut harness, client) = writing("BLPOP jobs 0");
+    harness.expect("", &[Blocked(CommandBuf::of(["BLPOP", "jobs", "0"]).as_command())]);
+    harness.end(client);
+    harness.expect("link; settle 1.1", &[End]);
+    assert!(harness.is_closed(client));
 }
 
 #[test]
-fn killed_client_does_not_repeat_its_write() {
-    let (mut stage, client) = writing("INCR n");
-    stage.expect("", &[Close]);
-    stage.expect("link; settle 1.1", &[End]);
-    assert!(stage.is_closed(client));
+fn write_of_a_killed_client_is_not_retried() {
+    let (mut harness, client) = writing("INCR n");
+    harness.expect("", &[Close]);
+    harness.expect("link; settle 1.1", &[End]);
+    assert!(harness.is_closed(client));
 }
 
 #[test]
 fn stopping_gateway_replies_to_commands_already_received() {
-    let (mut stage, client) = writing("INCR n");
-    stage.send(client, "GET n");
-    stage.gateway.stop();
-    stage.expect("", &[Executed(b"a"), End]);
-    stage.expect("GET n", &[Reply(b"b")]);
-    assert_eq!(stage.replies(client), "ab");
-    assert_eq!(stage.gateway.stats().client_count, 0);
+    let (mut harness, client) = writing("INCR n");
+    harness.send(client, "GET n");
+    harness.gateway.stop();
+    harness.expect("", &[Executed(b"a"), End]);
+    harness.expect("GET n", &[Reply(b"b")]);
+    assert_eq!(harness.replies(client), "ab");
+    assert_eq!(harness.gateway.stats().client_count, 0);
 }
 
 #[test]
-fn client_cannot_speak_for_the_gateway() {
-    let (mut stage, client) = writing("INCR n");
-    stage.send(client, "GATEWAY \"\\x05\"");
-    stage.expect("", &[Executed(OK), End]);
-    stage.expect("chunk 1.2+0; GATEWAY", &[]);
+fn client_cannot_send_gateway_requests() {
+    let (mut harness, client) = writing("INCR n");
+    harness.send(client, "GATEWAY \"\\x05\"");
+    harness.expect("", &[Executed(OK), End]);
+    harness.expect("chunk 1.2+0; GATEWAY", &[]);
 }
 
 #[test]
-fn write_of_a_closed_client_is_repeated_unless_it_has_timed_out() {
+fn write_of_a_closed_client_is_retried_unless_the_client_timed_out() {
     for (ticks, is_repeated) in [(0, true), (20, false)] {
-        let (mut stage, client) = writing("INCR n");
-        stage.break_upstream();
-        stage.pass(ticks);
-        stage.end(client);
-        stage.expect("link; settle 1.1", &[End]);
-        assert_eq!(stage.is_closed(client), !is_repeated);
+        let (mut harness, client) = writing("INCR n");
+        harness.break_upstream();
+        harness.run_ticks(ticks);
+        harness.end(client);
+        harness.expect("link; settle 1.1", &[End]);
+        assert_eq!(harness.is_closed(client), !is_repeated);
     }
 }
 
 #[test]
-fn write_is_not_repeated_if_its_client_times_out_at_a_silent_node() {
+fn write_is_not_retried_if_its_client_times_out_on_an_unresponsive_node() {
     // The client disconnects either before the gateway suspects the node, or while no node is
     // serving.
     for ticks in [2, 30] {
-        let (mut stage, client) = writing("SET k old");
-        stage.nodes.clear();
-        stage.pass(ticks);
-        stage.end(client);
-        stage.set_members(&[2, 3]);
-        stage.pass(10);
-        stage.expect("link; settle 1.1", &[End]);
-        assert!(stage.is_closed(client), "after {ticks} ticks");
+        let (mut harness, client) = writing("SET k old");
+        harness.nodes.clear();
+        harness.run_ticks(ticks);
+        harness.end(client);
+        harness.set_members(&[2, 3]);
+        harness.run_ticks(10);
+        harness.expect("link; settle 1.1", &[End]);
+        assert!(harness.is_closed(client), "after {ticks} ticks");
     }
 }
 
 #[test]
 fn new_leader_closes_both_connections_of_a_redirect() {
     for command in ["SUBSCRIBE __redis__:invalidate", "CLIENT TRACKING ON REDIRECT 7"] {
-        let mut stage = Stage::new(&["n1"]);
-        let client = stage.gateway.accept();
-        stage.send(client, command);
-        stage.expect(&format!("link; {command}"), &[Reply(OK)]);
-        stage.pass(3);
-        assert_eq!((&stage.replies(client)[..], stage.is_closed(client)), ("+OK\r\n", false));
-        stage.set_members(&[2, 1, 3]);
-        stage.pass(3);
-        assert!(stage.is_closed(client), "{command}");
+        let mut harness = Harness::new(&["n1"]);
+        let client = harness.gateway.accept();
+        harness.send(client, command);
+        harness.expect(&format!("link; {command}"), &[Reply(OK)]);
+        harness.run_ticks(3);
+        assert_eq!((&harness.replies(client)[..], harness.is_closed(client)), ("+OK\r\n", false));
+        harness.set_members(&[2, 1, 3]);
+        harness.run_ticks(3);
+        assert!(harness.is_closed(client), "{command}");
     }
 }
 
 #[test]
 fn stopping_gateway_completes_a_reroute() {
-    let (mut stage, _) = writing("INCR n");
-    stage.set_members(&[2, 3]);
-    stage.pass(20);
-    stage.gateway.stop();
-    stage.expect("link; settle 1.1", &[End]);
-    stage.expect("chunk 1.2+0; INCR n", &[]);
+    let (mut harness, _) = writing("INCR n");
+    harness.set_members(&[2, 3]);
+    harness.run_ticks(20);
+    harness.gateway.stop();
+    harness.expect("link; settle 1.1", &[End]);
+    harness.expect("chunk 1.2+0; INCR n", &[]);
 }
 
 #[test]
 fn upstream_to_a_stopping_node_stays_open_while_a_reply_is_arriving() {
-    let (mut stage, client) = writing("LPOP jobs");
-    let ((upstream, _), mut bytes) = (stage.upstream(), Vec::new());
+    let (mut harness, client) = writing("LPOP jobs");
+    let ((upstream, _), mut bytes) = (harness.upstream(), Vec::new());
     Executed(b"a long job").put(&mut bytes);
-    stage.nodes.get_mut("n1").unwrap().serves = false;
+    harness.nodes.get_mut("n1").unwrap().serves = false;
     for byte in bytes {
-        stage.pass(1);
-        stage.receive(upstream, &[byte]);
+        harness.run_ticks(1);
+        harness.receive(upstream, &[byte]);
     }
-    assert_eq!(stage.replies(client), "a long job");
+    assert_eq!(harness.replies(client), "a long job");
 }
 
 #[test]
-fn failed_select_in_a_transaction_is_not_repeated() {
-    let mut stage = Stage::new(&["n1"]);
-    let client = stage.gateway.accept();
-    stage.send(client, "MULTI; SELECT 2; SELECT 99; EXEC; GET k");
-    stage.expect("link; MULTI; SELECT 2; SELECT 99", &vec![Reply(OK); 3]);
-    stage.expect("open 1", &[End]);
-    stage.expect("chunk 1.1+1; EXEC", &[Executed(b"*2\r\n+OK\r\n-ERR\r\n"), End]);
-    stage.break_upstream();
-    stage.expect("link; SELECT 2", &[]);
+fn failed_select_in_a_transaction_is_not_replayed() {
+    let mut harness = Harness::new(&["n1"]);
+    let client = harness.gateway.accept();
+    harness.send(client, "MULTI; SELECT 2; SELECT 99; EXEC; GET k");
+    harness.expect("link; MULTI; SELECT 2; SELECT 99", &vec![Reply(OK); 3]);
+    harness.expect("open 1", &[End]);
+    harness.expect("chunk 1.1+1; EXEC", &[Executed(b"*2\r\n+OK\r\n-ERR\r\n"), End]);
+    harness.break_upstream();
+    harness.expect("link; SELECT 2", &[]);
 }
 
 #[test]
-fn client_waits_a_moment_for_the_only_node_that_can_have_its_reply() {
+fn client_waits_briefly_for_the_only_node_that_may_have_its_reply() {
     for returns in [true, false] {
-        let mut stage = Stage::new(&["n1"]);
-        let client = stage.gateway.accept();
-        stage.send(client, "set k v");
-        stage.expect("link; open 1", &[End]);
-        stage.nodes.retain(|address, _| address == "n2");
-        stage.pass(8);
-        stage.expect("link; settle 1.1", &[Unknown]);
-        assert!(!stage.is_closed(client));
+        let mut harness = Harness::new(&["n1"]);
+        let client = harness.gateway.accept();
+        harness.send(client, "set k v");
+        harness.expect("link; open 1", &[End]);
+        harness.nodes.retain(|address, _| address == "n2");
+        harness.run_ticks(8);
+        harness.expect("link; settle 1.1", &[Unknown]);
+        assert!(!harness.is_closed(client));
         if returns {
-            stage.set_members(&[1, 2, 3]);
+            harness.set_members(&[1, 2, 3]);
         }
-        stage.pass(20);
-        stage.expect("link; settle 1.1", &[Unknown]);
+        harness.run_ticks(20);
+        harness.expect("link; settle 1.1", &[Unknown]);
         if returns {
-            stage.expect("link; settle 1.1", &[Executed(OK), End]);
-            assert_eq!(stage.replies(client), "+OK\r\n");
+            harness.expect("link; settle 1.1", &[Executed(OK), End]);
+            assert_eq!(harness.replies(client), "+OK\r\n");
         } else {
-            assert_eq!(stage.reasons(), [Reason::UnknownOutcome]);
+            assert_eq!(harness.reasons(), [Reason::UnknownOutcome]);
         }
     }
 }
 
 #[test]
-fn write_of_a_client_that_has_timed_out_is_reported_unless_it_is_void() {
+fn write_of_a_timed_out_client_is_reported_unless_it_was_voided() {
     for (frames, count) in [(&[Executed(OK), End][..], 1), (&[End], 0)] {
-        let (mut stage, client) = writing("INCR n");
-        stage.break_upstream();
-        stage.pass(10);
-        stage.end(client);
-        stage.expect("link; settle 1.1", frames);
-        assert_eq!(stage.doubt_count(), count);
+        let (mut harness, client) = writing("INCR n");
+        harness.break_upstream();
+        harness.run_ticks(10);
+        harness.end(client);
+        harness.expect("link; settle 1.1", frames);
+        assert_eq!(harness.doubt_count(), count);
     }
 }
 
 #[test]
-fn waiting_write_leaves_a_silent_leader_as_soon_as_another_node_leads() {
-    let (mut stage, _) = writing("INCR n");
-    let worker = stage.gateway.accept();
-    stage.send(worker, "BLPOP jobs 0");
-    stage.expect("link; open 2", &[End]);
-    stage.expect(
+fn pending_write_leaves_an_unresponsive_leader_as_soon_as_another_node_leads() {
+    let (mut harness, _) = writing("INCR n");
+    let worker = harness.gateway.accept();
+    harness.send(worker, "BLPOP jobs 0");
+    harness.expect("link; open 2", &[End]);
+    harness.expect(
         "chunk 2.1+0; BLPOP jobs 0",
         &[Blocked(CommandBuf::of(["BLPOP", "jobs", "0"]).as_command())],
     );
-    stage.nodes.remove("n1");
-    stage.pass(1);
-    stage.nodes.get_mut("n2").unwrap().leads = true;
-    stage.pass(1);
-    assert_eq!(stage.upstream().1, "n2");
-    stage.expect("link; settle 1.1", &[]);
-    stage.pass(2);
-    stage.expect("link; settle 2.1", &[]);
+    harness.nodes.remove("n1");
+    harness.run_ticks(1);
+    harness.nodes.get_mut("n2").unwrap().leads = true;
+    harness.run_ticks(1);
+    assert_eq!(harness.upstream().1, "n2");
+    harness.expect("link; settle 1.1", &[]);
+    harness.run_ticks(2);
+    harness.expect("link; settle 2.1", &[]);
 }
 
 #[test]
-fn waiting_write_leaves_a_silent_node_within_half_a_second_without_a_new_leader() {
-    let (mut stage, _) = writing("INCR n");
-    stage.nodes.remove("n1");
-    stage.pass(5);
-    stage.expect("link; settle 1.1", &[]);
+fn pending_write_leaves_an_unresponsive_node_within_half_a_second_without_a_new_leader() {
+    let (mut harness, _) = writing("INCR n");
+    harness.nodes.remove("n1");
+    harness.run_ticks(5);
+    harness.expect("link; settle 1.1", &[]);
 }

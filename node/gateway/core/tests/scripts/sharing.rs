@@ -3,17 +3,17 @@
 
 use gateway_core::{Reason, Socket};
 use resp::CommandBuf;
-use resp::gateway::Abilities;
+use resp::gateway::Capabilities;
 use resp::gateway::Frame::{Blocked, Close, End, Executed, Postponed, Reply, Unknown};
 
-use crate::stage::{MEMORY_BYTES_MAX, OK, Stage};
+use crate::harness::{Harness, MEMORY_BYTES_MAX, OK};
 
 const TRANSACTION: &str = "MULTI; INCR n; EXEC";
 
 /// Three clients with their own upstream connections, and a shared connection that can carry
 /// `command`.
 struct ClientGroup {
-    stage: Stage,
+    harness: Harness,
     clients: [Socket; 3],
     own: [Socket; 3],
     shared: Socket,
@@ -22,42 +22,42 @@ struct ClientGroup {
 impl ClientGroup {
     /// The nodes run release 0.2.
     fn new(command: &str) -> ClientGroup {
-        ClientGroup::on(Stage::sharing(), command)
+        ClientGroup::on(Harness::sharing(), command)
     }
 
     fn with_blocks(command: &str) -> ClientGroup {
-        let mut stage = Stage::sharing();
-        for status in stage.nodes.values_mut() {
-            status.abilities = Abilities::BLOCKS;
+        let mut harness = Harness::sharing();
+        for status in harness.nodes.values_mut() {
+            status.capabilities = Capabilities::BLOCKS;
         }
-        stage.pass(1);
-        ClientGroup::on(stage, command)
+        harness.run_ticks(1);
+        ClientGroup::on(harness, command)
     }
 
-    fn on(mut stage: Stage, command: &str) -> ClientGroup {
-        let clients = [(); 3].map(|()| stage.gateway.accept());
+    fn on(mut harness: Harness, command: &str) -> ClientGroup {
+        let clients = [(); 3].map(|()| harness.gateway.accept());
         let own = clients.map(|client| {
-            stage.send(client, "AUTH app secret; SELECT 2");
-            stage.expect("link; AUTH app secret; SELECT 2", &vec![Reply(OK); 2]);
-            stage.replies(client);
-            stage.upstream().0
+            harness.send(client, "AUTH app secret; SELECT 2");
+            harness.expect("link; AUTH app secret; SELECT 2", &vec![Reply(OK); 2]);
+            harness.replies(client);
+            harness.upstream().0
         });
         // The first commands do not wait for the shared connection to open.
         for client in clients {
-            stage.send(client, command);
+            harness.send(client, command);
         }
-        let greeting = "link; AUTH app secret; HELLO 2 SETNAME gateway-shared; SELECT 2";
-        stage.expect(greeting, &vec![Reply(OK); 3]);
-        let shared = stage.upstream().0;
+        let handshake = "link; AUTH app secret; HELLO 2 SETNAME gateway-shared; SELECT 2";
+        harness.expect(handshake, &vec![Reply(OK); 3]);
+        let shared = harness.upstream().0;
         for (client, upstream) in clients.into_iter().zip(own) {
-            if stage.sent_on(upstream).starts_with("open") {
-                stage.reply(upstream, &[End]);
-                stage.sent_on(upstream);
+            if harness.sent_on(upstream).starts_with("open") {
+                harness.reply(upstream, &[End]);
+                harness.sent_on(upstream);
             }
-            stage.reply(upstream, &[Reply(OK)]);
-            stage.replies(client);
+            harness.reply(upstream, &[Reply(OK)]);
+            harness.replies(client);
         }
-        ClientGroup { stage, clients, own, shared }
+        ClientGroup { harness, clients, own, shared }
     }
 
     /// Each client has one write in flight, in chunk 3.2.
@@ -70,45 +70,45 @@ impl ClientGroup {
 
     fn send_all(&mut self, command: &str) {
         for client in self.clients {
-            self.stage.send(client, command);
+            self.harness.send(client, command);
         }
     }
 
     fn sent_on_shared(&mut self) -> String {
-        self.stage.sent_on(self.shared)
+        self.harness.sent_on(self.shared)
     }
 
     fn sent_on_own(&mut self) -> [String; 3] {
-        self.own.map(|upstream| self.stage.sent_on(upstream))
+        self.own.map(|upstream| self.harness.sent_on(upstream))
     }
 
     fn replies(&mut self) -> [String; 3] {
-        self.clients.map(|client| self.stage.replies(client))
+        self.clients.map(|client| self.harness.replies(client))
     }
 }
 
 #[test]
 fn simultaneous_writes_share_a_chunk_and_a_lone_one_does_not() {
     let mut group = ClientGroup::writing();
-    group.stage.reply(group.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
+    group.harness.reply(group.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
     assert_eq!(group.replies(), ["a", "b", "c"]);
-    group.stage.send(group.clients[1], "INCR n");
+    group.harness.send(group.clients[1], "INCR n");
     assert_eq!(group.sent_on_own(), ["", "chunk 3.3+0; INCR n", ""]);
 }
 
 #[test]
 fn next_command_waits_for_the_shared_one() {
     let mut group = ClientGroup::writing();
-    group.stage.send(group.clients[0], "GET n; GET m");
+    group.harness.send(group.clients[0], "GET n; GET m");
     assert_eq!(group.sent_on_own(), ["", "", ""]);
-    group.stage.reply(group.shared, &[Executed(b"a")]);
+    group.harness.reply(group.shared, &[Executed(b"a")]);
     assert_eq!(group.sent_on_own(), ["GET n; GET m", "", ""]);
 }
 
 #[test]
 fn error_for_the_first_client_returns_the_others_to_their_own_upstreams() {
     let mut group = ClientGroup::writing();
-    group.stage.reply(group.shared, &[Reply(b"-NOPERM\r\n")]);
+    group.harness.reply(group.shared, &[Reply(b"-NOPERM\r\n")]);
     assert_eq!(group.replies(), ["-NOPERM\r\n", "", ""]);
     assert_eq!(group.sent_on_own(), ["", "chunk 2.2+0; INCR n", "chunk 1.2+0; INCR n"]);
 }
@@ -116,10 +116,10 @@ fn error_for_the_first_client_returns_the_others_to_their_own_upstreams() {
 #[test]
 fn each_client_settles_a_broken_chunk_and_gets_only_its_own_reply() {
     let mut group = ClientGroup::writing();
-    group.stage.reply(group.shared, &[Close]);
+    group.harness.reply(group.shared, &[Close]);
     assert_eq!(group.sent_on_own(), ["settle 3.2"; 3]);
     for upstream in group.own {
-        group.stage.reply(upstream, &[Executed(b"a"), Executed(b"b"), End]);
+        group.harness.reply(upstream, &[Executed(b"a"), Executed(b"b"), End]);
     }
     assert_eq!(group.replies(), ["a", "b", ""]);
     assert_eq!(group.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
@@ -128,58 +128,58 @@ fn each_client_settles_a_broken_chunk_and_gets_only_its_own_reply() {
 #[test]
 fn unknown_outcome_closes_the_clients_of_the_chunk_that_have_no_reply() {
     let mut group = ClientGroup::writing();
-    group.stage.reply(group.shared, &[Executed(b"a"), Executed(b"b")]);
-    group.stage.end(group.shared);
+    group.harness.reply(group.shared, &[Executed(b"a"), Executed(b"b")]);
+    group.harness.end(group.shared);
     for _ in ["n1", "n2", "n3"] {
-        let upstream = if group.stage.is_closed(group.own[2]) {
-            group.stage.upstream().0
+        let upstream = if group.harness.is_closed(group.own[2]) {
+            group.harness.upstream().0
         } else {
             group.own[2]
         };
-        if group.stage.sent_on(upstream).starts_with("link") {
-            group.stage.reply(upstream, &[Reply(OK)]);
+        if group.harness.sent_on(upstream).starts_with("link") {
+            group.harness.reply(upstream, &[Reply(OK)]);
         }
-        group.stage.reply(upstream, &[Unknown]);
+        group.harness.reply(upstream, &[Unknown]);
     }
-    assert_eq!(group.clients.map(|it| group.stage.is_closed(it)), [false, false, true]);
-    assert_eq!(group.stage.reasons(), [Reason::UnknownOutcome]);
+    assert_eq!(group.clients.map(|it| group.harness.is_closed(it)), [false, false, true]);
+    assert_eq!(group.harness.reasons(), [Reason::UnknownOutcome]);
 }
 
 #[test]
 fn postponed_write_keeps_the_upstream_and_the_others_continue_immediately() {
     let mut group = ClientGroup::writing();
-    group.stage.reply(group.shared, &[Postponed]);
+    group.harness.reply(group.shared, &[Postponed]);
     assert_eq!(group.sent_on_own(), ["", "chunk 2.2+0; INCR n", "chunk 1.2+0; INCR n"]);
-    group.stage.pass(30);
-    group.stage.reply(group.shared, &[Executed(b"a"), End]);
+    group.harness.run_ticks(30);
+    group.harness.reply(group.shared, &[Executed(b"a"), End]);
     assert_eq!(group.replies(), ["a", "", ""]);
-    assert!(!group.stage.is_closed(group.shared));
+    assert!(!group.harness.is_closed(group.shared));
 }
 
 #[test]
 fn hang_up_during_a_dry_run_closes_the_shared_upstream_and_settles() {
     let mut group = ClientGroup::writing();
-    group.stage.reply(group.shared, &[Postponed]);
-    group.stage.pass(4);
-    group.stage.end(group.clients[0]);
-    assert!(group.stage.is_closed(group.shared));
-    group.stage.expect("link; AUTH app secret; settle 3.2", &[Reply(OK), End]);
-    assert!(group.stage.is_closed(group.clients[0]));
+    group.harness.reply(group.shared, &[Postponed]);
+    group.harness.run_ticks(4);
+    group.harness.end(group.clients[0]);
+    assert!(group.harness.is_closed(group.shared));
+    group.harness.expect("link; AUTH app secret; settle 3.2", &[Reply(OK), End]);
+    assert!(group.harness.is_closed(group.clients[0]));
 }
 
 #[test]
-fn slow_read_delays_its_neighbours_only_once() {
+fn slow_read_delays_other_clients_only_once() {
     let mut group = ClientGroup::new("GET k");
     group.send_all("GET k");
     assert_eq!(group.sent_on_shared(), "GET k; GET k; GET k");
-    group.stage.pass(3);
+    group.harness.run_ticks(3);
     assert_eq!(group.sent_on_own(), ["GET k"; 3]);
     for upstream in group.own {
-        group.stage.reply(upstream, &[Reply(OK)]);
+        group.harness.reply(upstream, &[Reply(OK)]);
     }
-    group.stage.send(group.clients[0], "GET k");
+    group.harness.send(group.clients[0], "GET k");
     assert!(
-        !group.stage.gateway.unsent(group.own[0]).is_empty(),
+        !group.harness.gateway.unsent(group.own[0]).is_empty(),
         "the command must not wait for other clients"
     );
 }
@@ -187,35 +187,35 @@ fn slow_read_delays_its_neighbours_only_once() {
 #[test]
 fn slow_write_keeps_its_upstream_until_its_node_is_lost() {
     let mut group = ClientGroup::writing();
-    group.stage.pass(30);
-    assert!(!group.stage.is_closed(group.shared));
-    group.stage.nodes.remove("n1");
-    group.stage.pass(6);
-    assert!(group.stage.is_closed(group.shared));
-    group.stage.expect("link; AUTH app secret; settle 3.2", &[]);
+    group.harness.run_ticks(30);
+    assert!(!group.harness.is_closed(group.shared));
+    group.harness.nodes.remove("n1");
+    group.harness.run_ticks(6);
+    assert!(group.harness.is_closed(group.shared));
+    group.harness.expect("link; AUTH app secret; settle 3.2", &[]);
 }
 
 #[test]
 fn first_command_of_a_client_uses_its_own_upstream() {
-    let mut stage = Stage::sharing();
-    for client in [(); 2].map(|()| stage.gateway.accept()) {
-        stage.send(client, "GET k");
+    let mut harness = Harness::sharing();
+    for client in [(); 2].map(|()| harness.gateway.accept()) {
+        harness.send(client, "GET k");
     }
-    stage.expect("link; GET k", &[]);
+    harness.expect("link; GET k", &[]);
 }
 
 #[test]
 fn rejected_upstream_pauses_sharing_only_for_its_user() {
     for rejection in [Reply(b"-NOPERM\r\n"), Close] {
         for (user, ticks, upstream_count) in [("bob", 0, 1), ("ann", 0, 0), ("ann", 2, 1)] {
-            let mut stage = Stage::sharing();
-            read_in_pair(&mut stage, "ann");
-            let (shared, _) = stage.upstream();
-            stage.reply(shared, std::slice::from_ref(&rejection));
-            stage.pass(ticks);
-            read_in_pair(&mut stage, user);
+            let mut harness = Harness::sharing();
+            read_in_pair(&mut harness, "ann");
+            let (shared, _) = harness.upstream();
+            harness.reply(shared, std::slice::from_ref(&rejection));
+            harness.run_ticks(ticks);
+            read_in_pair(&mut harness, user);
             assert_eq!(
-                stage.gateway.stats().shared_upstream_count,
+                harness.gateway.stats().shared_upstream_count,
                 upstream_count,
                 "{user} {ticks}"
             );
@@ -224,16 +224,16 @@ fn rejected_upstream_pauses_sharing_only_for_its_user() {
 }
 
 /// Two new clients authenticate and then read at the same time.
-fn read_in_pair(stage: &mut Stage, user: &str) {
-    let clients = [(); 2].map(|()| stage.gateway.accept());
+fn read_in_pair(harness: &mut Harness, user: &str) {
+    let clients = [(); 2].map(|()| harness.gateway.accept());
     for client in clients {
-        stage.send(client, &format!("AUTH {user} secret"));
-        stage.expect(&format!("link; AUTH {user} secret"), &[Reply(OK)]);
+        harness.send(client, &format!("AUTH {user} secret"));
+        harness.expect(&format!("link; AUTH {user} secret"), &[Reply(OK)]);
     }
     for client in clients {
-        stage.send(client, "GET k");
+        harness.send(client, "GET k");
     }
-    stage.gateway.flush();
+    harness.gateway.flush();
 }
 
 #[test]
@@ -243,8 +243,8 @@ fn read_with_a_large_reply_is_retried_on_its_own_upstream() {
     group.sent_on_shared();
     let mut frame = Vec::new();
     Reply(&vec![b'x'; 1 << 20]).put(&mut frame);
-    group.stage.receive(group.shared, &frame[..128 << 10]);
-    assert!(group.stage.is_closed(group.shared));
+    group.harness.receive(group.shared, &frame[..128 << 10]);
+    assert!(group.harness.is_closed(group.shared));
     assert_eq!(group.sent_on_own(), ["GET k"; 3]);
 }
 
@@ -254,33 +254,33 @@ fn reply_on_a_shared_upstream_counts_toward_the_memory_limit() {
     let mut frame = Vec::new();
     Executed(&vec![b'x'; 2 * MEMORY_BYTES_MAX]).put(&mut frame);
     for piece in frame.chunks(64 << 10) {
-        group.stage.receive(group.shared, piece);
-        assert!(group.stage.gateway.stats().memory_bytes <= MEMORY_BYTES_MAX);
+        group.harness.receive(group.shared, piece);
+        assert!(group.harness.gateway.stats().memory_bytes <= MEMORY_BYTES_MAX);
     }
-    assert!(group.stage.is_closed(group.shared));
+    assert!(group.harness.is_closed(group.shared));
 }
 
 #[test]
-fn killed_client_gets_no_reply_and_its_neighbours_go_on() {
+fn killed_client_gets_no_reply_and_the_others_continue() {
     let mut group = ClientGroup::writing();
-    group.stage.reply(group.own[1], &[Close]);
-    group.stage.reply(group.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
+    group.harness.reply(group.own[1], &[Close]);
+    group.harness.reply(group.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
     assert_eq!(group.replies(), ["a", "", "c"]);
-    group.stage.expect("link; AUTH app secret; settle 3.2", &[]);
+    group.harness.expect("link; AUTH app secret; settle 3.2", &[]);
 }
 
 #[test]
 fn idle_shared_upstream_is_closed() {
     let mut group = ClientGroup::new("GET k");
-    group.stage.pass(20);
-    assert!(group.stage.is_closed(group.shared));
-    assert_eq!(group.own.map(|upstream| group.stage.is_closed(upstream)), [false; 3]);
+    group.harness.run_ticks(20);
+    assert!(group.harness.is_closed(group.shared));
+    assert_eq!(group.own.map(|upstream| group.harness.is_closed(upstream)), [false; 3]);
 }
 
 #[test]
-fn only_its_own_client_collects_a_long_reply_of_a_broken_chunk() {
+fn large_reply_in_a_broken_chunk_is_buffered_only_for_its_client() {
     let mut group = ClientGroup::writing();
-    group.stage.end(group.shared);
+    group.harness.end(group.shared);
     assert_eq!(group.sent_on_own(), ["settle 3.2"; 3]);
     let (job, mut frames) = (vec![b'x'; MEMORY_BYTES_MAX / 2], Vec::new());
     for frame in [Executed(b"a"), Executed(&job), End] {
@@ -288,10 +288,10 @@ fn only_its_own_client_collects_a_long_reply_of_a_broken_chunk() {
     }
     for piece in frames.chunks(64 << 10) {
         for upstream in group.own {
-            group.stage.receive(upstream, piece);
+            group.harness.receive(upstream, piece);
         }
     }
-    assert_eq!(group.stage.reasons(), []);
+    assert_eq!(group.harness.reasons(), []);
     assert_eq!(group.replies().map(|reply| reply.len()), [1, job.len(), 0]);
 }
 
@@ -319,32 +319,32 @@ fn only_short_complete_pipelines_that_start_with_a_write_are_shared() {
 }
 
 #[test]
-fn declined_transaction_is_queued_and_the_next_one_takes_one_trip_again() {
-    let ClientGroup { mut stage, clients: [client, ..], own: [upstream, ..], .. } =
+fn declined_transaction_is_queued_and_the_next_takes_one_round_trip() {
+    let ClientGroup { mut harness, clients: [client, ..], own: [upstream, ..], .. } =
         ClientGroup::with_blocks("INCR n");
-    stage.send(client, TRANSACTION);
+    harness.send(client, TRANSACTION);
     for (sent, frames) in [
         ("blocks 3.2+3", vec![Reply(b"")]),
         ("MULTI; INCR n", vec![Reply(OK), Reply(b"+QUEUED\r\n")]),
         ("chunk 3.3+0; EXEC", vec![Executed(b"*0\r\n"), End]),
     ] {
-        assert_eq!(stage.sent_on(upstream), sent);
-        stage.reply(upstream, &frames);
+        assert_eq!(harness.sent_on(upstream), sent);
+        harness.reply(upstream, &frames);
     }
-    assert_eq!(stage.replies(client), "+OK\r\n+QUEUED\r\n*0\r\n");
-    stage.send(client, TRANSACTION);
-    assert_eq!(stage.sent_on(upstream), "blocks 3.4+3");
+    assert_eq!(harness.replies(client), "+OK\r\n+QUEUED\r\n*0\r\n");
+    harness.send(client, TRANSACTION);
+    assert_eq!(harness.sent_on(upstream), "blocks 3.4+3");
 }
 
 #[test]
-fn error_behind_a_part_of_the_replies_does_not_repeat_the_transaction() {
-    let ClientGroup { mut stage, clients: [client, ..], own: [upstream, ..], .. } =
+fn error_after_partial_replies_does_not_retry_the_transaction() {
+    let ClientGroup { mut harness, clients: [client, ..], own: [upstream, ..], .. } =
         ClientGroup::with_blocks("INCR n");
-    stage.send(client, TRANSACTION);
-    assert_eq!(stage.sent_on(upstream), "blocks 3.2+3");
-    stage.reply(upstream, &[Executed(OK), Reply(b"-ERR unexpected\r\n")]);
-    assert_eq!(stage.sent_on(upstream), "");
-    assert_eq!(stage.replies(client), "+OK\r\n");
+    harness.send(client, TRANSACTION);
+    assert_eq!(harness.sent_on(upstream), "blocks 3.2+3");
+    harness.reply(upstream, &[Executed(OK), Reply(b"-ERR unexpected\r\n")]);
+    assert_eq!(harness.sent_on(upstream), "");
+    assert_eq!(harness.replies(client), "+OK\r\n");
 }
 
 #[test]
@@ -352,8 +352,8 @@ fn client_with_partial_replies_settles_only_the_missing_ones() {
     let mut group = ClientGroup::with_blocks("INCR n");
     group.send_all(TRANSACTION);
     group.sent_on_shared();
-    group.stage.reply(group.shared, &vec![Executed(OK); 4]);
-    group.stage.end(group.shared);
+    group.harness.reply(group.shared, &vec![Executed(OK); 4]);
+    group.harness.end(group.shared);
     assert_eq!(group.sent_on_own(), ["", "settle 3.2 4..6", "settle 3.2 6..9"]);
 }
 
@@ -364,11 +364,11 @@ fn client_with_partial_replies_skips_other_replies_from_an_old_node() {
     group.sent_on_shared();
     let frames =
         [Executed(b"a"), Executed(b"b"), Executed(b"c"), Executed(b"d"), Executed(b"e"), End];
-    group.stage.reply(group.shared, &frames[..1]);
-    group.stage.end(group.shared);
+    group.harness.reply(group.shared, &frames[..1]);
+    group.harness.end(group.shared);
     assert_eq!(group.sent_on_own(), ["settle 3.2"; 3]);
     for upstream in group.own {
-        group.stage.reply(upstream, &frames);
+        group.harness.reply(upstream, &frames);
     }
     assert_eq!(group.replies(), ["ab", "cd", "e"]);
     assert_eq!(group.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
@@ -379,10 +379,10 @@ fn pop_blocks_on_its_own_upstream_and_the_next_one_is_not_shared() {
     let mut group = ClientGroup::with_blocks("BLPOP q 0");
     group.send_all("BLPOP q 0");
     assert_eq!(group.sent_on_shared(), "blocks 3.2+3");
-    group.stage.reply(group.shared, &[Executed(b"a"), Executed(b"b"), End]);
+    group.harness.reply(group.shared, &[Executed(b"a"), Executed(b"b"), End]);
     assert_eq!(group.sent_on_own(), ["", "", "chunk 2.2+0; BLPOP q 0"]);
     let pop = CommandBuf::of(["BLPOP", "q", "0"]);
-    group.stage.reply(group.own[2], &[Blocked(pop.as_command()), Executed(b"c"), End]);
+    group.harness.reply(group.own[2], &[Blocked(pop.as_command()), Executed(b"c"), End]);
     assert_eq!(group.replies(), ["a", "b", "c"]);
     group.send_all("BLPOP q 0");
     assert_eq!(group.sent_on_shared(), "blocks 3.3+2");

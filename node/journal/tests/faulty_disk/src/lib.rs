@@ -125,7 +125,7 @@ impl FaultyDisk {
             // A file that lost its name in the crash can no longer be opened, so drop its content.
             match names.get(&index) {
                 Some(name) => {
-                    inode.land(choose, name);
+                    inode.persist(choose, name);
                     inode.cached.clone_from(&inode.durable);
                 }
                 None => *inode = Inode::default(),
@@ -145,8 +145,8 @@ impl FaultyDisk {
     /// The seed also selects one of several patterns, such as losing nearly all changes.
     pub fn crash(&self, seed: u64) {
         let mut random = Random(seed);
-        let manner = random.below(8);
-        self.crash_with(&mut |unsynced| unsynced.pick(manner, &mut random));
+        let mode = random.below(8);
+        self.crash_with(&mut |unsynced| unsynced.pick(mode, &mut random));
     }
 
     /// Returns all changes that a crash may lose, in the order in which [`FaultyDisk::crash_with`]
@@ -170,8 +170,8 @@ impl FaultyDisk {
 
     /// Lets the next `count` fsyncs (of a file or the directory) succeed, and fails the one after
     /// them.
-    pub fn fail_sync_after(&self, count: u64, manner: FailedSync) {
-        self.state().fail_sync = Some((count, manner));
+    pub fn fail_sync_after(&self, count: u64, mode: FailedSync) {
+        self.state().fail_sync = Some((count, mode));
     }
 
     /// Limits the total size of all files. `None` means no limit. The limit may be below the
@@ -195,18 +195,18 @@ impl FaultyDisk {
 
     /// Simulates bit rot: inverts the bits of `mask` in one byte, in the cache and on disk.
     pub fn flip(&self, name: &str, offset: u64, mask: u8) {
-        self.rot(name, |bytes| bytes[offset as usize] ^= mask);
+        self.corrupt(name, |bytes| bytes[offset as usize] ^= mask);
     }
 
     /// Replaces bytes of a file, in the cache and on disk.
     pub fn overwrite(&self, name: &str, offset: u64, with: &[u8]) {
         let start = offset as usize;
-        self.rot(name, |bytes| bytes[start..start + with.len()].copy_from_slice(with));
+        self.corrupt(name, |bytes| bytes[start..start + with.len()].copy_from_slice(with));
     }
 
     /// Shortens a file, in the cache and on disk.
     pub fn truncate(&self, name: &str, len: u64) {
-        self.rot(name, |bytes| bytes.truncate(len as usize));
+        self.corrupt(name, |bytes| bytes.truncate(len as usize));
     }
 
     /// Removes a file, in the cache and on disk.
@@ -253,7 +253,7 @@ impl FaultyDisk {
         self.state().counts
     }
 
-    fn rot(&self, name: &str, change: impl Fn(&mut Vec<u8>)) {
+    fn corrupt(&self, name: &str, change: impl Fn(&mut Vec<u8>)) {
         let mut state = self.state();
         let inode = state.inode_of(name).expect("the file must exist");
         let inode = &mut state.inodes[inode];
@@ -290,12 +290,12 @@ impl Unsynced {
         }
     }
 
-    fn pick(&self, manner: u64, random: &mut Random) -> Kept {
+    fn pick(&self, mode: u64, random: &mut Random) -> Kept {
         let versions = self.versions() as u64;
         let any = random.below(versions + 1) as usize;
         let other = random.below(versions + 1) as usize;
         let mostly = |all: bool| Kept::Version(if all { versions as usize } else { 0 });
-        match (manner, self) {
+        match (mode, self) {
             (0, _) => Kept::Version(0),
             (1, _) => Kept::Version(versions as usize),
             (2, _) => mostly(random.below(8) > 0),
@@ -304,7 +304,7 @@ impl Unsynced {
             (_, Unsynced::Block { bytes, .. }) => {
                 // Tear the block either at a 512-byte sector boundary or at any byte. Real disks do
                 // not tear within a sector, so the latter is the stricter test.
-                let unit = if manner == 6 { 512 } else { 1 };
+                let unit = if mode == 6 { 512 } else { 1 };
                 let at = random.below(*bytes as u64 / unit + 1) * unit;
                 Kept::Torn { head: any, at: at as usize, tail: other }
             }
@@ -496,7 +496,7 @@ impl DiskFile for FaultyFile {
         let result = state.next_sync();
         let inode = &mut state.inodes[self.inode];
         match result {
-            Ok(()) => inode.land(&mut |unsynced| Kept::Version(unsynced.versions()), ""),
+            Ok(()) => inode.persist(&mut |unsynced| Kept::Version(unsynced.versions()), ""),
             Err(FailedSync::KeepsDirty) => {}
             Err(FailedSync::DropsDirty) => inode.blocks.clear(),
         }

@@ -77,9 +77,9 @@ impl State {
 
     /// Counts an fsync. Returns an error if this is the fsync that the test wants to fail.
     pub(super) fn next_sync(&mut self) -> Result<(), FailedSync> {
-        let Some((left, manner)) = self.fail_sync else { return Ok(()) };
-        self.fail_sync = left.checked_sub(1).map(|left| (left, manner));
-        if left == 0 { Err(manner) } else { Ok(()) }
+        let Some((left, mode)) = self.fail_sync else { return Ok(()) };
+        self.fail_sync = left.checked_sub(1).map(|left| (left, mode));
+        if left == 0 { Err(mode) } else { Ok(()) }
     }
 
     pub(super) fn restart(&mut self) {
@@ -129,7 +129,7 @@ impl Inode {
     /// Makes this file's unsynced changes durable, on an fsync or a crash. If a block or the file
     /// length changed several times, `choose` selects the version that becomes durable: see
     /// [`Kept`].
-    pub(super) fn land(&mut self, choose: &mut dyn FnMut(&Unsynced) -> Kept, name: &str) {
+    pub(super) fn persist(&mut self, choose: &mut dyn FnMut(&Unsynced) -> Kept, name: &str) {
         let block_bytes = self.block_bytes;
         let lengths = std::mem::take(&mut self.lengths);
         if !lengths.is_empty() {

@@ -11,7 +11,7 @@ fn synced_file(disk: &FaultyDisk) -> Box<dyn DiskFile> {
 }
 
 #[test]
-fn each_unsynced_block_has_its_own_fate() {
+fn unsynced_blocks_survive_a_crash_independently() {
     let disk = FaultyDisk::with_block_bytes(0, 512);
     let file = synced_file(&disk);
     file.write_at(500, &[2; 24]).unwrap();
@@ -33,7 +33,7 @@ fn each_unsynced_block_has_its_own_fate() {
 }
 
 #[test]
-fn what_was_cut_off_is_back_only_if_the_cut_is_lost() {
+fn truncated_data_returns_only_if_the_truncation_is_lost() {
     let disk = FaultyDisk::with_block_bytes(0, 512);
     let file = synced_file(&disk);
     file.write_at(600, &[2; 24]).unwrap();
@@ -67,7 +67,7 @@ fn a_failed_sync_may_drop_what_readers_still_see() {
 }
 
 #[test]
-fn names_are_lost_one_by_one() {
+fn name_changes_survive_a_crash_independently() {
     let disk = FaultyDisk::new(0);
     synced_file(&disk);
     disk.create("g").unwrap();
@@ -82,7 +82,7 @@ fn names_are_lost_one_by_one() {
 /// A file is removed, a new file with the same name is created, and the new file is renamed. A
 /// crash may lose any of these changes, but the new name never refers to the removed file.
 #[test]
-fn a_name_stays_with_its_file() {
+fn renamed_file_is_never_confused_with_a_removed_one() {
     let disk = FaultyDisk::new(0);
     synced_file(&disk);
     disk.remove("f").unwrap();
@@ -103,7 +103,7 @@ fn a_name_stays_with_its_file() {
 }
 
 #[test]
-fn a_full_disk_takes_what_fits_and_stops() {
+fn write_to_a_full_disk_is_partial_and_fails() {
     let disk = FaultyDisk::new(0);
     let file = synced_file(&disk);
     disk.set_capacity(Some(1030));
@@ -117,7 +117,7 @@ fn a_full_disk_takes_what_fits_and_stops() {
 }
 
 #[test]
-fn a_stopped_disk_and_a_dead_process_change_nothing() {
+fn writes_fail_on_a_stopped_disk_and_after_a_kill() {
     let disk = FaultyDisk::new(0);
     let file = synced_file(&disk);
     disk.stop_after(1);

@@ -12,34 +12,34 @@ impl Checker {
     pub fn sent(&mut self, from: NodeId, incarnation: u64, message: &Message) {
         match message {
             Message::Prepare { ballot, .. } => {
-                self.own_ballot(from, *ballot, "Prepare");
-                self.begun(*ballot, incarnation);
+                self.check_own_ballot(from, *ballot, "Prepare");
+                self.ballot_started(*ballot, incarnation);
             }
             Message::Promise { ballot, from_slot, to_slot, entries, .. } => {
                 self.check_promise(from, *ballot, *from_slot, *to_slot, entries);
             }
             Message::Accept { ballot, slot, value, chosen_below } => {
-                self.own_ballot(from, *ballot, "Accept");
-                self.check_reign(from, *ballot, "Accept");
-                self.begun(*ballot, incarnation);
-                self.carries(*slot, *ballot, value);
+                self.check_own_ballot(from, *ballot, "Accept");
+                self.check_not_deposed(from, *ballot, "Accept");
+                self.ballot_started(*ballot, incarnation);
+                self.check_proposal(*slot, *ballot, value);
                 self.check_chosen_below(*ballot, *chosen_below);
             }
             Message::Accepted { ballot, slot, .. } => self.check_accepted(from, *ballot, *slot),
-            Message::Confirm { ballot, .. } => self.check_reign(from, *ballot, "Confirm"),
+            Message::Confirm { ballot, .. } => self.check_not_deposed(from, *ballot, "Confirm"),
             Message::Heartbeat(Heartbeat { leading: Some(ballot), chosen_below, .. }) => {
-                self.check_reign(from, *ballot, "a heartbeat");
+                self.check_not_deposed(from, *ballot, "a heartbeat");
                 self.check_chosen_below(*ballot, *chosen_below);
             }
             Message::Chosen { first, values } => {
                 for (slot, value) in (first.0..).map(Slot).zip(values) {
-                    self.told_chosen(from, slot, value);
+                    self.check_chosen(from, slot, value);
                 }
             }
             Message::Learned { first_unchosen } => self.check_learned(from, *first_unchosen),
             Message::Grant { ballot, length_us, .. } => {
-                self.check_length(from, *ballot, *length_us);
-                let durable = self.facts(from).durable.promised;
+                self.check_grant_length(from, *ballot, *length_us);
+                let durable = self.node_state(from).durable.promised;
                 if durable < *ballot {
                     self.fail(format!(
                         "{from} granted a lease to {ballot}, but its durable promise is only \
@@ -48,7 +48,7 @@ impl Checker {
                 }
             }
             Message::Confirmed { ballot, .. } => {
-                let promised = self.facts(from).durable.promised;
+                let promised = self.node_state(from).durable.promised;
                 if promised < *ballot {
                     self.fail(format!(
                         "{from} confirmed {ballot}, but its durable promise is only {promised}"
@@ -59,8 +59,8 @@ impl Checker {
         }
     }
 
-    fn own_ballot(&mut self, from: NodeId, ballot: Ballot, kind: &str) {
-        let durable = self.facts(from).durable.promised;
+    fn check_own_ballot(&mut self, from: NodeId, ballot: Ballot, kind: &str) {
+        let durable = self.node_state(from).durable.promised;
         if ballot.node != from {
             self.fail(format!("{from} sent {kind} under {ballot}, which belongs to another node"));
         }
@@ -73,8 +73,8 @@ impl Checker {
 
     /// Checks that the leader had not promised a higher ballot before this replica call started.
     /// Such a promise deposes the leader, which must then send nothing more under its ballot.
-    fn check_reign(&mut self, from: NodeId, ballot: Ballot, kind: &str) {
-        let promised = self.facts(from).promised_before;
+    fn check_not_deposed(&mut self, from: NodeId, ballot: Ballot, kind: &str) {
+        let promised = self.node_state(from).promised_before;
         if ballot < promised {
             self.fail(format!("{from} sent {kind} under {ballot} after promising {promised}"));
         }
@@ -82,13 +82,13 @@ impl Checker {
 
     /// Call this once all records of a replica call are written and all its messages are sent. It
     /// saves the node's promise for checking the messages of the next call.
-    pub fn call_is_over(&mut self, node: NodeId) {
-        let facts = self.facts(node);
+    pub fn call_finished(&mut self, node: NodeId) {
+        let facts = self.node_state(node);
         facts.promised_before = facts.written.promised;
     }
 
-    fn begun(&mut self, ballot: Ballot, incarnation: u64) {
-        let first = *self.begun.entry(ballot).or_insert(incarnation);
+    fn ballot_started(&mut self, ballot: Ballot, incarnation: u64) {
+        let first = *self.started_ballots.entry(ballot).or_insert(incarnation);
         if first != incarnation {
             self.fail(format!("ballot {ballot} was reused after a restart"));
         }
@@ -102,7 +102,7 @@ impl Checker {
         to_slot: Option<Slot>,
         entries: &[PromisedEntry],
     ) {
-        let facts = self.facts(from);
+        let facts = self.node_state(from);
         let durable = facts.durable.promised;
         if durable < ballot {
             self.fail(format!(
@@ -110,12 +110,12 @@ impl Checker {
             ));
             return;
         }
-        if ballot < facts.spoken {
-            let spoken = facts.spoken;
-            self.fail(format!("{from} promised {ballot} after promising {spoken}"));
+        if ballot < facts.sent_promise {
+            let sent_promise = facts.sent_promise;
+            self.fail(format!("{from} promised {ballot} after promising {sent_promise}"));
             return;
         }
-        facts.spoken = ballot;
+        facts.sent_promise = ballot;
         let known = facts.configuration();
         if ballot.configuration > known {
             self.fail(format!(
@@ -123,7 +123,7 @@ impl Checker {
             ));
             return;
         }
-        let facts = self.facts(from);
+        let facts = self.node_state(from);
         let to_slot = to_slot.unwrap_or(Slot(u64::MAX));
         let mut listed = entries.iter().map(|entry| (entry.slot, entry.accepted));
         let listed: BTreeMap<Slot, Accepted> = listed.by_ref().collect();
@@ -143,7 +143,7 @@ impl Checker {
     }
 
     fn check_accepted(&mut self, from: NodeId, ballot: Ballot, slot: Slot) {
-        let facts = &self.facts[&from];
+        let facts = &self.node_state[&from];
         let durable = facts.durable.promised;
         if durable < ballot {
             self.fail(format!(
@@ -171,7 +171,7 @@ impl Checker {
     }
 
     fn check_learned(&mut self, from: NodeId, first_unchosen: Slot) {
-        let facts = &self.facts[&from];
+        let facts = &self.node_state[&from];
         let unchecked = facts.snapshot_below.max(facts.learned_below);
         let missing = unchecked.until(first_unchosen).find(|slot| {
             let held = facts.durable.entries.get(slot).map(|(_, value)| value);
@@ -183,7 +183,7 @@ impl Checker {
                  on its disk"
             ));
         }
-        let facts = self.facts(from);
+        let facts = self.node_state(from);
         facts.learned_below = facts.learned_below.max(first_unchosen);
     }
 

@@ -9,7 +9,7 @@ use crate::harness::harness_bug::HarnessBug;
 /// A leased read after its first step: the leader has read its store, but has not yet checked that
 /// it still holds the lease.
 #[derive(Clone, Copy, Debug)]
-pub struct Look {
+pub struct LeasedRead {
     pub node: NodeId,
     incarnation: u64,
     ballot: Ballot,
@@ -27,51 +27,52 @@ pub struct Look {
 impl Cluster {
     /// Performs a client read: under the lease if there is one, otherwise with a quorum round.
     pub fn read(&mut self, id: NodeId) -> Option<Result<ReadId, Rejection>> {
-        if let Some(look) = self.look(id)
-            && self.check(look)
+        if let Some(leased_read) = self.leased_read(id)
+            && self.finish_leased_read(leased_read)
         {
-            return Some(Ok(look.read));
+            return Some(Ok(leased_read.read));
         }
         self.read_by_quorum(id)
     }
 
-    /// Starts a leased read by reading the store. `check` must confirm the read afterward.
-    pub fn look(&mut self, id: NodeId) -> Option<Look> {
+    /// Starts a leased read by reading the store. `finish_leased_read` must confirm the read
+    /// afterward.
+    pub fn leased_read(&mut self, id: NodeId) -> Option<LeasedRead> {
         let process = self.process(id)?;
-        let ballot = process.replica.reads_under()?;
-        let look = Look {
+        let ballot = process.replica.lease_read_ballot()?;
+        let leased_read = LeasedRead {
             node: id,
             incarnation: process.incarnation,
             ballot,
             read: ReadId(self.reads + 1),
             begun_us: self.time_us,
-            floor: self.checker.read_begins(),
+            floor: self.checker.read_floor(),
             seen: process.store.applied_below.previous(),
             held: process.replica.holds_lease(self.now(id), ballot),
         };
         self.reads += 1;
-        Some(look)
+        Some(leased_read)
     }
 
     /// Finishes a leased read by checking that the leader still holds the lease. Returns false if
     /// it does not, in which case the read needs a quorum round.
-    pub fn check(&mut self, look: Look) -> bool {
-        let Look { node: id, ballot, read, mut floor, mut seen, .. } = look;
+    pub fn finish_leased_read(&mut self, leased_read: LeasedRead) -> bool {
+        let LeasedRead { node: id, ballot, read, mut floor, mut seen, .. } = leased_read;
         let now = self.now(id);
         let Some(process) = self.process(id) else { return false };
-        if process.incarnation != look.incarnation {
+        if process.incarnation != leased_read.incarnation {
             return false;
         }
         let replica = &process.replica;
         let held = match self.bug {
-            Some(HarnessBug::LeaseCheckedBeforeRead) => look.held,
+            Some(HarnessBug::LeaseCheckedBeforeRead) => leased_read.held,
             Some(HarnessBug::LeaseOfAnyBallot) => {
-                replica.reads_under().is_some_and(|ballot| replica.holds_lease(now, ballot))
+                replica.lease_read_ballot().is_some_and(|ballot| replica.holds_lease(now, ballot))
             }
             _ => replica.holds_lease(now, ballot),
         };
         if self.bug == Some(HarnessBug::LeaseCheckedBeforeRead) {
-            floor = self.checker.read_begins();
+            floor = self.checker.read_floor();
             seen = process.store.applied_below.previous();
         }
         if !held {
@@ -79,7 +80,7 @@ impl Cluster {
             self.trace.line(|| format!("{id} has no lease for read {}", read.0));
             return false;
         }
-        let in_steps = look.begun_us < self.time_us;
+        let in_steps = leased_read.begun_us < self.time_us;
         self.coverage.count(if in_steps { Rare::LeasedReadInSteps } else { Rare::LeasedRead });
         self.trace.line(|| format!("{id} serves read {} at slot {seen}, leased", read.0));
         self.checker.read_served(id, floor, seen, seen);
@@ -87,7 +88,7 @@ impl Cluster {
     }
 
     /// Returns whether the client of this read is still waiting for the reply.
-    pub fn waits(&self, id: NodeId, read: ReadId) -> bool {
+    pub fn is_read_pending(&self, id: NodeId, read: ReadId) -> bool {
         self.process(id).is_some_and(|process| process.reads.contains_key(&read))
     }
 
@@ -112,14 +113,14 @@ impl Cluster {
         let now = self.now(id);
         self.reads += 1;
         let read = ReadId(self.reads);
-        let floor = self.checker.read_begins();
+        let floor = self.checker.read_floor();
         let process = self.node(id).process.as_mut()?;
         let mut output = Output::default();
         let result = begin(&mut process.replica, now, read, &mut output);
         if result.is_ok() {
             process.reads.insert(read, floor);
         }
-        self.absorb(id, output);
+        self.process_output(id, output);
         Some(result.map(|()| read))
     }
 }

@@ -4,9 +4,9 @@
 
 use paxos::NodeId;
 
-use super::{Stage, number};
+use super::{Interpreter, number};
 
-impl Stage {
+impl Interpreter {
     pub(super) fn expect(&mut self, words: &[&str]) {
         if let Err(missed) = self.is_as_expected(words) {
             self.cluster().checker.fail(missed);
@@ -33,7 +33,7 @@ impl Stage {
             },
             ["nobody"] => must_lead(&[]),
             ["ballots", most] => {
-                let begun = cluster.checker.begun_count() as u64;
+                let begun = cluster.checker.started_ballot_count() as u64;
                 match begun <= number(most, "") {
                     true => Ok(()),
                     false => Err(format!("{begun} ballots were started, expected: at most {most}")),
@@ -75,7 +75,7 @@ impl Stage {
                     false => Err(format!("n{node} counted {counted} failovers, expected: {count}")),
                 }
             }
-            ["level"] => match cluster.is_level() {
+            ["level"] => match cluster.has_converged() {
                 true => Ok(()),
                 false => Err("not all members have applied all chosen entries".to_owned()),
             },

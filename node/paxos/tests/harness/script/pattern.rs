@@ -26,7 +26,7 @@ impl Pattern {
     }
 
     /// Returns whether this pattern came from `lose snapshot`, which drops all snapshots.
-    pub fn is_of_snapshots(&self) -> bool {
+    pub fn matches_snapshots(&self) -> bool {
         self.kinds.iter().any(|kind| kind == "snapshot")
     }
 

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use paxos::{Envelope, Message, NodeId, Value, Work};
+use paxos::{Envelope, Message, NodeId, ResourceUsage, Value};
 
 use super::pattern::Pattern;
-use super::{MS, SMALL_BYTES_MAX, Stage, number};
+use super::{Interpreter, MS, SMALL_BYTES_MAX, number};
 use crate::harness::describe;
 
 /// How long TCP takes to retransmit a lost packet when later packets reveal the loss.
-const REPEAT_US: u64 = 50 * MS;
+const RETRANSMIT_US: u64 = 50 * MS;
 
-impl Stage {
+impl Interpreter {
     pub(super) fn cut_link(&mut self, link: &str) {
         let ends = |mark: char| {
             let (from, to) = link.split_once(mark)?;
@@ -28,11 +28,11 @@ impl Stage {
 
     /// Moves newly sent messages into the simulated network. Also fsyncs all disks, unless the
     /// script does that itself (`disk=manual`).
-    pub(super) fn pick_up(&mut self) {
+    pub(super) fn collect_sent(&mut self) {
         loop {
             let time_us = self.cluster().time_us;
             for envelope in std::mem::take(&mut self.cluster().outbox) {
-                let leaves_us = time_us + self.waits_for_line_us(time_us, &envelope);
+                let leaves_us = time_us + self.transmit_delay_us(time_us, &envelope);
                 let held_until_us = self.lose_packet(time_us, &envelope);
                 self.network.push((leaves_us.max(held_until_us), envelope));
             }
@@ -41,7 +41,7 @@ impl Stage {
                 !cut.contains(&(envelope.from, envelope.to))
                     && !lost.iter().any(|pattern| pattern.matches(envelope))
             });
-            if !self.syncs_by_itself || !self.sync_all() {
+            if !self.syncs_automatically || !self.sync_all() {
                 return;
             }
         }
@@ -54,7 +54,7 @@ impl Stage {
         let percent: u64 = [from, to].iter().filter_map(|end| self.loss_percent.get(end)).sum();
         let until_us = self.held_until_us.entry((from, to)).or_default();
         if self.chance.below(100) < percent {
-            *until_us = now_us + REPEAT_US;
+            *until_us = now_us + RETRANSMIT_US;
         }
         *until_us
     }
@@ -62,7 +62,7 @@ impl Stage {
     fn report_work(&mut self, now_ms: u64) {
         for (id, rate) in self.work_per_ms.clone() {
             let process = self.cluster().node(id).process.as_mut().expect("a running node");
-            process.replica.set_work(Work {
+            process.replica.set_resource_usage(ResourceUsage {
                 cpu_us: rate.cpu_us * now_ms,
                 network_bytes: rate.network_bytes * now_ms,
             });
@@ -71,8 +71,8 @@ impl Stage {
 
     /// Returns the time in microseconds until the link has sent this message. Large messages are
     /// sent one at a time; small messages take no time.
-    fn waits_for_line_us(&mut self, now_us: u64, envelope: &Envelope) -> u64 {
-        let Some(bytes_per_ms) = self.line_bytes_per_ms else { return 0 };
+    fn transmit_delay_us(&mut self, now_us: u64, envelope: &Envelope) -> u64 {
+        let Some(bytes_per_ms) = self.bandwidth_bytes_per_ms else { return 0 };
         let bytes = match &envelope.message {
             Message::Accept { value, .. } => value.len_bytes(),
             Message::Chosen { values, .. } => values.iter().map(Value::len_bytes).sum(),
@@ -113,7 +113,7 @@ impl Stage {
             waiting.into_iter().partition(|(_, envelope)| pattern.matches(envelope));
         self.network = left;
         if chosen.is_empty() {
-            self.say(format!("(no message to {})", words.join(" ")));
+            self.print_line(format!("(no message to {})", words.join(" ")));
         }
         for (_, envelope) in chosen {
             if arrives {
@@ -123,9 +123,12 @@ impl Stage {
                 self.arrive(envelope);
             } else if !matches!(envelope.message, Message::Heartbeat(_)) {
                 let (from, to) = (envelope.from, envelope.to);
-                self.say(format!("{from} ⇥ {to} {} is lost", describe::message(&envelope.message)));
+                self.print_line(format!(
+                    "{from} ⇥ {to} {} is lost",
+                    describe::message(&envelope.message)
+                ));
             }
-            self.pick_up();
+            self.collect_sent();
         }
     }
 
@@ -140,25 +143,25 @@ impl Stage {
     }
 
     pub(super) fn settle(&mut self) {
-        self.pick_up();
+        self.collect_sent();
         for _ in 0..10_000 {
             if !self.network.is_empty() {
                 let (_, envelope) = self.network.remove(0);
                 if self.cluster().is_up(envelope.to) {
                     self.arrive(envelope);
                 }
-            } else if !self.install_wanted() && !self.sync_all() {
+            } else if !self.install_requested_snapshots() && !self.sync_all() {
                 return;
             }
-            self.pick_up();
+            self.collect_sent();
         }
         panic!("the cluster does not settle: new messages or unsynced records keep appearing");
     }
 
     /// Delivers the requested snapshots. Returns false if no node has requested one.
-    pub(super) fn install_wanted(&mut self) -> bool {
+    pub(super) fn install_requested_snapshots(&mut self) -> bool {
         let wanted = std::mem::take(&mut self.cluster().snapshots_wanted);
-        if self.lost.iter().any(Pattern::is_of_snapshots) {
+        if self.lost.iter().any(Pattern::matches_snapshots) {
             return false;
         }
         for (from, to) in &wanted {
@@ -177,7 +180,7 @@ impl Stage {
         for _ in 0..ms {
             self.cluster().time_us += MS;
             let now_us = self.cluster().time_us;
-            self.pick_up();
+            self.collect_sent();
             self.sync_all();
             self.report_work(now_us / MS);
             let mut paused = self.paused.clone();
@@ -198,7 +201,7 @@ impl Stage {
                     self.arrive(envelope);
                 }
             }
-            self.install_wanted();
+            self.install_requested_snapshots();
             for id in self.cluster().ids() {
                 // Each node ticks every 5 ms, staggered by id so that the nodes do not all tick at
                 // once. A starved node ticks whenever it runs.
@@ -208,7 +211,7 @@ impl Stage {
                     self.cluster().tick(id);
                 }
             }
-            self.pick_up();
+            self.collect_sent();
         }
         let lines = &mut self.cluster().trace.lines;
         let events: Vec<String> = lines.drain(shown..).collect();

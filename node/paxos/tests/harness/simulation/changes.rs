@@ -9,7 +9,7 @@ use super::{Event, MS, Simulation};
 
 impl Simulation {
     pub(super) fn change(&mut self) {
-        if self.calm {
+        if self.fault_free {
             return;
         }
         let delay_us = self.chance.between(1, 2 * self.plan.change_every_us);

@@ -8,11 +8,11 @@ use super::plan::Fault;
 use super::{Event, MS, SECOND, Simulation};
 use crate::harness::coverage::Rare;
 use crate::harness::harness_bug::HarnessBug;
-use crate::harness::seeds::Strike;
+use crate::harness::seeds::InjectedFault;
 
 impl Simulation {
     pub(super) fn fault(&mut self) {
-        if self.calm {
+        if self.fault_free {
             return;
         }
         let delay_us = self.chance.between(1, 2 * self.plan.fault_every_us);
@@ -26,11 +26,11 @@ impl Simulation {
         let leader = self.cluster.leaders().last().map_or(victim, |(id, _)| *id);
         self.faults_drawn += 1;
         let (number, kind) = (self.faults_drawn, format!("{fault:?}"));
-        if !self.less.lets_strike(number, &kind) {
+        if !self.omissions.allows_fault(number, &kind) {
             return;
         }
         self.cluster.trace.line(|| format!("---- {kind}"));
-        self.strikes.push(Strike { number, at_us: self.cluster.time_us, kind });
+        self.injected_faults.push(InjectedFault { number, at_us: self.cluster.time_us, kind });
         match fault {
             Fault::Crash => self.crash(victim),
             Fault::CrashLeader => self.crash(leader),
@@ -94,7 +94,7 @@ impl Simulation {
                 self.pause(leader);
                 self.suspended.insert(leader, self.cluster.time_us);
             }
-            Fault::Grey => {
+            Fault::CannotAccept => {
                 self.cluster.set_can_accept(victim, false);
                 let delay_us = self.chance.below(2 * SECOND);
                 self.after(delay_us, Event::CanAcceptAgain(victim));
@@ -105,9 +105,9 @@ impl Simulation {
                     self.cluster.transfer_leadership(leader, to);
                 }
             }
-            Fault::SpoilSnapshot => {
+            Fault::CorruptSnapshot => {
                 self.crash(victim);
-                self.cluster.spoil_newest_snapshot(victim);
+                self.cluster.corrupt_newest_snapshot(victim);
             }
         }
         // After each fault, heal all links with a probability of 25%. Otherwise links would stay
@@ -120,7 +120,7 @@ impl Simulation {
     pub(super) fn heal_links(&mut self) {
         let cut = std::mem::take(&mut self.cut);
         for (node, peer) in cut {
-            if self.plan.hints && node != peer {
+            if self.plan.reports_connection_changes && node != peer {
                 let delay_us = self.chance.below(20 * MS);
                 self.after(delay_us, Event::Connected { node, peer });
             }
@@ -161,7 +161,7 @@ impl Simulation {
         let longest_us = *self.chance.pick(&[5 * MS, 100 * MS, 1_500 * MS]);
         let delay_us = self.chance.between(MS, longest_us);
         self.after(delay_us, Event::Restart(node));
-        if self.plan.hints {
+        if self.plan.reports_connection_changes {
             for peer in self.cluster.ids() {
                 if peer != node {
                     let delay_us = self.chance.below(3 * MS);

@@ -4,7 +4,7 @@ use paxos::ElectionStrategy;
 
 use super::{MS, SECOND};
 use crate::harness::chance::Chance;
-use crate::harness::seeds::Less;
+use crate::harness::seeds::Omissions;
 
 /// The random settings of a seed.
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ pub struct Plan {
     pub snapshot_every_us: u64,
     pub propose_every_us: u64,
     pub read_every_us: u64,
-    pub hints: bool,
+    pub reports_connection_changes: bool,
     /// Lease length in microseconds; 0 disables leases.
     pub lease_us: u64,
     /// Whether every other node opts out of leases.
@@ -54,8 +54,8 @@ pub enum Fault {
     Pause,
     PauseLeader,
     SuspendLeader,
-    Grey,
-    SpoilSnapshot,
+    CannotAccept,
+    CorruptSnapshot,
     Transfer,
 }
 
@@ -73,14 +73,14 @@ const FAULTS: [Fault; 16] = [
     Fault::Pause,
     Fault::PauseLeader,
     Fault::SuspendLeader,
-    Fault::Grey,
-    Fault::SpoilSnapshot,
+    Fault::CannotAccept,
+    Fault::CorruptSnapshot,
     Fault::Transfer,
 ];
 
 /// Features of a run, such as message loss or leases. When a failed run is shrunk, each feature is
 /// disabled if the run still fails without it.
-pub const TRAITS: [&str; 9] = [
+pub const FEATURES: [&str; 9] = [
     "loss",
     "duplicates",
     "delays",
@@ -93,8 +93,8 @@ pub const TRAITS: [&str; 9] = [
 ];
 
 impl Plan {
-    pub fn leave_out(&mut self, less: &Less) {
-        for name in &less.without {
+    pub fn omit(&mut self, omissions: &Omissions) {
+        for name in &omissions.without {
             match name.as_str() {
                 "loss" => self.loss_ppm = 0,
                 "duplicates" => self.duplicate_ppm = 0,
@@ -135,7 +135,7 @@ impl Plan {
             snapshot_every_us: *chance.pick(&[0, 20 * MS, 200 * MS]),
             propose_every_us: *chance.pick(&[MS, 4 * MS, 20 * MS]),
             read_every_us: *chance.pick(&[0, 5 * MS, 30 * MS]),
-            hints: chance.one_in(2),
+            reports_connection_changes: chance.one_in(2),
             in_order: chance.one_in(2),
             lease_us: *chance.pick(&[0, 100 * MS, 100 * MS, 100 * MS]),
             mixed_leases: chance.one_in(8),

@@ -26,7 +26,7 @@ fn verdict(record: &Record) -> String {
     let promise = |text: &str| text.split(':').next().unwrap().to_owned();
     match record.check() {
         Ok(()) => "ok".to_owned(),
-        Err(Wrong(text)) => promise(&text),
+        Err(Violation(text)) => promise(&text),
         Err(Overdue(text)) => format!("overdue, {}", promise(&text)),
     }
 }
@@ -34,7 +34,7 @@ fn verdict(record: &Record) -> String {
 fn of_round(pushes: &[(Queue, Outcome<()>)], pops: &[Pop], left: &[(Queue, Element)]) -> String {
     let push = |&(queue, outcome)| Push { queue, request: request(1, 2, outcome) };
     let pushes = pushes.iter().map(push).collect();
-    let round = Round { pushes, pops: pops.to_vec(), left: left.to_vec() };
+    let round = Round { pushes, pops: pops.to_vec(), remaining: left.to_vec() };
     verdict(&Record { rounds: vec![round], ..Record::default() })
 }
 
@@ -84,7 +84,7 @@ fn element_is_not_lost_when_blmove_loses_its_connection() {
 }
 
 #[test]
-fn client_may_sleep_only_beside_empty_queues() {
+fn client_may_only_stay_blocked_on_empty_queues() {
     let (pushed, left) = ([(Second, Done(()))], [(Second, 0)]);
     assert_eq!(of_round(&pushed, &[pop(&[First], Waiting)], &left), "ok");
     assert_eq!(
@@ -94,7 +94,7 @@ fn client_may_sleep_only_beside_empty_queues() {
 }
 
 #[test]
-fn pop_times_out_when_its_time_is_over() {
+fn pop_must_time_out_but_not_early() {
     let with =
         |timeout_ms, outcome| of_round(&[], &[Pop { timeout_ms, ..pop(&[First], outcome) }], &[]);
     assert_eq!(with(50, Done(None)), "ok");
@@ -137,7 +137,7 @@ fn subscriber_gets_each_message_once_and_in_order() {
 }
 
 #[test]
-fn subscriber_needs_no_message_of_another_channel_or_from_before_its_confirmation() {
+fn subscriber_may_miss_messages_on_other_channels_or_before_its_confirmation() {
     let mut record = published(&[Done(1); 4], &[&[1, 3]]);
     record.subscribers[0].subscription = SUBSCRIPTIONS[0];
     record.publishes[2].channel = CHANNELS[1];

@@ -66,13 +66,13 @@ impl Field {
     }
 
     pub(super) fn get(self, value: &[u8]) -> i64 {
-        self.wrap(self.window(value) >> self.bits_behind())
+        self.wrap(self.window(value) >> self.trailing_bits())
     }
 
     /// Returns the new contents of [`Field::bytes`] with the field set to `number`.
     pub(super) fn bytes_with(self, value: &[u8], number: i64) -> SmallVec<[u8; 16]> {
-        let mask = ((1 << self.width_bits) - 1) << self.bits_behind();
-        let field = (i128::from(number) << self.bits_behind()) & mask;
+        let mask = ((1 << self.width_bits) - 1) << self.trailing_bits();
+        let field = (i128::from(number) << self.trailing_bits()) & mask;
         let window = (self.window(value) & !mask) | field;
         SmallVec::from_slice(&window.to_be_bytes()[size_of::<i128>() - self.bytes().len()..])
     }
@@ -109,7 +109,7 @@ impl Field {
     }
 
     /// The number of bits between the end of the field and the end of its last byte.
-    fn bits_behind(self) -> usize {
+    fn trailing_bits(self) -> usize {
         self.bytes().end * 8 - self.offset_bits - self.width_bits
     }
 }

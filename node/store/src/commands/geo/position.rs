@@ -90,11 +90,12 @@ impl Position {
     /// Returns the great-circle distance, using the haversine formula.
     pub(super) fn meters_to(self, other: Position) -> f64 {
         let [from, to] = [self, other].map(|it| it.latitude * RADIANS_PER_DEGREE);
-        let turn = other.longitude * RADIANS_PER_DEGREE - self.longitude * RADIANS_PER_DEGREE;
-        if turn == 0.0 {
+        let longitude_delta =
+            other.longitude * RADIANS_PER_DEGREE - self.longitude * RADIANS_PER_DEGREE;
+        if longitude_delta == 0.0 {
             return EARTH_RADIUS_METERS * (to - from).abs();
         }
-        let (north, east) = (libm::sin((to - from) / 2.0), libm::sin(turn / 2.0));
+        let (north, east) = (libm::sin((to - from) / 2.0), libm::sin(longitude_delta / 2.0));
         let haversine = north * north + libm::cos(from) * libm::cos(to) * east * east;
         2.0 * EARTH_RADIUS_METERS * libm::asin(libm::sqrt(haversine.min(1.0)))
     }
@@ -120,7 +121,7 @@ impl Shape {
 
     /// Returns ascending, disjoint intervals of scores that contain all positions in the shape.
     pub(super) fn covering_scores(self, center: Position) -> Vec<Range<f64>> {
-        let (east, north) = self.reach_degrees(center);
+        let (east, north) = self.extent_degrees(center);
         let rows = [-north, north].map(|by| LATITUDES.index(center.latitude + by));
         let mut spans = Vec::new();
         // An area that crosses the 180th meridian continues at the other end of the grid.
@@ -145,7 +146,7 @@ impl Shape {
 
     /// Returns upper bounds on how far the shape extends from the center, in degrees of longitude
     /// and latitude.
-    fn reach_degrees(self, center: Position) -> (f64, f64) {
+    fn extent_degrees(self, center: Position) -> (f64, f64) {
         /// Larger than both the rounding errors and the smallest cell.
         const MARGIN_DEGREES: f64 = 1e-5;
         let (east_meters, north_meters) = match self {

@@ -163,7 +163,7 @@ impl<'a> Query<'a> {
             )));
         }
         let missing = |options: &str| {
-            let name = shown(command_name);
+            let name = for_display(command_name);
             Err(error(format!("ERR exactly one of {options} can be specified for {name}")))
         };
         if is_search && self.origin.is_none() {

@@ -8,7 +8,7 @@ use crate::commands::prelude::*;
 use crate::commands::scores::{member, new_set};
 
 /// Steps charged for computing one member's distance and sorting it.
-const STEPS_EACH: usize = 16;
+const STEPS_PER_MEMBER: usize = 16;
 
 struct Found<'a> {
     name: &'a [u8],
@@ -31,9 +31,9 @@ fn members_inside<'a>(
     let (Some(center), Some(shape)) = (query.center, query.shape) else { return Ok(found) };
     let rank = |limit: f64| set.partition_point(|element| member(element).1 < limit);
     for scores in shape.covering_scores(center) {
-        view.spend(STEPS_EACH)?;
+        view.spend(STEPS_PER_MEMBER)?;
         for (name, score) in set.range(rank(scores.start)..rank(scores.end)).map(member) {
-            view.spend(STEPS_EACH)?;
+            view.spend(STEPS_PER_MEMBER)?;
             let position = Position::from_score(score);
             if shape.contains(center, position) {
                 let distance = center.meters_to(position) / query.unit_meters;

@@ -2,7 +2,7 @@
 //! those fields. As in Redis, all except `HSETEX` check the key's type before validating their
 //! arguments.
 
-use crate::commands::expiry::{Condition, TimeForm, invalid_time};
+use crate::commands::expiry::{Condition, TimeFormat, invalid_time};
 use crate::commands::prelude::*;
 use crate::keyspace::{Editor, Field};
 
@@ -12,29 +12,33 @@ const WRITTEN: &[Keys] = &[key(1, "RW update")];
 const READ: &[Keys] = &[key(1, "RO access")];
 
 pub(in crate::commands) const COMMANDS: &[Spec] = &[
-    write("hexpire", -6, WRITES, |args, db, reply| hexpire(args, db, reply, TimeForm::SECONDS))
+    write("hexpire", -6, WRITES, |args, db, reply| hexpire(args, db, reply, TimeFormat::SECONDS))
         .keys_at(WRITTEN),
-    write("hpexpire", -6, WRITES, |args, db, reply| hexpire(args, db, reply, TimeForm::MS))
+    write("hpexpire", -6, WRITES, |args, db, reply| hexpire(args, db, reply, TimeFormat::MS))
         .keys_at(WRITTEN),
     write("hexpireat", -6, WRITES, |args, db, reply| {
-        hexpire(args, db, reply, TimeForm::UNIX_SECONDS)
+        hexpire(args, db, reply, TimeFormat::UNIX_SECONDS)
     })
     .keys_at(WRITTEN),
-    write("hpexpireat", -6, WRITES, |args, db, reply| hexpire(args, db, reply, TimeForm::UNIX_MS))
-        .keys_at(WRITTEN),
+    write("hpexpireat", -6, WRITES, |args, db, reply| {
+        hexpire(args, db, reply, TimeFormat::UNIX_MS)
+    })
+    .keys_at(WRITTEN),
     write("hpersist", -5, WRITES, hpersist).keys_at(WRITTEN),
-    read("httl", -5, READS, |args, view, reply| httl(args, view, reply, TimeForm::SECONDS))
+    read("httl", -5, READS, |args, view, reply| httl(args, view, reply, TimeFormat::SECONDS))
         .keys_at(READ)
         .tips("nondeterministic_output"),
-    read("hpttl", -5, READS, |args, view, reply| httl(args, view, reply, TimeForm::MS))
+    read("hpttl", -5, READS, |args, view, reply| httl(args, view, reply, TimeFormat::MS))
         .keys_at(READ)
         .tips("nondeterministic_output"),
     read("hexpiretime", -5, READS, |args, view, reply| {
-        httl(args, view, reply, TimeForm::UNIX_SECONDS)
+        httl(args, view, reply, TimeFormat::UNIX_SECONDS)
     })
     .keys_at(READ),
-    read("hpexpiretime", -5, READS, |args, view, reply| httl(args, view, reply, TimeForm::UNIX_MS))
-        .keys_at(READ),
+    read("hpexpiretime", -5, READS, |args, view, reply| {
+        httl(args, view, reply, TimeFormat::UNIX_MS)
+    })
+    .keys_at(READ),
     write("hgetdel", -5, WRITES, hgetdel).keys_at(&[key(1, "RW access delete")]),
     write("hgetex", -5, WRITES, hgetex).keys_at(&[Keys {
         notes: "RW and UPDATE because it changes the TTL",
@@ -81,24 +85,23 @@ fn field_names<'a>(
 }
 
 /// Parses an expiration time. Without a view, the result is only useful for validation.
-fn deadline(args: &mut Args<'_>, form: TimeForm, view: Option<View<'_>>) -> Outcome<ExpiresAt> {
+fn deadline(args: &mut Args<'_>, form: TimeFormat, view: Option<View<'_>>) -> Outcome<ExpiresAt> {
     let (now_ms, behind_ms) = view.map_or((0, 0), |view| (view.now_ms(), view.behind_ms()));
     let time = args.integer()?;
     if time < 0 {
         return Err(error("ERR invalid expire time, must be >= 0"));
     }
-    let expires =
-        form.deadline(time, now_ms).filter(|it| it.moment_ms(behind_ms) <= DEADLINE_MS_MAX);
+    let expires = form.deadline(time, now_ms).filter(|it| it.wall_ms(behind_ms) <= DEADLINE_MS_MAX);
     expires.ok_or_else(|| invalid_time(args.command_name()))
 }
 
 /// Parses `[EX | PX | EXAT | PXAT]`.
-fn time_form(args: &mut Args<'_>) -> Option<TimeForm> {
+fn time_format(args: &mut Args<'_>) -> Option<TimeFormat> {
     let forms = [
-        ("ex", TimeForm::SECONDS),
-        ("px", TimeForm::MS),
-        ("exat", TimeForm::UNIX_SECONDS),
-        ("pxat", TimeForm::UNIX_MS),
+        ("ex", TimeFormat::SECONDS),
+        ("px", TimeFormat::MS),
+        ("exat", TimeFormat::UNIX_SECONDS),
+        ("pxat", TimeFormat::UNIX_MS),
     ];
     forms.into_iter().find(|(name, _)| args.flag(name)).map(|(_, form)| form)
 }
@@ -164,7 +167,7 @@ fn hexpire(
     mut args: Args<'_>,
     db: Access<Db<'_>>,
     reply: &mut ReplyWriter,
-    form: TimeForm,
+    form: TimeFormat,
 ) -> Outcome {
     let mut db = db.open()?;
     let key = hash_key(&mut args, &mut db)?;
@@ -208,7 +211,7 @@ fn httl(
     mut args: Args<'_>,
     view: Access<View<'_>>,
     reply: &mut ReplyWriter,
-    form: TimeForm,
+    form: TimeFormat,
 ) -> Outcome {
     let view = view.open()?;
     let hash = view.collection(args.word()?, Kind::Hash)?;
@@ -218,7 +221,9 @@ fn httl(
         reply.integer(match view.field(hash, name)? {
             None => NO_FIELD,
             Some(field) if field.expires.is_never() => NO_DEADLINE,
-            Some(field) => form.shown_ms(view, field.expires).div_ceil(form.unit_ms as u64) as i64,
+            Some(field) => {
+                form.reported_ms(view, field.expires).div_ceil(form.unit_ms as u64) as i64
+            }
         });
     }
     Ok(())
@@ -235,7 +240,7 @@ fn hgetdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
 fn hgetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let mut db = db.open()?;
     let key = hash_key(&mut args, &mut db)?;
-    let action = match time_form(&mut args) {
+    let action = match time_format(&mut args) {
         Some(form) => Action::for_deadline(&db, deadline(&mut args, form, Some(db.view()))?),
         None if args.flag("persist") => Action::Persist,
         None => Action::Keep,
@@ -275,7 +280,7 @@ impl SetOptions {
         let only_one = |names| error(format!("ERR Only one of {names} arguments can be specified"));
         let mut options = SetOptions::default();
         while !args.flag("fields") {
-            let form = time_form(args);
+            let form = time_format(args);
             if form.is_some() || args.flag("keepttl") {
                 if options.keeps_deadlines || !options.expires.is_never() {
                     return Err(only_one("EX, PX, EXAT, PXAT or KEEPTTL"));
@@ -288,7 +293,7 @@ impl SetOptions {
             }
             let must_exist = args.flag("fxx");
             if !must_exist && !args.flag("fnx") {
-                return Err(error(format!("ERR unknown argument: {}", shown(args.word()?))));
+                return Err(error(format!("ERR unknown argument: {}", for_display(args.word()?))));
             }
             if options.must_exist.replace(must_exist).is_some() {
                 return Err(only_one("FXX or FNX"));

@@ -30,9 +30,9 @@ pub(super) struct Stored<'a> {
     body: &'a [u8],
 }
 
-pub(super) enum Raise {
+pub(super) enum RegisterUpdate {
     /// The register is already high enough.
-    Needless,
+    Unchanged,
     /// Write these bytes at this offset in the string.
     WriteAt(usize, [u8; 3]),
     Replace(Vec<u8>),
@@ -62,19 +62,19 @@ impl<'a> Stored<'a> {
     }
 
     /// Determines how to raise one register without a pass over all of them.
-    pub(super) fn raise(self, seen: Observation) -> Outcome<Raise> {
+    pub(super) fn raise(self, seen: Observation) -> Outcome<RegisterUpdate> {
         if !self.is_dense() {
             return raise_sparse(self.body, seen);
         }
         let (group, position) = (seen.index / 4, seen.index % 4);
         let mut ranks = unpack(self.body.as_chunks().0[group]);
         if ranks[position] >= seen.rank {
-            return Ok(Raise::Needless);
+            return Ok(RegisterUpdate::Unchanged);
         }
         ranks[position] = seen.rank;
         Ok(match self.cached_count() {
-            Some(_) => Raise::NeedsPass,
-            None => Raise::WriteAt(HEADER_BYTES + 3 * group, pack(ranks)),
+            Some(_) => RegisterUpdate::NeedsPass,
+            None => RegisterUpdate::WriteAt(HEADER_BYTES + 3 * group, pack(ranks)),
         })
     }
 
@@ -117,7 +117,7 @@ fn merge_sparse(mut body: &[u8], registers: &mut Registers) -> Outcome {
 }
 
 /// Re-encodes only the run that contains the register and the adjacent runs.
-fn raise_sparse(body: &[u8], seen: Observation) -> Outcome<Raise> {
+fn raise_sparse(body: &[u8], seen: Observation) -> Outcome<RegisterUpdate> {
     let (mut rest, mut start) = (body, 0);
     let (mut previous, mut kept_bytes) = ((0, 0), 0);
     let (rank, length) = loop {
@@ -138,7 +138,7 @@ fn raise_sparse(body: &[u8], seen: Observation) -> Outcome<Raise> {
         return Err(corrupt());
     }
     if rank >= seen.rank {
-        return Ok(Raise::Needless);
+        return Ok(RegisterUpdate::Unchanged);
     }
     let (before, next) = (seen.index - start, take_run(&mut rest).unwrap_or_default());
     let mut runs =
@@ -147,11 +147,15 @@ fn raise_sparse(body: &[u8], seen: Observation) -> Outcome<Raise> {
     let mut value = [&header(SPARSE), &body[..kept_bytes]].concat();
     for equal in runs.chunk_by(|one, other| one.0 == other.0) {
         if put_run(&mut value, equal[0].0, equal.iter().map(|run| run.1).sum()).is_none() {
-            return Ok(Raise::NeedsPass);
+            return Ok(RegisterUpdate::NeedsPass);
         }
     }
     value.extend_from_slice(rest);
-    Ok(if value.len() <= SPARSE_BYTES_MAX { Raise::Replace(value) } else { Raise::NeedsPass })
+    Ok(if value.len() <= SPARSE_BYTES_MAX {
+        RegisterUpdate::Replace(value)
+    } else {
+        RegisterUpdate::NeedsPass
+    })
 }
 
 /// Returns `None` if the rank is too high for the sparse encoding.

@@ -335,7 +335,7 @@ pub(super) fn remove_equal(
         removed += count;
         let numbers = if end == End::Left { 0..count } else { equal - count..equal };
         let kept = without(items, wanted, numbers);
-        if kept.items().len == 0 || join_neighbour(editor, end, distance, kept.items())? {
+        if kept.items().len == 0 || merge_into_neighbor(editor, end, distance, kept.items())? {
             editor.remove(&label.name())?;
         } else {
             kept.write(editor, label)?;
@@ -361,7 +361,7 @@ fn without(items: Items<'_>, wanted: &[u8], numbers: Range<usize>) -> NewChunk {
 
 /// Merges the remaining items of the chunk at `distance` into its neighbor toward `end`, so that
 /// chunks do not stay nearly empty. Returns false if they do not fit.
-fn join_neighbour(
+fn merge_into_neighbor(
     editor: &mut Editor<'_>,
     end: End,
     distance: usize,

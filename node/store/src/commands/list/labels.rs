@@ -59,9 +59,9 @@ pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> 
     if rank == len {
         return Ok(label_at(chunks, len - 1).next());
     }
-    let mut reach = 0;
+    let mut radius = 0;
     loop {
-        let ranks = rank.saturating_sub(reach)..len.min(rank + reach);
+        let ranks = rank.saturating_sub(radius)..len.min(rank + radius);
         let low = match ranks.start {
             0 => label_at(chunks, 0).previous(),
             start => label_at(chunks, start - 1),
@@ -79,7 +79,7 @@ pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> 
             relabel(editor, ranks.clone(), |old| new(old + usize::from(old >= rank)))?;
             return Ok(new(rank));
         }
-        reach = (2 * reach).max(1);
+        radius = (2 * radius).max(1);
     }
 }
 

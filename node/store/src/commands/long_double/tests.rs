@@ -11,7 +11,7 @@ fn sum(one: &str, other: &str) -> Option<String> {
 
 /// The expected sums come from Redis 7.0.15 on x86-64.
 #[test]
-fn sums_are_those_of_redis() {
+fn sums_match_redis() {
     let check = |one: &str, other: &str, expect: &str| {
         assert_eq!(sum(one, other).as_deref(), Some(expect), "{one} + {other}");
     };
@@ -23,7 +23,7 @@ fn sums_are_those_of_redis() {
 }
 
 #[test]
-fn texts_that_are_no_floats() {
+fn only_valid_floats_parse() {
     for text in [
         "", " 1", "1 ", "abc", "1e", "1e+", ".", "-", "nan", "0x", "1e5000", "1e-5000", "--1",
         "1..2", "1e1.5",
@@ -213,7 +213,7 @@ mod digit_by_digit {
 /// Returns the exact decimal representation of (`mantissa` + 1/2) × 2^`exponent`. This is exactly
 /// halfway between two adjacent representable numbers, so the smallest change flips the rounding
 /// direction.
-fn text_between(mantissa: u64, exponent: i32) -> String {
+fn halfway_decimal(mantissa: u64, exponent: i32) -> String {
     let doubled = u128::from(mantissa) * 2 + 1;
     let limbs = (0..3).map(|place| (doubled >> (32 * place)) as u32).collect();
     let mut digits = digit_by_digit::Big(limbs);
@@ -227,7 +227,7 @@ fn text_between(mantissa: u64, exponent: i32) -> String {
     format!("{}e{power}", digits.into_decimal())
 }
 
-fn same_as_digit_by_digit(text: &str) -> Result<(), TestCaseError> {
+fn check_against_reference(text: &str) -> Result<(), TestCaseError> {
     let parsed = LongDouble::parse(text.as_bytes());
     let expected = digit_by_digit::parse(text);
     prop_assert_eq!(parsed.is_some(), expected.is_some(), "{}", text);
@@ -265,7 +265,7 @@ proptest! {
         let power = power.map(|power| format!("e{power}")).unwrap_or_default();
         let text = format!("{sign}{whole}{fraction}{power}");
         if text.len() <= TEXT_BYTES_MAX {
-            same_as_digit_by_digit(&text)?;
+            check_against_reference(&text)?;
         }
     }
 
@@ -273,16 +273,16 @@ proptest! {
     fn hexadecimal_numbers_match_reference_implementation(
         text in "-?0x[0-9a-f]{1,40}(\\.[0-9a-f]{0,40})?(p-?(1[56])?[0-9]{3})?",
     ) {
-        same_as_digit_by_digit(&text)?;
+        check_against_reference(&text)?;
     }
 
     /// The exponents include the one used by the largest numbers.
     #[test]
-    fn numbers_between_two_others_are_rounded_as_before(
+    fn halfway_cases_round_like_reference_implementation(
         mantissa in mantissa(),
         exponent in prop_oneof![-200..200, -7_000..EXPONENT_TOP - 64, Just(EXPONENT_TOP - 64)],
     ) {
-        let text = text_between(mantissa, exponent);
+        let text = halfway_decimal(mantissa, exponent);
         let (digits, power) = text.split_once('e').unwrap_or((&text, "0"));
         let power: i32 = power.parse().expect("an exponent");
         // Subtract 1 after appending 30 zeros.
@@ -293,10 +293,10 @@ proptest! {
         let above = format!("{digits}{}1e{}", "0".repeat(29), power - 30);
         for text in [text.clone(), below, above] {
             if text.len() <= TEXT_BYTES_MAX {
-                same_as_digit_by_digit(&text)?;
+                check_against_reference(&text)?;
             }
             if text.len() < TEXT_BYTES_MAX {
-                same_as_digit_by_digit(&format!("-{text}"))?;
+                check_against_reference(&format!("-{text}"))?;
             }
         }
     }

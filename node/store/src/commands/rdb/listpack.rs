@@ -11,7 +11,7 @@ use crate::commands::prelude::*;
 const HEADER_BYTES: usize = 6;
 const END: u8 = 0xff;
 /// The count stored in the header when the real count does not fit in a u16.
-const MANY: u16 = u16::MAX;
+const UNKNOWN_COUNT: u16 = u16::MAX;
 const LONG_STRING: u8 = 0xf0;
 const INTEGER_64: u8 = 0xf4;
 
@@ -39,7 +39,7 @@ impl<'a> Items<'a> {
             items.item()?;
             found += 1;
         }
-        let has_count = count == MANY || usize::from(count) == found;
+        let has_count = count == UNKNOWN_COUNT || usize::from(count) == found;
         (has_count && length as usize == listpack.len()).then_some(Items(rest))
     }
 
@@ -131,7 +131,7 @@ impl Listpack {
     pub(in crate::commands) fn finish(self) -> Vec<u8> {
         let mut bytes = Vec::new();
         bytes.put_u32_le((HEADER_BYTES + self.items.len() + 1) as u32);
-        bytes.put_u16_le(self.count.try_into().unwrap_or(MANY));
+        bytes.put_u16_le(self.count.try_into().unwrap_or(UNKNOWN_COUNT));
         bytes.extend_from_slice(&self.items);
         bytes.push(END);
         bytes

@@ -5,7 +5,7 @@ use bytes::Buf;
 
 /// Returns `None` unless the result is exactly `length` bytes. Memory is allocated only as output
 /// is produced.
-pub(super) fn expand(mut input: &[u8], length: usize) -> Option<Vec<u8>> {
+pub(super) fn decompress(mut input: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut output = Vec::new();
     while let Ok(control) = input.try_get_u8() {
         let (high, low) = (usize::from(control >> 5), usize::from(control & 0x1f));

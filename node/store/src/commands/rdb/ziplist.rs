@@ -8,7 +8,7 @@ use bytes::Buf;
 
 const END: u8 = 0xff;
 /// The count stored in the header when the real count does not fit in a u16.
-const MANY: u16 = u16::MAX;
+const UNKNOWN_COUNT: u16 = u16::MAX;
 /// Indicates that the previous item's length follows as a u32.
 const LONG_PREVIOUS: u8 = 0xfe;
 
@@ -22,7 +22,7 @@ pub(in crate::commands) fn items(ziplist: &[u8]) -> Option<impl Iterator<Item = 
         take_item(&mut unchecked)?;
         found += 1;
     }
-    let has_count = count == MANY || usize::from(count) == found;
+    let has_count = count == UNKNOWN_COUNT || usize::from(count) == found;
     let is_intact = has_count && length as usize == ziplist.len();
     is_intact.then(|| std::iter::from_fn(move || take_item(&mut rest)))
 }

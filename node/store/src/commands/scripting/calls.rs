@@ -12,7 +12,7 @@ use crate::state::{Execution, Outcome, Stop, Store, View, error};
 pub(super) const LUA_STEPS_PER_STEP: usize = 4;
 const CALL_STEPS: usize = 16;
 /// Steps charged per argument, because each one can trigger a search through a packed collection.
-const WORD_STEPS: usize = 6;
+const ARGUMENT_STEPS: usize = 6;
 /// The cost of a write without keys, such as `FLUSHALL`, which modifies whole databases.
 const DATABASE_STEPS: usize = 10_000;
 /// The cost of `INFO`, which samples expiration times in all databases.
@@ -20,7 +20,7 @@ const INFO_STEPS: usize = 4_000;
 /// Bytes of a command or its reply covered by one step.
 const BYTES_PER_STEP: usize = 32;
 /// Initial capacity of the command buffer, chosen so that it rarely has to grow.
-const USUAL_COMMAND_BYTES: usize = 512;
+const INITIAL_COMMAND_BYTES: usize = 512;
 
 pub(super) enum Target<'a> {
     ReadOnly(&'a Store),
@@ -81,7 +81,7 @@ impl<'a> Calls<'a> {
         }
         if !spec.is_data() || !spec.serves_scripts {
             if spec.serves_scripts {
-                self.permit(spec, command)?;
+                self.ensure_permitted(spec, command)?;
             }
             let log = self.outer.log();
             return log.observe(spec.label(), (self.db, command), || {
@@ -98,7 +98,7 @@ impl<'a> Calls<'a> {
             );
         }
         let Target::Writable(store) = &mut self.target else {
-            self.permit(spec, command)?;
+            self.ensure_permitted(spec, command)?;
             return Err(error("ERR Write commands are not allowed from read-only scripts."));
         };
         if spec.keys.is_empty() && !spec.publishes {
@@ -110,14 +110,14 @@ impl<'a> Calls<'a> {
     }
 
     /// Checks permissions for a command that does not go through `execute.rs`.
-    fn permit(&self, spec: &'static Spec, command: Command<'_>) -> Outcome {
+    fn ensure_permitted(&self, spec: &'static Spec, command: Command<'_>) -> Outcome {
         let execution = &self.outer.inner(self.db);
-        acl::permit(View { store: self.target.store(), execution }, spec, command)
+        acl::ensure_permitted(View { store: self.target.store(), execution }, spec, command)
     }
 
     /// Implements `redis.acl_check_cmd`.
-    fn check_and_pay(&self, words: &[&[u8]]) -> Outcome<Option<bool>> {
-        self.pay_for_copy(words)?;
+    fn check_and_charge(&self, words: &[&[u8]]) -> Outcome<Option<bool>> {
+        self.charge_for_copy(words)?;
         let words = CommandBuf::of(words);
         let Some(spec) = self.find(words.as_command()) else { return Ok(None) };
         let view = View { store: self.target.store(), execution: self.outer };
@@ -127,7 +127,7 @@ impl<'a> Calls<'a> {
     }
 
     /// Returns the result of `work` and its cost in Lua steps. An error aborts the script.
-    fn priced<T>(
+    fn metered<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Outcome<T>,
     ) -> Result<(T, u64), lua::Stop> {
@@ -142,7 +142,7 @@ impl<'a> Calls<'a> {
 
     /// Charges the budget for copying a command's arguments. Returns the length of the encoded
     /// command.
-    fn pay_for_copy(&self, words: &[&[u8]]) -> Outcome<usize> {
+    fn charge_for_copy(&self, words: &[&[u8]]) -> Outcome<usize> {
         let budget = self.outer.budget();
         // Many arguments can refer to the same long string, so their total size can exceed Lua's
         // memory limit.
@@ -151,13 +151,13 @@ impl<'a> Calls<'a> {
             return Err(Limit::Memory.into());
         }
         budget.hold(bytes)?;
-        budget.spend(CALL_STEPS + WORD_STEPS * words.len() + bytes / BYTES_PER_STEP)?;
+        budget.spend(CALL_STEPS + ARGUMENT_STEPS * words.len() + bytes / BYTES_PER_STEP)?;
         Ok(bytes)
     }
 
     /// Executes a command and leaves its reply or error in `self.reply`.
-    fn call_and_pay(&mut self, words: &[&[u8]], protocol: Protocol) -> Outcome {
-        let (budget, bytes) = (self.outer.budget(), self.pay_for_copy(words)?);
+    fn call_and_charge(&mut self, words: &[&[u8]], protocol: Protocol) -> Outcome {
+        let (budget, bytes) = (self.outer.budget(), self.charge_for_copy(words)?);
         for word in words {
             self.target.store().check_length(word.len())?;
         }
@@ -168,7 +168,7 @@ impl<'a> Calls<'a> {
         reply.restart(protocol, budget.bytes_left().min(paid_bytes_max));
         let mut command = std::mem::take(&mut self.command);
         command.clear();
-        command.reserve(bytes.max(USUAL_COMMAND_BYTES));
+        command.reserve(bytes.max(INITIAL_COMMAND_BYTES));
         for word in words {
             command.push(word);
         }
@@ -234,7 +234,7 @@ impl lua::Host for Calls<'_> {
             lua::Protocol::Resp2 => Protocol::Resp2,
             lua::Protocol::Resp3 => Protocol::Resp3,
         };
-        let ((), steps) = self.priced(|calls| calls.call_and_pay(words, protocol))?;
+        let ((), steps) = self.metered(|calls| calls.call_and_charge(words, protocol))?;
         Ok(lua::CommandReply { reply: self.reply.in_one_piece(), steps })
     }
 
@@ -243,6 +243,6 @@ impl lua::Host for Calls<'_> {
     }
 
     fn allows(&mut self, words: &[&[u8]]) -> Result<(Option<bool>, u64), lua::Stop> {
-        self.priced(|calls| calls.check_and_pay(words))
+        self.metered(|calls| calls.check_and_charge(words))
     }
 }

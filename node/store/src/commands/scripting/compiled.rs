@@ -7,9 +7,9 @@ use std::rc::Rc;
 
 use lua::{CompileError, Flags, Kind, Script};
 
-use super::texts::Sha;
+use super::sources::Sha;
 use crate::budget::Limit;
-use crate::spec::shown;
+use crate::spec::for_display;
 use crate::state::{Execution, Outcome, error};
 
 /// The cache is cleared when it would exceed this size.
@@ -38,7 +38,7 @@ thread_local! {
 }
 
 /// For tests: forces this thread to recompile and reload every script, as it would after a restart.
-pub fn forget_compiled_scripts() {
+pub fn clear_compiled_scripts() {
     CACHE.take();
 }
 
@@ -79,12 +79,12 @@ fn compile(kind: Kind, sha: Sha, text: &[u8]) -> Outcome<Compiled> {
             split_first_line(text).ok_or(error("ERR Invalid script shebang"))?;
         source = rest;
         if kind == Kind::Script {
-            flags = Some(declared_flags(&shown(first_line))?);
+            flags = Some(declared_flags(&for_display(first_line))?);
         }
     }
     let code = Script::compile(kind, source).map_err(|problem| {
         let reason = match problem {
-            CompileError::Syntax(message) => shown(&message),
+            CompileError::Syntax(message) => for_display(&message),
             CompileError::TooLarge => return Limit::Script.into(),
         };
         error(match kind {

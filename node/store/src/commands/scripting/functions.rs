@@ -16,7 +16,7 @@ use crate::resp::inline;
 use crate::state::Execution;
 
 /// The opcode that precedes each library's source in a payload.
-const LIBRARY_MARK: u8 = 245;
+const LIBRARY_OPCODE: u8 = 245;
 /// The only engine.
 const ENGINE: &str = "LUA";
 
@@ -66,7 +66,7 @@ pub(super) fn load(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWrit
     let mut replaces = false;
     while args.len() > 1 {
         if !args.flag("replace") {
-            return Err(error(format!("ERR Unknown option given: {}", shown(args.word()?))));
+            return Err(error(format!("ERR Unknown option given: {}", for_display(args.word()?))));
         }
         replaces = true;
     }
@@ -84,7 +84,7 @@ pub(super) fn load(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWrit
 }
 
 fn library_exists(name: &[u8]) -> Stop {
-    error(format!("ERR Library '{}' already exists", shown(name)))
+    error(format!("ERR Library '{}' already exists", for_display(name)))
 }
 
 /// Parses a library's shebang line: `#!lua name=NAME`.
@@ -106,7 +106,7 @@ fn library_name(text: &[u8]) -> Outcome<Vec<u8>> {
     for word in words {
         let (key, value) = word.split_at(word.len().min("name=".len()));
         if !key.eq_ignore_ascii_case(b"name=") {
-            return Err(error(format!("ERR Invalid metadata value given: {}", shown(word))));
+            return Err(error(format!("ERR Invalid metadata value given: {}", for_display(word))));
         }
         if name.replace(value).is_some() {
             return Err(error(
@@ -119,7 +119,7 @@ fn library_name(text: &[u8]) -> Outcome<Vec<u8>> {
         return Err(error(lua::INVALID_NAME));
     }
     if !engine.eq_ignore_ascii_case(ENGINE.as_bytes()) {
-        return Err(error(format!("ERR Engine '{}' not found", shown(engine))));
+        return Err(error(format!("ERR Engine '{}' not found", for_display(engine))));
     }
     Ok(name.to_vec())
 }
@@ -173,7 +173,7 @@ pub(super) fn list(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut Reply
             let given = args.next().ok_or(error("ERR library name argument was not given"))?;
             pattern = Some(given.to_ascii_lowercase());
         } else {
-            return Err(error(format!("ERR Unknown argument {}", shown(word))));
+            return Err(error(format!("ERR Unknown argument {}", for_display(word))));
         }
     }
     let view = view.open()?;
@@ -242,7 +242,7 @@ pub(super) fn dump(_: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter)
     let view = view.open()?;
     let mut out = Writer::new(view);
     for library in libraries::all(view)? {
-        out.bytes(&[LIBRARY_MARK])?;
+        out.bytes(&[LIBRARY_OPCODE])?;
         out.string(library.text)?;
     }
     reply.bulk(out.finish());
@@ -281,7 +281,7 @@ pub(super) fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
     let mut input = Reader::open(payload, db.execution)?;
     let (mut names, mut restored) = (BTreeSet::new(), Vec::new());
     while !input.is_at_end() {
-        if input.bytes()? != [LIBRARY_MARK] {
+        if input.bytes()? != [LIBRARY_OPCODE] {
             return Err(error("ERR given type is not a function"));
         }
         let text = input.string()?;
@@ -290,7 +290,7 @@ pub(super) fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
             return Err(library_exists(&name));
         }
         if libraries::remove(&mut db, &name)? && policy == Policy::Append {
-            return Err(error(format!("ERR Library {} already exists", shown(&name))));
+            return Err(error(format!("ERR Library {} already exists", for_display(&name))));
         }
         db.execution.spend(text.len())?;
         restored.push((name, text));

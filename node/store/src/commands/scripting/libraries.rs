@@ -6,7 +6,7 @@
 //! | `LIBRARIES` | library name | SHA-1 of the source, source, space-separated function keys |
 //! | `FUNCTIONS` | lowercase function name | library name, function name, flags, optional description |
 
-use super::texts::Sha;
+use super::sources::Sha;
 use crate::commands::prelude::*;
 use crate::keyspace::{FUNCTIONS, Form, LIBRARIES};
 use crate::resp::{Command, CommandBuf};
@@ -98,7 +98,7 @@ pub(super) fn insert(db: &mut Db<'_>, library: &NewLibrary<'_>) -> Outcome {
     let mut keys = Vec::new();
     for lua::Function { name, description, flags } in &library.functions {
         if function(db.store, name).is_some() {
-            return Err(error(format!("ERR Function {} already exists", shown(name))));
+            return Err(error(format!("ERR Function {} already exists", for_display(name))));
         }
         let mut words = CommandBuf::of([&library.name[..], name, &[flags.0]]);
         if let Some(description) = description {

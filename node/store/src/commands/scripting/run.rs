@@ -76,8 +76,8 @@ pub(super) fn run(
         return Err(stop);
     }
     // The Lua step count includes the steps that the script's commands were already charged.
-    let paid_steps = budget.steps - lua_steps_left(execution);
-    pay(execution, outcome.steps.saturating_sub(paid_steps))?;
+    let charged_steps = budget.steps - lua_steps_left(execution);
+    charge(execution, outcome.steps.saturating_sub(charged_steps))?;
     reply.encoded(&outcome.reply.map_err(exceeded)?);
     Ok(())
 }
@@ -86,14 +86,14 @@ pub(super) fn run(
 pub(super) fn register(library: &Compiled, view: View<'_>) -> Outcome<Vec<lua::Function>> {
     let View { store, execution } = view;
     // One `FUNCTION RESTORE` can compile many libraries from a short payload.
-    pay(execution, library.code.compile_steps())?;
+    charge(execution, library.code.compile_steps())?;
     let (functions, steps) = view
         .budget()
         .for_command(|| -> Outcome<_> { Ok(library.code.functions(budget(store, execution)?)) })?;
-    pay(execution, steps)?;
+    charge(execution, steps)?;
     functions.map_err(|problem| {
         let reason = match problem {
-            lua::LoadError::Failed(message) => shown(&message),
+            lua::LoadError::Failed(message) => for_display(&message),
             // Redis also limits how long the body may run.
             lua::LoadError::Stopped(lua::Stop::OutOfSteps) if view.budget().steps_left() > 0 => {
                 "ERR FUNCTION LOAD timeout".into()
@@ -117,7 +117,7 @@ fn lua_steps_left(execution: &Execution) -> u64 {
     execution.budget().steps_left().saturating_mul(LUA_STEPS_PER_STEP) as u64
 }
 
-fn pay(execution: &Execution, lua_steps: u64) -> Outcome {
+fn charge(execution: &Execution, lua_steps: u64) -> Outcome {
     execution.spend(lua_steps as usize / LUA_STEPS_PER_STEP)
 }
 

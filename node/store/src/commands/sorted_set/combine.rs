@@ -191,21 +191,21 @@ impl<'a> Combination<'a> {
     }
 
     fn difference(&self) -> Outcome<Vec<Member<'a>>> {
-        let mut left = self.totals(&self.inputs[..1])?;
+        let mut remaining = self.totals(&self.inputs[..1])?;
         for input in &self.inputs[1..] {
             // Iterate over the smaller side, so that many small inputs and one huge input are both
             // fast.
-            if input.set.len() < left.len() {
+            if input.set.len() < remaining.len() {
                 for [name, _] in input.set.iter() {
                     self.view.spend(steps_for(name))?;
-                    left.remove(name);
+                    remaining.remove(name);
                 }
             } else {
-                self.view.spend(left.keys().map(|name| steps_for(name)).sum())?;
-                left.retain(|name, _| input.set.get(name).is_none());
+                self.view.spend(remaining.keys().map(|name| steps_for(name)).sum())?;
+                remaining.retain(|name, _| input.set.get(name).is_none());
             }
         }
-        Ok(left.into_iter().collect())
+        Ok(remaining.into_iter().collect())
     }
 }
 
@@ -213,7 +213,7 @@ impl<'a> Combination<'a> {
 fn input_keys<'a>(args: &mut Args<'a>) -> Outcome<Args<'a>> {
     let count = args.integer()?;
     if count < 1 {
-        let name = shown(args.command_name()).to_ascii_lowercase();
+        let name = for_display(args.command_name()).to_ascii_lowercase();
         return Err(error(format!("ERR at least 1 input key is needed for '{name}' command")));
     }
     Ok(args.take_command(count as usize).ok_or_else(syntax_error)?.words())

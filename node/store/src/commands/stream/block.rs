@@ -27,7 +27,7 @@ const BYTES_MAX: usize = 995;
 /// Long shared names must be amortized over more entries.
 const BYTES_WITH_LONG_NAMES_MAX: usize = BYTES_MAX + (3 << 10);
 /// The varint continuation bit, set in every byte except the last.
-const MORE: u8 = 0x80;
+const CONTINUATION_BIT: u8 = 0x80;
 
 #[derive(Clone, Copy)]
 pub(super) struct Block<'a> {
@@ -49,8 +49,8 @@ pub(super) struct Entry<'a> {
 }
 
 fn put_number(out: &mut Vec<u8>, mut number: u64) {
-    while number >= MORE.into() {
-        out.push(number as u8 | MORE);
+    while number >= CONTINUATION_BIT.into() {
+        out.push(number as u8 | CONTINUATION_BIT);
         number >>= 7;
     }
     out.push(number as u8);
@@ -60,8 +60,8 @@ fn take_number(rest: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = rest.try_get_u8().ok()?;
-        number |= u64::from(byte & !MORE) << shift;
-        if byte < MORE {
+        number |= u64::from(byte & !CONTINUATION_BIT) << shift;
+        if byte < CONTINUATION_BIT {
             return Some(number);
         }
     }
@@ -142,10 +142,10 @@ impl<'a> Block<'a> {
         BlockBuf { base: self.base, bytes }
     }
 
-    /// Returns a copy that contains only the entries for which `stays` is true.
-    pub(super) fn filtered(self, mut stays: impl FnMut(Id) -> bool) -> BlockBuf {
+    /// Returns a copy that contains only the entries for which `keep` is true.
+    pub(super) fn filtered(self, mut keep: impl FnMut(Id) -> bool) -> BlockBuf {
         let mut copy = BlockBuf::with_names(self.base, self.parts().0);
-        for entry in self.entries().filter(|entry| stays(entry.id)) {
+        for entry in self.entries().filter(|entry| keep(entry.id)) {
             copy.begin_entry(entry.id, entry.strings.len(), entry.has_shared_names());
             copy.bytes.extend_from_slice(entry.strings);
         }

@@ -57,7 +57,10 @@ impl Claim<'_> {
                 }
                 b"lastid" if has_value => self.last_id = Id::parse(args.word()?)?,
                 _ => {
-                    return Err(error(format!("ERR Unrecognized XCLAIM option '{}'", shown(word))));
+                    return Err(error(format!(
+                        "ERR Unrecognized XCLAIM option '{}'",
+                        for_display(word)
+                    )));
                 }
             }
         }
@@ -123,7 +126,7 @@ pub(super) fn xclaim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
         if claim.last_id > group.last_id {
             editor.set_group(name, Group { last_id: claim.last_id, ..group })?;
         }
-        editor.see_consumer(group, consumer)?;
+        editor.touch_consumer(group, consumer)?;
         let mut claimed = Vec::new();
         for id in ids {
             if let Attempt::Claimed = claim.attempt(editor, group, id)? {
@@ -156,7 +159,7 @@ pub(super) fn xautoclaim(
     }
     edit_as_consumer(&mut db.open()?, key, |editor| {
         let group = key_and_group(editor.view(), key, name, "")?;
-        editor.see_consumer(group, consumer)?;
+        editor.touch_consumer(group, consumer)?;
         claim_from(editor, group, &claim, start, count, reply)
     })
 }

@@ -11,7 +11,7 @@ use crate::commands::prelude::*;
 // Per-ID reply codes of `XDELEX` and `XACKDEL`.
 const NOT_FOUND: i64 = -1;
 const DELETED: i64 = 1;
-const STILL_NEEDED: i64 = 2;
+const STILL_REFERENCED: i64 = 2;
 
 /// The arguments `[KEEPREF|DELREF|ACKED] IDS count id [id …]`, in any order.
 struct Deletion<'a> {
@@ -57,8 +57,8 @@ impl<'a> Deletion<'a> {
                 reply.integer(NOT_FOUND);
                 continue;
             }
-            if self.policy == Policy::OnlyAcknowledged && groups.need(editor.view(), id)? {
-                reply.integer(STILL_NEEDED);
+            if self.policy == Policy::OnlyAcknowledged && groups.still_need(editor.view(), id)? {
+                reply.integer(STILL_REFERENCED);
                 continue;
             }
             if self.policy == Policy::DeleteReferences {

@@ -166,7 +166,7 @@ impl<'a> StreamEditor<'a, '_> {
 
     /// Updates a consumer's seen time when it attempts to read or claim. Creates the consumer if it
     /// does not exist.
-    pub(super) fn see_consumer(&mut self, group: Group, name: &[u8]) -> Outcome<Consumer> {
+    pub(super) fn touch_consumer(&mut self, group: Group, name: &[u8]) -> Outcome<Consumer> {
         let seen_ms = self.clock.now_ms;
         let consumer = match self.view().consumer(group, name)? {
             Some(consumer) if consumer.seen_ms == seen_ms => return Ok(consumer),
@@ -182,10 +182,10 @@ impl<'a> StreamEditor<'a, '_> {
         Ok(consumer)
     }
 
-    /// Like [`Self::see_consumer`], but also updates the active time, for a consumer that receives
-    /// a pending entry. Returns the consumer's number.
+    /// Like [`Self::touch_consumer`], but also updates the active time, for a consumer that
+    /// receives a pending entry. Returns the consumer's number.
     pub(super) fn activate_consumer(&mut self, group: Group, name: &[u8]) -> Outcome<u64> {
-        let (consumer, active_ms) = (self.see_consumer(group, name)?, self.clock.now_ms);
+        let (consumer, active_ms) = (self.touch_consumer(group, name)?, self.clock.now_ms);
         if consumer.active_ms != active_ms {
             self.set_consumer(group, name, Consumer { active_ms, ..consumer })?;
         }

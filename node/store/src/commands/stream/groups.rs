@@ -41,7 +41,7 @@ pub(super) fn subcommand_error(command: &str, subcommand: &str) -> Stop {
 /// Looks up a group, failing with the `NOGROUP` message that `XGROUP` and `XINFO` use.
 pub(super) fn group_of_key(stream: Stream<'_>, key: &[u8], name: &[u8]) -> Outcome<Group> {
     stream.group(name)?.ok_or_else(|| {
-        let (name, key) = (shown(name), shown(key));
+        let (name, key) = (for_display(name), for_display(key));
         error(format!("NOGROUP No such consumer group '{name}' for key name '{key}'"))
     })
 }
@@ -55,7 +55,7 @@ pub(super) fn key_and_group(
     suffix: &str,
 ) -> Outcome<Group> {
     stream.group(name)?.ok_or_else(|| {
-        let (name, key) = (shown(name), shown(key));
+        let (name, key) = (for_display(name), for_display(key));
         error(format!("NOGROUP No such key '{key}' or consumer group '{name}'{suffix}"))
     })
 }
@@ -129,7 +129,7 @@ pub(super) fn createconsumer(
         let group = group_of_key(existing(editor.view())?, key, name)?;
         let is_new = editor.view().consumer(group, consumer)?.is_none();
         if is_new {
-            editor.see_consumer(group, consumer)?;
+            editor.touch_consumer(group, consumer)?;
         }
         reply.integer(is_new.into());
         Ok(())

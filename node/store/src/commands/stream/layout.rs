@@ -237,20 +237,20 @@ impl<'a> Stream<'a> {
     pub(super) fn blocks(self) -> impl ExactSizeIterator<Item = Block<'a>> {
         // Only the header precedes the blocks, and a stream that is still being created has no
         // header yet.
-        let start = self.elements.rank_behind(Section::Header.name().bytes());
-        self.elements.range(start..self.rank_behind_block_of(Id::MAX)).map(Block::of)
+        let start = self.elements.rank_after(Section::Header.name().bytes());
+        self.elements.range(start..self.rank_after_block_of(Id::MAX)).map(Block::of)
     }
 
     /// Returns the number of elements up to and including the last block whose base is at most
     /// `id`.
-    fn rank_behind_block_of(self, id: Id) -> usize {
-        self.elements.rank_behind(Section::Entries.name().and_id(id).bytes())
+    fn rank_after_block_of(self, id: Id) -> usize {
+        self.elements.rank_after(Section::Entries.name().and_id(id).bytes())
     }
 
     /// Returns the only block that can contain this ID.
     pub(super) fn block_of(self, id: Id) -> Outcome<Option<Block<'a>>> {
         self.execution.spend(BLOCK_STEPS)?;
-        let element = self.elements.at(self.rank_behind_block_of(id).saturating_sub(1));
+        let element = self.elements.at(self.rank_after_block_of(id).saturating_sub(1));
         let is_block = |[name, _]: &Element<'_>| name.starts_with(Section::Entries.name().bytes());
         Ok(element.filter(is_block).map(Block::of))
     }
@@ -263,8 +263,8 @@ impl<'a> Stream<'a> {
     ) -> Outcome<impl DoubleEndedIterator<Item = Entry<'a>> + use<'a>> {
         self.execution.spend(BLOCK_STEPS)?;
         // Only the header precedes the blocks.
-        let start = self.rank_behind_block_of(*ids.start()).saturating_sub(1).max(1);
-        let blocks = self.elements.range(start..self.rank_behind_block_of(*ids.end()).max(start));
+        let start = self.rank_after_block_of(*ids.start()).saturating_sub(1).max(1);
+        let blocks = self.elements.range(start..self.rank_after_block_of(*ids.end()).max(start));
         Ok(blocks.map(Block::of).flat_map(move |block| {
             Vec::from_iter(block.entries().filter(|entry| ids.contains(&entry.id)))
         }))

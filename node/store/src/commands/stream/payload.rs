@@ -277,7 +277,7 @@ impl Builder<'_, '_> {
             };
             self.edit(|editor| {
                 require(editor.view().consumer(group, &name)?.is_none())?;
-                let owner = editor.see_consumer(group, &name)?.number;
+                let owner = editor.touch_consumer(group, &name)?.number;
                 editor.set_consumer(
                     group,
                     &name,

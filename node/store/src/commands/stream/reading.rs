@@ -189,7 +189,7 @@ pub(super) fn xreadgroup(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
         edit_as_consumer(&mut db, key, |editor| {
             let group = request.group_of(editor.view(), key)?;
             match history_start(id)? {
-                Some(after) => deliver_again(editor, &request, group, after, served.begin(key)),
+                Some(after) => redeliver(editor, &request, group, after, served.begin(key)),
                 None => deliver(editor, &request, group, key, &mut served),
             }
         })?;
@@ -206,7 +206,7 @@ pub(super) fn history_start(text: &[u8]) -> Outcome<Option<Id>> {
             "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the \
              history of this consumer by specifying a proper ID, or use the > ID to get new \
              messages. The {id} ID would just return an empty result set.",
-            id = shown(text)
+            id = for_display(text)
         ))),
         // Redis treats the highest ID like `>`.
         _ => Ok(Some(Id::parse(text)?).filter(|id| *id != Id::MAX)),
@@ -228,7 +228,7 @@ fn deliver(
         editor.budget().push(&mut new_ids, entry.id)?;
     }
     if idle_ids.is_empty() && new_ids.is_empty() {
-        editor.see_consumer(group, request.consumer)?;
+        editor.touch_consumer(group, request.consumer)?;
         return Ok(());
     }
     let reply = served.begin(key);
@@ -311,7 +311,7 @@ fn record_delivery(
 ) -> Outcome {
     let owner = match request.needs_ack {
         true => editor.activate_consumer(group, request.consumer)?,
-        false => editor.see_consumer(group, request.consumer)?.number,
+        false => editor.touch_consumer(group, request.consumer)?.number,
     };
     let pending = Pending { owner, delivered_ms: editor.clock.now_ms, delivery_count: 1 };
     let counters = editor.view().counters()?;
@@ -325,14 +325,14 @@ fn record_delivery(
 }
 
 /// Writes the consumer's pending entries with IDs greater than `after`.
-fn deliver_again(
+fn redeliver(
     editor: &mut StreamEditor<'_, '_>,
     request: &StreamRead<'_>,
     group: Group,
     after: Id,
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    let consumer = editor.see_consumer(group, request.consumer)?;
+    let consumer = editor.touch_consumer(group, request.consumer)?;
     let ranks = editor.view().ranks_after(&consumer.pending(), after);
     let ids = editor.view().first_ids(ranks, request.count)?;
     reply.array(ids.len());

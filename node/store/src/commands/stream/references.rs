@@ -48,7 +48,7 @@ impl Groups {
     }
 
     /// Returns true if any group has not yet read or acknowledged this ID.
-    pub(super) fn need(&self, stream: Stream<'_>, id: Id) -> Outcome<bool> {
+    pub(super) fn still_need(&self, stream: Stream<'_>, id: Id) -> Outcome<bool> {
         for &group in &self.0 {
             if id > group.last_id || stream.pending(group, id)?.is_some() {
                 return Ok(true);

@@ -57,12 +57,12 @@ impl Trim {
         }
         if args.flag("maxlen") {
             self.read_precision(args)?;
-            self.threshold = Some(Threshold::MaxLen(not_negative(args, "MAXLEN")?));
+            self.threshold = Some(Threshold::MaxLen(non_negative(args, "MAXLEN")?));
         } else if args.flag("minid") {
             self.read_precision(args)?;
             self.threshold = Some(Threshold::MinId(Id::parse(args.word()?)?));
         } else if args.flag("limit") {
-            self.limit = Some(not_negative(args, "LIMIT")?);
+            self.limit = Some(non_negative(args, "LIMIT")?);
         } else {
             return Ok(false);
         }
@@ -82,7 +82,7 @@ impl Trim {
     }
 
     pub(super) fn check(&self, needs_threshold: bool) -> Outcome {
-        let fault = match (self.threshold, self.limit) {
+        let problem = match (self.threshold, self.limit) {
             (None, Some(1..)) => "LIMIT cannot be used without specifying a trimming strategy",
             (None, _) if needs_threshold => "XTRIM must be called with a trimming strategy",
             (_, Some(_)) if !self.is_approximate => {
@@ -90,7 +90,7 @@ impl Trim {
             }
             _ => return Ok(()),
         };
-        Err(error(format!("ERR syntax error, {fault}")))
+        Err(error(format!("ERR syntax error, {problem}")))
     }
 
     /// The maximum number of entries that the command may remove.
@@ -208,7 +208,7 @@ fn take_unchecked(
     Ok(ids)
 }
 
-fn not_negative(args: &mut Args<'_>, option: &str) -> Outcome<usize> {
+fn non_negative(args: &mut Args<'_>, option: &str) -> Outcome<usize> {
     usize::try_from(args.integer()?)
         .map_err(|_| error(format!("ERR The {option} argument must be >= 0.")))
 }

@@ -12,7 +12,7 @@ const CONSUMERS_MAX: usize = 64;
 const SEEN_INTERVAL_MS: i64 = 5_000;
 
 /// What one stream has available for requests of the same kind.
-pub(in crate::commands) enum Supply {
+pub(in crate::commands) enum Availability {
     /// At most this many requests can be served. May be 0.
     Now(usize),
     /// Nothing is available until this log time, when a pending entry becomes idle enough for
@@ -21,34 +21,34 @@ pub(in crate::commands) enum Supply {
 }
 
 /// Checks what one stream has available at the log time `now_ms`.
-pub(in crate::commands) fn supply(
+pub(in crate::commands) fn availability(
     view: View<'_>,
     request: &StreamRead<'_>,
     (key, id): (&[u8], &[u8]),
     now_ms: u64,
-) -> Outcome<Supply> {
+) -> Outcome<Availability> {
     let stream = Stream::open(view, key)?;
     if !request.has_group {
         let has_entry = stream.entries_after(read_start(stream, id)?)?.next().is_some();
-        return Ok(Supply::Now(if has_entry { usize::MAX } else { 0 }));
+        return Ok(Availability::Now(if has_entry { usize::MAX } else { 0 }));
     }
     let group = request.group_of(stream, key)?;
     if history_start(id)?.is_some() {
-        return Ok(Supply::Now(usize::MAX));
+        return Ok(Availability::Now(usize::MAX));
     }
     let new_count = stream.entries_after(group.last_id)?.take(CONSUMERS_MAX).count();
-    let Some(idle_ms_min) = request.idle_ms_min else { return Ok(Supply::Now(new_count)) };
+    let Some(idle_ms_min) = request.idle_ms_min else { return Ok(Availability::Now(new_count)) };
     let until_ms = (-idle_ms_min).saturating_add_unsigned(now_ms);
     let count = new_count + stream.ranks_delivered_until(group, until_ms).len();
     if count == 0
         && let Some(id) = stream.ids(stream.ranks_delivered_until(group, i64::MAX)).next()
     {
         let oldest = stream.pending(group, id)?.ok_or_else(corrupt)?;
-        return Ok(Supply::At(
+        return Ok(Availability::At(
             idle_ms_min.unsigned_abs().saturating_add_signed(oldest.delivered_ms),
         ));
     }
-    Ok(Supply::Now(count.min(CONSUMERS_MAX)))
+    Ok(Availability::Now(count.min(CONSUMERS_MAX)))
 }
 
 /// Returns true if the consumer does not exist in one of the streams, or has not been seen there

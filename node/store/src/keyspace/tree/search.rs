@@ -6,25 +6,25 @@ use super::{Key, Tree, Value};
 use crate::keyspace::pointer::prefetch;
 
 /// How many items next to the guess are scanned linearly before falling back to binary search.
-const NEAR: usize = if cfg!(test) { 2 } else { 16 };
+const LINEAR_SCAN_MAX: usize = if cfg!(test) { 2 } else { 16 };
 
 /// A key, and a guess at where it is in the current node. Hashes are uniformly distributed, so the
 /// guess is usually close. A search then reads only a small part of the node, and usually avoids
 /// cache misses.
 #[derive(Clone, Copy)]
-pub(super) struct Wanted<K> {
+pub(super) struct SearchKey<K> {
     pub(super) key: K,
     /// The fraction of the node's key range that lies below the key. `None` if the parent does not
     /// know that range.
     guess: Option<f32>,
 }
 
-impl<K: Key> Wanted<K> {
-    pub(super) fn new(key: K) -> Wanted<K> {
-        Wanted { key, guess: None }
+impl<K: Key> SearchKey<K> {
+    pub(super) fn new(key: K) -> SearchKey<K> {
+        SearchKey { key, guess: None }
     }
 
-    fn part_of(self, low: K, high: K) -> f32 {
+    fn fraction_of(self, low: K, high: K) -> f32 {
         let from_low = |key: K| key.number().saturating_sub(low.number()) as f32;
         from_low(self.key) / (from_low(high) + 1.0)
     }
@@ -32,7 +32,7 @@ impl<K: Key> Wanted<K> {
     fn guessed_index<T>(self, items: &[(K, T)]) -> usize {
         let part = match (self.guess, items) {
             (Some(part), _) => part,
-            (None, [(first, _), .., (last, _)]) => self.part_of(*first, *last),
+            (None, [(first, _), .., (last, _)]) => self.fraction_of(*first, *last),
             (None, _) => return 0,
         };
         items.len().min((part * items.len() as f32) as usize)
@@ -40,20 +40,20 @@ impl<K: Key> Wanted<K> {
 
     /// Prefetches the items around the guess.
     pub(super) fn prefetch<T>(self, items: &[(K, T)]) {
-        let first = self.guessed_index(items).saturating_sub(NEAR / 2);
-        prefetch(items[first..].as_ptr(), (NEAR + 1) * size_of::<(K, T)>());
+        let first = self.guessed_index(items).saturating_sub(LINEAR_SCAN_MAX / 2);
+        prefetch(items[first..].as_ptr(), (LINEAR_SCAN_MAX + 1) * size_of::<(K, T)>());
     }
 
     /// Returns the number of leading items for which `is_before` is true.
     pub(super) fn count<T>(self, items: &[(K, T)], is_before: impl Fn(K) -> bool) -> usize {
         let is_before = |(key, _): &(K, T)| is_before(*key);
         let (lower, upper) = items.split_at(self.guessed_index(items));
-        match upper.iter().take(NEAR).take_while(|it| is_before(it)).count() {
-            0 => match lower.iter().rev().take(NEAR).position(is_before) {
+        match upper.iter().take(LINEAR_SCAN_MAX).take_while(|it| is_before(it)).count() {
+            0 => match lower.iter().rev().take(LINEAR_SCAN_MAX).position(is_before) {
                 Some(fewer) => lower.len() - fewer,
                 None => lower.partition_point(is_before),
             },
-            NEAR => lower.len() + upper.partition_point(is_before),
+            LINEAR_SCAN_MAX => lower.len() + upper.partition_point(is_before),
             more => lower.len() + more,
         }
     }
@@ -74,7 +74,7 @@ impl<K: Key> Wanted<K> {
             });
         }
         let next = children.get(at + 1).filter(|_| at > 0);
-        self.guess = next.map(|(end, _)| self.part_of(children[at].0, *end));
+        self.guess = next.map(|(end, _)| self.fraction_of(children[at].0, *end));
         at
     }
 

@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Change, Keyspace, Place};
+use super::{Change, Keyspace, Position};
 
 /// The undo log is compacted whenever it has grown by this much, plus [`BYTES_PER_CHANGE`] for each
 /// change that survived the previous compaction. This keeps the total compaction time proportional
 /// to the bytes written.
-const EVERY_BYTES: usize = 256 << 10;
+const INTERVAL_BYTES: usize = 256 << 10;
 const BYTES_PER_CHANGE: usize = 256;
 /// Changes to more elements than this are not compacted. They rarely overlap earlier changes, and
 /// searching them would be slow.
@@ -32,7 +32,7 @@ struct Restored {
 
 impl Keyspace {
     pub(crate) fn begin_compaction(&self) -> Compaction {
-        Compaction { start: self.recorded_count(), due_bytes: self.undo.old_bytes + EVERY_BYTES }
+        Compaction { start: self.recorded_count(), due_bytes: self.undo.old_bytes + INTERVAL_BYTES }
     }
 
     /// Compacts the undo log if it has grown enough. Call this only between commands. Afterward,
@@ -45,7 +45,7 @@ impl Keyspace {
         let mut needed_flags = find_needed(&undo.changes[progress.start..]).into_iter();
         let mut next_is_needed =
             || needed_flags.next().expect("there is a flag for each change and element");
-        let needless = undo.changes.extract_if(progress.start.., |(_, _, change)| {
+        let redundant = undo.changes.extract_if(progress.start.., |(_, _, change)| {
             let is_needed = match change {
                 Change::Elements { old_elements, .. } if old_elements.len() <= ELEMENTS_MAX => {
                     for old_element in old_elements.extract_if(.., |_| !next_is_needed()) {
@@ -60,17 +60,17 @@ impl Keyspace {
             }
             !is_needed
         });
-        for change in needless {
+        for change in redundant {
             drop(change);
         }
         let kept_count = undo.changes.len() - progress.start;
-        progress.due_bytes = undo.old_bytes + EVERY_BYTES + kept_count * BYTES_PER_CHANGE;
+        progress.due_bytes = undo.old_bytes + INTERVAL_BYTES + kept_count * BYTES_PER_CHANGE;
     }
 }
 
 /// Returns a flag for each change, which is true if the undo log still needs it. A change to only a
 /// few elements gets one flag per element.
-fn find_needed(changes: &[(u8, Place, Change)]) -> Vec<bool> {
+fn find_needed(changes: &[(u8, Position, Change)]) -> Vec<bool> {
     let mut keys: BTreeMap<(u8, &[u8]), Restored> = BTreeMap::new();
     let mut elements = BTreeSet::new();
     let mut has_lost_event = false;

@@ -9,7 +9,7 @@ fn run(store: &mut Store, line: &str) -> Reply {
     apply(store, 1, &line.split(' ').collect::<Vec<_>>())
 }
 
-fn ask(store: &Store, seed: u64, line: &str) -> Reply {
+fn query(store: &Store, seed: u64, line: &str) -> Reply {
     let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     store.read(Reading { clock_ms: 1, seed }, &argv).expect("no key expires")
 }
@@ -34,10 +34,10 @@ fn large_hash_is_the_same_after_a_snapshot() {
     let loaded = reloaded(&store);
     assert_eq!(loaded.memory_bytes(), store.memory_bytes());
     for line in ["HGETALL h", "HSCAN h 4000000000000000", "HRANDFIELD copy 9", "TTL copy"] {
-        assert_eq!(ask(&loaded, 5, line), ask(&store, 5, line), "{line}");
+        assert_eq!(query(&loaded, 5, line), query(&store, 5, line), "{line}");
     }
-    assert_eq!(ask(&loaded, 0, "HGET h f7"), Reply::bulk("new"));
-    assert_eq!(ask(&loaded, 0, "HGET copy f7"), Reply::Null);
+    assert_eq!(query(&loaded, 0, "HGET h f7"), Reply::bulk("new"));
+    assert_eq!(query(&loaded, 0, "HGET copy f7"), Reply::Null);
 }
 
 #[test]
@@ -54,11 +54,11 @@ fn state_hash_depends_on_which_key_has_which_field() {
 }
 
 #[test]
-fn scan_returns_each_field_that_stays_once() {
+fn scan_returns_each_surviving_field_exactly_once() {
     let mut store = with_fields(2_000);
     let (mut cursor, mut seen) = ("0".to_owned(), Vec::new());
     for step in 0..2_000 {
-        let Reply::Array(parts) = ask(&store, 0, &format!("HSCAN h {cursor} MATCH f*")) else {
+        let Reply::Array(parts) = query(&store, 0, &format!("HSCAN h {cursor} MATCH f*")) else {
             panic!("HSCAN did not return an array")
         };
         let [Reply::Bulk(next), Reply::Array(found)] = &parts[..] else { panic!("{parts:?}") };
@@ -75,12 +75,12 @@ fn scan_returns_each_field_that_stays_once() {
 }
 
 #[test]
-fn random_fields_are_fair_and_their_number_is_limited() {
+fn random_fields_are_uniform_and_their_count_is_limited() {
     let store = with_fields(10);
     for (count, may_repeat) in [(3, false), (-3, true)] {
         let (mut times, mut repeats) = (BTreeMap::<String, u32>::new(), false);
         for seed in 0..1_000 {
-            let reply = ask(&store, seed << 32, &format!("HRANDFIELD h {count} WITHVALUES"));
+            let reply = query(&store, seed << 32, &format!("HRANDFIELD h {count} WITHVALUES"));
             let Reply::Array(pairs) = reply else { panic!("{reply:?}") };
             let names: Vec<String> = pairs.chunks(2).map(|pair| format!("{pair:?}")).collect();
             repeats |= BTreeSet::from_iter(&names).len() != 3;
@@ -89,7 +89,7 @@ fn random_fields_are_fair_and_their_number_is_limited() {
         assert_eq!((repeats, times.len()), (may_repeat, 10));
         assert!(times.values().all(|times| (230..370).contains(times)), "{times:?}");
     }
-    assert!(ask(&store, 0, "HRANDFIELD h -9223372036854775807").is_error());
+    assert!(query(&store, 0, "HRANDFIELD h -9223372036854775807").is_error());
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn replies_are_limited() {
     let mut store = with_fields(1);
     run(&mut store, &format!("HSET h f0 {}", "v".repeat(1 << 20)));
     for line in [format!("HMGET h{}", " f0".repeat(65)), "HRANDFIELD h -65 WITHVALUES".to_owned()] {
-        assert!(ask(&store, 0, &line).is_error(), "{line}");
+        assert!(query(&store, 0, &line).is_error(), "{line}");
     }
 }
 
@@ -119,18 +119,18 @@ fn writes_to_a_large_hash_are_fast() {
 }
 
 #[test]
-fn small_hash_keeps_the_order_of_insertion_and_takes_little_memory() {
+fn small_hash_keeps_insertion_order_and_uses_little_memory() {
     let mut store = Store::new();
     let before = store.memory_bytes();
     run(&mut store, "HSET user:100000 z 1 a 2 m 3 name value1 city value2");
     run(&mut store, "HSET user:100000 a 4");
     let names = Reply::Array(Reply::bulks(["z", "a", "m", "name", "city"]));
-    assert_eq!(ask(&reloaded(&store), 0, "HKEYS user:100000"), names);
+    assert_eq!(query(&reloaded(&store), 0, "HKEYS user:100000"), names);
     assert_eq!(store.memory_bytes() - before, 88);
 }
 
 #[test]
-fn commands_of_a_transaction_make_independent_random_choices() {
+fn commands_in_a_transaction_make_independent_random_choices() {
     let mut store = with_fields(1_000);
     let transaction = format!("MULTI 0{}", " 2 HRANDFIELD h".repeat(4));
     let Reply::Array(fields) = run(&mut store, &transaction) else { panic!() };

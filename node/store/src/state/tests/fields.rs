@@ -15,22 +15,22 @@ fn run(store: &mut Store, line: &str) -> Reply {
     reply
 }
 
-fn ask_at(store: &Store, clock_ms: u64, line: &str) -> Result<Reply, PastDeadline> {
+fn query_at(store: &Store, clock_ms: u64, line: &str) -> Result<Reply, PastDeadline> {
     read(store, clock_ms, &Vec::from_iter(line.split(' ')))
 }
 
 /// Returns the strings and numbers in the reply to a read.
-fn ask(store: &Store, line: &str) -> Vec<String> {
-    fn texts(reply: Reply) -> Vec<String> {
+fn query(store: &Store, line: &str) -> Vec<String> {
+    fn strings(reply: Reply) -> Vec<String> {
         match reply {
-            Reply::Array(items) => items.into_iter().flat_map(texts).collect(),
+            Reply::Array(items) => items.into_iter().flat_map(strings).collect(),
             Reply::Bulk(bytes) => vec![bytes.escape_ascii().to_string()],
             Reply::Integer(number) => vec![number.to_string()],
             Reply::Null => Vec::new(),
             other => panic!("{other:?}"),
         }
     }
-    texts(ask_at(store, store.time_ms, line).unwrap())
+    strings(query_at(store, store.time_ms, line).unwrap())
 }
 
 fn store_after(lines: &[&str]) -> Store {
@@ -95,30 +95,30 @@ fn write_to_both(store: &mut Store, model: &mut Model, name: String, random: &mu
 }
 
 fn check_reads(store: &Store, model: &Model, name: &str) {
-    assert_eq!(ask(store, "HLEN h"), [model.len().to_string()]);
-    assert_eq!(ask(store, "EXISTS h") == ["0"], model.is_empty());
-    assert_eq!(ask(store, "KEYS *").is_empty(), model.is_empty());
+    assert_eq!(query(store, "HLEN h"), [model.len().to_string()]);
+    assert_eq!(query(store, "EXISTS h") == ["0"], model.is_empty());
+    assert_eq!(query(store, "KEYS *").is_empty(), model.is_empty());
     for (line, skipped) in [("HKEYS h", 0), ("HSCAN h 0 COUNT 999 NOVALUES", 1)] {
-        let mut names = ask(store, line).split_off(skipped);
+        let mut names = query(store, line).split_off(skipped);
         names.sort();
         assert!(names.iter().eq(model.keys()), "{line}");
     }
-    let chosen = ask(store, "HRANDFIELD h 5");
+    let chosen = query(store, "HRANDFIELD h 5");
     assert_eq!(chosen.iter().filter(|it| model.contains_key(*it)).count(), model.len().min(5));
     let field = model.get(name);
-    assert_eq!(ask(store, &format!("HGET h {name}")).pop(), field.map(|it| it.0.to_string()));
+    assert_eq!(query(store, &format!("HGET h {name}")).pop(), field.map(|it| it.0.to_string()));
     let moment_ms = match field {
         None => -2,
         Some((_, ExpiresAt::NEVER)) => -1,
-        Some((_, expires)) => expires.moment_ms(store.behind_ms) as i64,
+        Some((_, expires)) => expires.wall_ms(store.behind_ms) as i64,
     };
     let line = format!("HPEXPIRETIME h FIELDS 1 {name}");
-    assert_eq!(ask(store, &line), [moment_ms.to_string()]);
-    if let Ok(Reply::Bulk(payload)) = ask_at(store, store.time_ms, "DUMP h") {
+    assert_eq!(query(store, &line), [moment_ms.to_string()]);
+    if let Ok(Reply::Bulk(payload)) = query_at(store, store.time_ms, "DUMP h") {
         let mut other = Store::new();
         other.apply(Applying { slot: 1, time_ms: 1, seed: 0 }, &[b"RESTORE", b"h", b"0", &payload]);
-        assert_eq!(ask(&other, &line), [moment_ms.to_string()]);
-        assert_eq!(ask(&other, "HLEN h"), [model.len().to_string()]);
+        assert_eq!(query(&other, &line), [moment_ms.to_string()]);
+        assert_eq!(query(&other, "HLEN h"), [model.len().to_string()]);
     }
 }
 
@@ -181,21 +181,21 @@ fn read_waits_for_a_time_mark_only_if_it_depends_on_the_field() {
         "DUMP h",
         sort,
     ] {
-        assert!(ask_at(&store, 1_009, line).is_ok(), "{line}");
-        assert_eq!(ask_at(&store, 1_010, line), Err(PastDeadline), "{line}");
+        assert!(query_at(&store, 1_009, line).is_ok(), "{line}");
+        assert_eq!(query_at(&store, 1_010, line), Err(PastDeadline), "{line}");
     }
-    assert_eq!(ask_at(&store, 1_010, "HGET h b"), Ok(Reply::bulk("2")));
-    assert_eq!(ask_at(&store, 1_010, "EXISTS h"), Ok(Reply::Integer(1)));
+    assert_eq!(query_at(&store, 1_010, "HGET h b"), Ok(Reply::bulk("2")));
+    assert_eq!(query_at(&store, 1_010, "EXISTS h"), Ok(Reply::Integer(1)));
 
     store.time_ms = 1_010;
-    assert!(ask(&store, sort).is_empty());
+    assert!(query(&store, sort).is_empty());
     for line in ["EXISTS h", "GET h", "KEYS *", "SCAN 0", "DBSIZE"] {
-        assert_eq!(ask_at(&store, 1_020, line), Err(PastDeadline), "{line}");
+        assert_eq!(query_at(&store, 1_020, line), Err(PastDeadline), "{line}");
     }
 }
 
 #[test]
-fn hash_ends_with_its_last_field() {
+fn hash_is_deleted_when_its_last_field_expires() {
     let mut store = store_after(&[]);
     add_fields(&mut store, "PX 10", 300);
     run(&mut store, "EXPIRE h 99");
@@ -205,7 +205,7 @@ fn hash_ends_with_its_last_field() {
     for (line, event) in [("HSET h a 1", "hset"), ("RPUSH h a", "rpush"), ("SETNX h a", "set")] {
         let mut store = store.clone();
         assert_eq!(run(&mut store, line), Reply::Integer(1));
-        assert_eq!(ask(&store, "TTL h"), ["-1"]);
+        assert_eq!(query(&store, "TTL h"), ["-1"]);
         assert_eq!(take_events(&mut store), ["hexpired", "del", "new", event]);
         assert_eq!((store.take_expired_count(), store.take_expired_field_count()), (0, 300));
         assert_eq!(store.database_stats()[0].expiring_hashes, 0);
@@ -231,7 +231,7 @@ fn field_expiry_triggers_watch_tracking_and_keyspace_events() {
 }
 
 #[test]
-fn scan_returns_each_field_once_while_deadlines_come_and_go() {
+fn scan_returns_each_field_once_while_deadlines_are_set_and_cleared() {
     let (mut store, mut random) = (store_after(&[]), SmallRng::seed_from_u64(1));
     add_fields(&mut store, "KEEPTTL", 500);
     let (mut cursor, mut seen) = ("0".to_owned(), Vec::new());
@@ -239,7 +239,7 @@ fn scan_returns_each_field_once_while_deadlines_come_and_go() {
         for option in ["EX 9", "PERSIST"].repeat(20) {
             run(&mut store, &format!("HGETEX h {option} FIELDS 1 {}", random.random_range(0..500)));
         }
-        let mut found = ask(&store, &format!("HSCAN h {cursor} NOVALUES"));
+        let mut found = query(&store, &format!("HSCAN h {cursor} NOVALUES"));
         cursor = found.remove(0);
         seen.extend(found);
     }
@@ -247,12 +247,12 @@ fn scan_returns_each_field_once_while_deadlines_come_and_go() {
 }
 
 #[test]
-fn many_fields_with_one_deadline_leave_slowly_and_keep_commands_cheap() {
+fn fields_that_expire_at_once_are_removed_gradually_and_commands_stay_cheap() {
     const COUNT: usize = 10_000;
     let mut store = store_after(&["HSET h stays 1"]);
     add_fields(&mut store, "PX 10", COUNT);
     mark_time(&mut store, 1_010);
-    assert_eq!(ask(&store, "HGETALL h"), ["stays", "1"]);
+    assert_eq!(query(&store, "HGETALL h"), ["stays", "1"]);
     for line in ["HLEN h", "HGETALL h", "HRANDFIELD h 2", "HSCAN h 0", "DUMP h", "HDEL h 999"] {
         let command = CommandBuf::of(line.split(' '));
         let cost = store.apply_command(

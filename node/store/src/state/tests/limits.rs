@@ -44,7 +44,7 @@ fn replies_are_shorter_if_a_member_has_little_memory() {
 
 /// PITFALLS 42 and 66: `APPEND` and `SETRANGE` must not make a value longer than the limit.
 #[test]
-fn values_grow_to_a_limit() {
+fn values_cannot_grow_beyond_the_limit() {
     for (line, is_done) in [
         ("APPEND k 67890", true),
         ("APPEND k 678901", false),
@@ -79,7 +79,7 @@ fn append_after_a_deletion_in_a_transaction_starts_with_an_empty_value() {
 /// These commands must neither copy nor hash the whole value. If they did, the loop would process
 /// more than 100 GB.
 #[test]
-fn small_changes_of_a_long_string_are_fast() {
+fn small_changes_to_a_long_string_are_fast() {
     let mut store = Store::new();
     run(&mut store, "SETRANGE k 100000000 x");
     let began = thread_time();

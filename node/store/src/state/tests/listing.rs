@@ -16,7 +16,7 @@ fn scan_step(store: &Store, cursor: &str, count: usize) -> (String, Vec<Vec<u8>>
 }
 
 #[test]
-fn a_scan_meets_every_key_that_stays() {
+fn scan_returns_each_surviving_key_exactly_once() {
     let mut store = Store::new();
     for index in 0..2_000 {
         apply(&mut store, 1, &["SET", &format!("k{index}"), "v"]);
@@ -48,7 +48,7 @@ fn a_scan_meets_every_key_that_stays() {
 /// A single `SCAN` call copies only a limited number of bytes, even if the keys are long. The full
 /// iteration still returns each key once.
 #[test]
-fn scan_of_long_keys_returns_few_at_once() {
+fn scan_returns_few_long_keys_per_call() {
     const KEYS: usize = 400;
     const KEY_BYTES: usize = 10_000;
     let mut store = Store::new();
@@ -71,9 +71,9 @@ fn scan_of_long_keys_returns_few_at_once() {
 }
 
 #[test]
-fn scan_does_not_stop_between_keys_with_the_same_place() {
+fn scan_does_not_stop_between_keys_with_the_same_position() {
     let mut store = Store::new();
-    let keys = keys_with_one_place();
+    let keys = keys_with_same_position();
     for key in &keys {
         apply(&mut store, 1, &["SET", str::from_utf8(key).unwrap(), "v"]);
     }
@@ -105,7 +105,7 @@ fn keys_of_one_hash_slot_are_counted_and_listed() {
 
 /// The shape of the tree depends on which keys were removed, but the key order must not.
 #[test]
-fn order_of_keys_does_not_depend_on_removed_keys() {
+fn key_order_does_not_depend_on_removed_keys() {
     let mut grown = Store::new();
     for index in 0..20_000 {
         apply(&mut grown, 1, &["SET", &format!("{{a}}{index}"), "v"]);

@@ -26,7 +26,7 @@ fn job(number: usize) -> String {
 }
 
 #[test]
-fn long_list_behaves_like_a_vector_also_after_snapshots() {
+fn long_list_behaves_like_a_vector_across_snapshots() {
     let mut random = SmallRng::seed_from_u64(1);
     let mut items = vec![String::new(); 600];
     let mut store = with_items(items.iter().cloned());
@@ -111,7 +111,7 @@ fn many_insertions_at_one_position_move_few_chunks() {
 }
 
 #[test]
-fn chunks_are_joined_after_most_items_are_removed() {
+fn chunks_are_merged_after_most_items_are_removed() {
     let kept = Vec::from_iter((0..500).map(|number| number.to_string()));
     for count in [0, -99_999] {
         let mut store = with_items(kept.iter().map(|item| item.clone() + &" gone".repeat(100)));

@@ -9,7 +9,7 @@ fn check_encoding(head: &SnapshotHead) {
 }
 
 #[test]
-fn a_snapshot_is_the_moment_it_began() {
+fn snapshot_is_unaffected_by_later_writes() {
     let mut store = Store::new();
     for index in 0..3_000 {
         apply(&mut store, 1, &["SET", &format!("k{index}"), &format!("v{index}")]);
@@ -75,7 +75,7 @@ fn state_hash_includes_the_store_version() {
     check_encoding(&head);
     for version in 0..=STORE_VERSION_NEWEST + 1 {
         let (mut loader, mut verifier) =
-            (Loader::new(head.clone(), version), Loader::only_checking(head.clone(), version));
+            (Loader::new(head.clone(), version), Loader::for_verification(head.clone(), version));
         for chunk in &chunks {
             loader.add(chunk).unwrap();
             verifier.add(chunk).unwrap();
@@ -91,14 +91,14 @@ fn state_hash_includes_the_store_version() {
 
 /// The node uses this estimate to throttle writers. It must count each old value once.
 #[test]
-fn memory_that_a_copy_keeps_is_estimated() {
+fn memory_retained_by_a_copy_is_estimated() {
     let (mut store, value) = (Store::new(), "v".repeat(100_000));
     let set_all = |store: &mut Store, count| {
         (0..count).for_each(|key| drop(apply(store, 1, &["SET", &format!("k{key}"), &value])));
     };
     set_all(&mut store, 100);
     let copy = store.clone();
-    let kept_values = |store: &Store| store.stats().kept_by_copy_bytes(&copy.stats()) / 114_688;
+    let kept_values = |store: &Store| store.stats().retained_by_copy_bytes(&copy.stats()) / 114_688;
     assert_eq!(kept_values(&store), 0);
     (0..5).for_each(|_| set_all(&mut store, 10));
     assert_eq!(kept_values(&store), 10);
@@ -113,7 +113,7 @@ fn memory_that_a_copy_keeps_is_estimated() {
 /// Chunks must end at record boundaries (PITFALLS 6, 7). Otherwise the snapshot file would look
 /// complete, but could not be loaded.
 #[test]
-fn a_snapshot_is_cut_between_records() {
+fn snapshot_is_split_at_record_boundaries() {
     let mut store = Store::new();
     let big = "x".repeat(700_000);
     let keys: Vec<String> = (0..40).map(|index| format!("big{index}")).collect();
@@ -122,7 +122,7 @@ fn a_snapshot_is_cut_between_records() {
     }
     apply(&mut store, 1, &["SET", "huge", &"y".repeat(3 << 20)]);
     let (head, chunks) = snapshot(&store);
-    let mut verifier = Loader::only_checking(head.clone(), STORE_VERSION_OLDEST);
+    let mut verifier = Loader::for_verification(head.clone(), STORE_VERSION_OLDEST);
     for chunk in &chunks {
         assert!(chunk.len() <= (3 << 20) + (512 << 10) + 100, "a chunk of {} bytes", chunk.len());
         verifier.add(chunk).expect("each chunk holds complete records");
@@ -138,7 +138,7 @@ fn a_snapshot_is_cut_between_records() {
 /// chunk. Returns whether both are rejected.
 fn verify_tampered(head: &SnapshotHead, chunks: &[Vec<u8>]) -> bool {
     let rejected = |chunks: &[Vec<u8>]| {
-        let mut verifier = Loader::only_checking(head.clone(), STORE_VERSION_OLDEST);
+        let mut verifier = Loader::for_verification(head.clone(), STORE_VERSION_OLDEST);
         chunks.iter().any(|chunk| verifier.add(chunk).is_err()) || verifier.finish().is_err()
     };
     let chunks: Vec<Vec<u8>> = chunks.iter().filter(|chunk| !chunk.is_empty()).cloned().collect();
@@ -166,12 +166,12 @@ fn snapshot_keeps_no_old_values_of_keys_that_it_has_written() {
     });
     // Three of the four chunks were written before the keys were overwritten.
     assert_eq!(chunk_count, 4);
-    let kept_bytes = store.stats().kept_by_copy_bytes(&at_start);
+    let kept_bytes = store.stats().retained_by_copy_bytes(&at_start);
     assert!((400_000..800_000).contains(&kept_bytes), "{kept_bytes}");
 }
 
 #[test]
-fn scripts_have_equal_results_after_a_restart_and_after_they_were_unloaded() {
+fn script_results_are_the_same_after_a_restart_or_unload() {
     // Stores and returns everything that a script can observe about its heap and its steps.
     let body = "local seen = tostring({}) .. collectgarbage('count') .. ' ' .. os.clock() \
                 redis.call('RPUSH', 'seen', seen) return seen";
@@ -190,7 +190,7 @@ fn scripts_have_equal_results_after_a_restart_and_after_they_were_unloaded() {
         apply(&mut store, 1, &["FUNCTION", "LOAD", &library]);
         let first = run(store.clone());
         assert_eq!(run(store.clone()), first, "loaded");
-        crate::commands::forget_compiled_scripts();
+        crate::commands::clear_compiled_scripts();
         assert_eq!(run(store.clone()), first, "unloaded");
         let restarted = reloaded(&store);
         let restarted = std::thread::scope(|scope| scope.spawn(|| run(restarted)).join().unwrap());

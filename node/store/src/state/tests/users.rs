@@ -57,7 +57,7 @@ fn users_are_hashed_and_survive_a_flush_and_a_snapshot() {
     let mut store = reloaded(&store);
     expect(&mut store, app, "SET a 1", "+OK");
     expect(&mut store, app, "SET b 1", "-NOPERM");
-    let mut loader = Loader::only_checking(store.snapshot_head(), store.version());
+    let mut loader = Loader::for_verification(store.snapshot_head(), store.version());
     store.snapshot_chunks(|chunk| loader.add(chunk)).expect("each chunk holds complete pieces");
     assert!(loader.finish().expect("a valid snapshot").users().of(app).is_some());
 }
@@ -75,7 +75,7 @@ fn removed_user_id_is_not_revived_by_a_late_request_or_name_reuse() {
 }
 
 #[test]
-fn invalid_changes_leave_the_state_alone() {
+fn invalid_changes_leave_the_state_unchanged() {
     let (mut store, _) = with_user("");
     let before = store.state_hash();
     for (name, change) in [
@@ -121,7 +121,7 @@ fn transaction_with_one_forbidden_command_has_no_effect() {
 
 /// Redis 7.0 checks only the first `STORE` of `GEORADIUS`, but writes to the last one.
 #[test]
-fn repeated_options_and_names_like_options_hide_no_key() {
+fn repeated_options_and_option_like_names_cannot_hide_a_key() {
     let (mut store, app) = with_user("~s* +@all");
     for line in [
         "GEORADIUS s 0 0 1 m STORE s1 STORE other",
@@ -134,7 +134,7 @@ fn repeated_options_and_names_like_options_hide_no_key() {
 }
 
 #[test]
-fn patterns_of_rules_cost_steps() {
+fn matching_acl_patterns_costs_steps() {
     let (mut store, app) = with_user("~*aaaaaaaab +@all");
     store.set_limits(Limits { steps_max: 50_000, ..Limits::default() });
     let key = "a".repeat(100_000);

@@ -99,7 +99,7 @@ mod long_runs {
         let backed_up = keys_unused_since(backup_ns, &history);
         cluster.runtime.block_on(read_back(&shared, &cluster.target(), &mut history));
         let verdict = linearizable(&history, LIMITS);
-        let (count, varied) = (history.operations.len(), shared.varied());
+        let (count, varied) = (history.operations.len(), shared.generated());
         show(&format!("{count} operations: {verdict}; {varied} random commands of all types"));
         show(&format!("waiters and subscribers: {delivery}; {:?}", record.effects()));
         for (route, release) in Route::ALL.into_iter().zip(releases) {
@@ -109,7 +109,7 @@ mod long_runs {
             assert_eq!(tally.incidents, []);
         }
         assert_eq!(actor_routes.tally(Route::Gateway).incidents, []);
-        assert_eq!(shared.strange(), Vec::<String>::new(), "impossible replies");
+        assert_eq!(shared.impossible_replies(), Vec::<String>::new(), "impossible replies");
         assert_eq!((verdict, delivery), (Verdict::Holds, Verdict::Holds));
         clients_had_an_effect(&shared, &history, &missing);
         actors_had_an_effect(&record, &upgrade.leader_changes_ns);

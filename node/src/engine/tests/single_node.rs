@@ -10,7 +10,7 @@ use paxos::{Change, Configuration, Member, NodeId, Now};
 use crate::consensus::Effects;
 use crate::disk::log_writer::{Append, Appender};
 use crate::engine::Engine;
-use crate::loading::{Origin, load};
+use crate::loading::{LoadParams, load};
 use crate::log::order::ProcessId;
 use crate::wire::PeerDisks;
 use store::STORE_VERSION_NEWEST;
@@ -24,18 +24,18 @@ const OPTIONS: Options = Options {
 };
 const TICK_US: u64 = 5_000;
 
-struct Alone {
+struct SingleNode {
     engine: Engine,
     appender: Appender,
     now: Now,
 }
 
-impl Alone {
-    fn start(disk: &FaultyDisk, mono_us: u64) -> Alone {
+impl SingleNode {
+    fn start(disk: &FaultyDisk, mono_us: u64) -> SingleNode {
         let now = Now { mono_us, wall_ms: 1_000_000 };
         let behaviour = config::Behaviour::default();
         let members = [(NodeId(1), Member::default())].into();
-        let origin = Origin {
+        let origin = LoadParams {
             name: "n1".to_owned(),
             journal: Arc::new(disk.clone()),
             options: OPTIONS,
@@ -52,7 +52,7 @@ impl Alone {
             skipped: Vec::new(),
         };
         let start = load(origin, now, &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}"));
-        Alone { engine: start.engine, appender: Appender::new(start.journal), now }
+        SingleNode { engine: start.engine, appender: Appender::new(start.journal), now }
     }
 
     /// Runs the node until `holds` returns true, but for at most two seconds of virtual time.
@@ -62,17 +62,17 @@ impl Alone {
         while !holds(&self.engine) && self.now.mono_us < end_us {
             self.now.mono_us += TICK_US;
             self.engine.tick(self.now);
-            self.turns()?;
+            self.run_until_idle()?;
         }
         Ok(holds(&self.engine))
     }
 
     /// Runs event loop iterations, fsyncing the records of each, until an iteration writes no
     /// records.
-    fn turns(&mut self) -> Result<(), Error> {
+    fn run_until_idle(&mut self) -> Result<(), Error> {
         loop {
             let mut effects = Effects::default();
-            self.engine.turn(self.now, &mut effects);
+            self.engine.run_iteration(self.now, &mut effects);
             let Some(append) = Append::of(&mut effects, &PeerDisks::default()) else {
                 return Ok(());
             };
@@ -92,7 +92,7 @@ impl Alone {
             client,
             store::resp::CommandBuf::of([&b"SET"[..], b"key", &vec![b'v'; bytes]]).as_command(),
         );
-        self.turns()
+        self.run_until_idle()
     }
 
     fn add_member(&mut self) -> Result<(), Error> {
@@ -104,7 +104,7 @@ impl Alone {
             store_version: Some(STORE_VERSION_NEWEST),
         };
         self.engine.change(self.now, &change).expect("the member can be added");
-        self.turns()
+        self.run_until_idle()
     }
 }
 
@@ -127,26 +127,26 @@ fn single_node_leads_again_after_an_interrupted_change() {
             let disk = FaultyDisk::new(1);
             drop(Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).expect("create"));
             disk.kill();
-            let mut alone = Alone::start(&disk, 1_000_000);
-            assert!(alone.until(leads).expect("the disk is healthy"));
-            alone.write(filling).expect("the disk is healthy");
-            let segments = alone.appender.journal.stats().segments;
+            let mut node = SingleNode::start(&disk, 1_000_000);
+            assert!(node.until(leads).expect("the disk is healthy"));
+            node.write(filling).expect("the disk is healthy");
+            let segments = node.appender.journal.stats().segments;
 
             disk.stop_after(changes);
-            let result = alone.add_member();
-            rolled += alone.appender.journal.stats().segments - segments;
-            let later_us = alone.now.mono_us + 1_000_000;
-            drop(alone);
+            let result = node.add_member();
+            rolled += node.appender.journal.stats().segments - segments;
+            let later_us = node.now.mono_us + 1_000_000;
+            drop(node);
             disk.crash_keeping_nothing();
-            let mut alone = Alone::start(&disk, later_us);
-            let known = alone.engine.configuration().number;
+            let mut node = SingleNode::start(&disk, later_us);
+            let known = node.engine.configuration().number;
             assert!(
-                alone.until(leads).expect("the disk is healthy"),
+                node.until(leads).expect("the disk is healthy"),
                 "no leader under configuration {known}: {filling} bytes, then {changes} changes"
             );
             cuts += 1;
             if result.is_ok() {
-                assert_eq!(alone.engine.configuration().number, 1);
+                assert_eq!(node.engine.configuration().number, 1);
                 break;
             }
         }

@@ -2,8 +2,8 @@
 //! `run --chaos` send them, then compare the nodes' state hashes.
 //!
 //! No model predicts the replies; see [`crate::encodings`] for commands whose results are checked.
-//! An unexpected error is still a violation, and [`Variety::missing`] lists the commands that never
-//! had an effect. The commands use few keys, so the data set stays small.
+//! An unexpected error is still a violation, and [`CommandGenerator::missing`] lists the commands
+//! that never had an effect. The commands use few keys, so the data set stays small.
 
 mod table;
 
@@ -11,15 +11,15 @@ use bytes::Bytes;
 use redis_client::Command;
 use redis_client::resp::Reply;
 
-use table::{Expect, Learn, ROWS, Row};
+use table::{Capture, Expect, ROWS, Row};
 
 /// Returns a random number below its argument.
-pub type Below<'a> = &'a mut dyn FnMut(u64) -> u64;
+pub type RandomBelow<'a> = &'a mut dyn FnMut(u64) -> u64;
 
 /// The generator. All clients in a run share it, so one client calls scripts that another loaded,
 /// usually on a different node.
 #[derive(Debug)]
-pub struct Variety {
+pub struct CommandGenerator {
     /// How often each row of the table had an effect.
     effects: Vec<u64>,
     /// The SHA-1 of each script whose `SCRIPT LOAD` was acknowledged. These scripts are never sent
@@ -54,9 +54,9 @@ impl Sample {
     }
 }
 
-impl Default for Variety {
-    fn default() -> Variety {
-        Variety {
+impl Default for CommandGenerator {
+    fn default() -> CommandGenerator {
+        CommandGenerator {
             effects: vec![0; ROWS.len()],
             shas: Vec::new(),
             payload: None,
@@ -65,10 +65,10 @@ impl Default for Variety {
     }
 }
 
-impl Variety {
+impl CommandGenerator {
     /// Draws a request. Prefers rows that have had no effect yet, so that even short runs cover the
     /// table.
-    pub fn draw(&self, below: Below<'_>) -> Sample {
+    pub fn draw(&self, below: RandomBelow<'_>) -> Sample {
         let mut rows: Vec<usize> = self.rows_without_effect().collect();
         if rows.is_empty() || below(2) == 0 {
             rows = (0..ROWS.len()).collect();
@@ -84,7 +84,7 @@ impl Variety {
     }
 
     /// Replaces a placeholder. Returns `None` if it needs a reply that has not arrived yet.
-    fn fill(&self, row: &Row, word: &'static str, below: Below<'_>) -> Option<Bytes> {
+    fn fill(&self, row: &Row, word: &'static str, below: RandomBelow<'_>) -> Option<Bytes> {
         let text = match word {
             "$script" => row.script.replace("$number", &below(200).to_string()),
             "$sha" => return self.shas.get(below(self.shas.len().max(1) as u64) as usize).cloned(),
@@ -116,7 +116,7 @@ impl Variety {
             Reply::Array(replies) if request.commands.len() > 1 => &replies[..],
             reply => std::slice::from_ref(reply),
         };
-        let has_effect = match (row.expect, replies.iter().find_map(Reply::error_word)) {
+        let has_effect = match (row.expect, replies.iter().find_map(Reply::error_code)) {
             (Expect::Success | Expect::SuccessOr(_), None) => replies.iter().all(shows_effect),
             (Expect::SuccessOr(allowed), Some(word)) if word == allowed => false,
             (Expect::Error(expected), Some(word)) if word == expected => true,
@@ -125,12 +125,12 @@ impl Variety {
             _ => return Err(format!("`{}` got the reply {reply:?}", row.name())),
         };
         self.effects[request.row] += u64::from(has_effect);
-        match (row.learns, reply) {
-            (Some(Learn::Sha), Reply::Bulk(sha)) if !self.shas.contains(sha) => {
+        match (row.captures, reply) {
+            (Some(Capture::Sha), Reply::Bulk(sha)) if !self.shas.contains(sha) => {
                 self.shas.push(sha.clone());
             }
-            (Some(Learn::Payload), Reply::Bulk(payload)) => self.payload = Some(payload.clone()),
-            (Some(Learn::Library), _) => self.has_library = true,
+            (Some(Capture::Payload), Reply::Bulk(payload)) => self.payload = Some(payload.clone()),
+            (Some(Capture::Library), _) => self.has_library = true,
             _ => {}
         }
         Ok(())
@@ -176,23 +176,27 @@ mod tests {
 
     #[test]
     fn unexpected_errors_and_unexpected_successes_are_reported() {
-        let mut variety = Variety::default();
+        let mut generator = CommandGenerator::default();
         let error = |text: &str| Reply::Error(text.to_owned());
-        assert!(variety.record_reply(&request("EVALSHA"), &error("NOSCRIPT No matching")).is_err());
-        let in_transaction = Reply::Array(vec![Reply::Integer(1), error("ERR syntax error")]);
-        assert!(variety.record_reply(&request("SELECT"), &in_transaction).is_err());
         assert!(
-            variety.record_reply(&request("EVAL $script 1 @list $value"), &Reply::Nil).is_err()
+            generator.record_reply(&request("EVALSHA"), &error("NOSCRIPT No matching")).is_err()
+        );
+        let in_transaction = Reply::Array(vec![Reply::Integer(1), error("ERR syntax error")]);
+        assert!(generator.record_reply(&request("SELECT"), &in_transaction).is_err());
+        assert!(
+            generator.record_reply(&request("EVAL $script 1 @list $value"), &Reply::Nil).is_err()
         );
     }
 
     #[test]
     fn only_replies_that_show_an_effect_count() {
-        let mut variety = Variety::default();
-        variety.record_reply(&request("SPOP"), &Reply::Array(Vec::new())).unwrap();
-        variety.record_reply(&request("XREADGROUP"), &Reply::Error("NOGROUP".to_owned())).unwrap();
-        assert_eq!(variety.missing().len(), ROWS.len());
-        variety.record_reply(&request("SPOP"), &Reply::Array(vec![Reply::Integer(1)])).unwrap();
-        assert_eq!(variety.missing().len(), ROWS.len() - 1);
+        let mut generator = CommandGenerator::default();
+        generator.record_reply(&request("SPOP"), &Reply::Array(Vec::new())).unwrap();
+        generator
+            .record_reply(&request("XREADGROUP"), &Reply::Error("NOGROUP".to_owned()))
+            .unwrap();
+        assert_eq!(generator.missing().len(), ROWS.len());
+        generator.record_reply(&request("SPOP"), &Reply::Array(vec![Reply::Integer(1)])).unwrap();
+        assert_eq!(generator.missing().len(), ROWS.len() - 1);
     }
 }

@@ -11,9 +11,9 @@ fn view(disks: [&Disk; 3], moved: u32, at: SocketAddr) -> Configuration {
     listed
 }
 
-/// Sends heartbeats while `course` runs. Each element of `connections` is a sender and its peer's
+/// Sends heartbeats while `scenario` runs. Each element of `connections` is a sender and its peer's
 /// id.
-async fn while_beating(connections: &[(&End, u32)], course: impl Future<Output = ()>) {
+async fn with_heartbeats(connections: &[(&Endpoint, u32)], scenario: impl Future<Output = ()>) {
     let beat = async {
         loop {
             for (end, peer) in connections {
@@ -24,7 +24,7 @@ async fn while_beating(connections: &[(&End, u32)], course: impl Future<Output =
     };
     tokio::select! {
         () = beat => {}
-        () = course => {}
+        () = scenario => {}
     }
 }
 
@@ -50,7 +50,7 @@ fn both_copies_of_a_live_cloned_machine_are_rejected() {
         end_three.until(PeerEvent::Connected(NodeId(1))).await;
 
         // The peers hear from both machines before they exchange heartbeats with each other.
-        while_beating(&[(&end_one, 2), (&end_double, 3)], async {
+        with_heartbeats(&[(&end_one, 2), (&end_double, 3)], async {
             end_two.until_message(NodeId(1)).await;
             end_three.until_message(NodeId(1)).await;
         })
@@ -63,7 +63,7 @@ fn both_copies_of_a_live_cloned_machine_are_rejected() {
             (&end_two, 1),
             (&end_three, 1),
         ];
-        while_beating(&connections, async {
+        with_heartbeats(&connections, async {
             for end in [&end_two, &end_three] {
                 end.until_error(NodeId(1), &["rejected this node", "n1 is running twice"]).await;
             }
@@ -73,8 +73,8 @@ fn both_copies_of_a_live_cloned_machine_are_rejected() {
 
         // Stop both machines, then restart only the original, as a new process. It must be
         // accepted.
-        end_double.end().await;
-        end_one.end().await;
+        end_double.close().await;
+        end_one.close().await;
         let _end_one = one.start(&view(all, 3, nowhere), PeerSecurity::Plain);
         end_two.until(PeerEvent::Connected(NodeId(1))).await;
     });
@@ -107,7 +107,7 @@ mod alone_on_machine {
             }
             let connections = [(&end_one, 2), (&end_two, 3)];
             // n3 hears from n2 that the original is running.
-            while_beating(&connections, async {
+            with_heartbeats(&connections, async {
                 end_three.until_message(NodeId(2)).await;
                 tokio::time::sleep(Duration::from_millis(200)).await;
             })
@@ -115,7 +115,7 @@ mod alone_on_machine {
 
             let settings = double.settings(PeerSecurity::Plain);
             let end_double = double.start_as(process, &view(all, 2, nowhere), settings);
-            while_beating(&connections, async {
+            with_heartbeats(&connections, async {
                 let reason = ["rejected this node", "two processes claim to be", "connected to n2"];
                 end_double.until_error(NodeId(3), &reason).await;
                 assert!(
@@ -126,7 +126,7 @@ mod alone_on_machine {
             .await;
 
             // Once the original has exited, the copy is accepted.
-            end_one.end().await;
+            end_one.close().await;
             end_three.until(PeerEvent::Connected(NodeId(1))).await;
         });
     }

@@ -12,29 +12,29 @@ use super::SECOND;
 use super::simulation::{Event, Simulation};
 
 /// Maximum time from the last fault until everything works again.
-pub(super) const CALM_US_MAX: u64 = 20 * SECOND;
+pub(super) const RECOVERY_US_MAX: u64 = 20 * SECOND;
 /// How long the recovered cluster is observed. Its leader must not change during this time.
-const WATCH_US: u64 = SECOND;
+const OBSERVE_US: u64 = SECOND;
 /// Long enough for several heartbeats, after which every node knows the state of the others.
-const HEARD_WITHIN_US: u64 = SECOND / 5;
+const HEARTBEATS_US: u64 = SECOND / 5;
 
 impl Simulation {
-    pub(super) fn come_to_rest(&mut self) {
-        self.calm_down();
+    pub(super) fn run_recovery_phase(&mut self) {
+        self.end_faults();
         self.await_starts();
-        if !self.lost_slots_come_back() {
+        if !self.await_lost_slots() {
             // The history has no final reads, so its check may be inconclusive.
-            self.calm = false;
+            self.is_recovering = false;
             return;
         }
         self.expect_progress();
         self.expect_repairs();
-        self.clients_work = false;
-        self.expect("the nodes have not caught up", |simulation| simulation.is_level());
-        self.calm_us = self.time_us.saturating_sub(self.plan.faults_us);
+        self.clients_enabled = false;
+        self.expect("the nodes have not caught up", |simulation| simulation.has_converged());
+        self.recovery_us = self.time_us.saturating_sub(self.plan.faults_us);
         self.expect("some requests have no reply", |simulation| simulation.is_settled());
-        self.judge_feed();
-        self.judge_actors();
+        self.check_feed();
+        self.check_actors();
         if !self.plan.has_single_faults {
             self.run_experiment();
         }
@@ -48,16 +48,16 @@ impl Simulation {
                 simulation.up().all(|(_, it)| it.node.data.store.stats().expiring_fields == 0)
             });
         }
-        self.expect_peace();
+        self.expect_stable_leader();
         self.expect(
             "a gateway still holds state for a disconnected client",
-            Simulation::are_gateways_tidy,
+            Simulation::gateways_leak_no_clients,
         );
     }
 
-    fn calm_down(&mut self) {
+    fn end_faults(&mut self) {
         self.trace(|| "---- recovery".to_owned());
-        self.calm = true;
+        self.is_recovering = true;
         self.end_rounds();
         self.cut.clear();
         self.heal_gateways();
@@ -67,13 +67,15 @@ impl Simulation {
         self.last_arrival_us.clear();
         self.bulk_free_us.clear();
         let now_us = self.time_us;
-        let is_held_up = |event: &Event| {
-            matches!(event, Event::Sync { .. } | Event::DataTurn { .. } | Event::Turn { .. })
-                || event.needs_awake().is_some_and(|node| self.paused_until_us.contains_key(&node))
+        let is_delayed = |event: &Event| {
+            matches!(
+                event,
+                Event::Sync { .. } | Event::DataIteration { .. } | Event::Iteration { .. }
+            ) || event.target_node().is_some_and(|node| self.paused_until_us.contains_key(&node))
         };
-        let held_up: Vec<(u64, u64)> =
-            self.queue.iter().filter(|(_, event)| is_held_up(event)).map(|(key, _)| *key).collect();
-        for key in held_up {
+        let delayed: Vec<(u64, u64)> =
+            self.queue.iter().filter(|(_, event)| is_delayed(event)).map(|(key, _)| *key).collect();
+        for key in delayed {
             let event = self.queue.remove(&key).expect("the key was just found");
             self.queue.insert((now_us, key.1), event);
         }
@@ -87,8 +89,8 @@ impl Simulation {
             if machine.doomed || machine.sync_fails {
                 self.power_cut(id);
             }
-            self.space_again(id);
-            self.fast_again(id);
+            self.restore_space(id);
+            self.restore_speed(id);
             // A process that was told to stop may still be running. Stop it now. It is restarted
             // below, like all other nodes.
             if self.machines[&id].process.as_ref().is_some_and(|process| process.is_stopping) {
@@ -104,7 +106,7 @@ impl Simulation {
 
     pub(super) fn await_starts(&mut self) {
         self.expect("a node is still waiting for witnesses", |simulation| {
-            simulation.machines.values().all(|machine| machine.asking.is_none())
+            simulation.machines.values().all(|machine| machine.handshaking.is_none())
         });
     }
 
@@ -122,10 +124,10 @@ impl Simulation {
         });
     }
 
-    /// Runs the simulation until `holds` returns true. If this takes longer than `CALM_US_MAX`, the
-    /// run fails with the message `otherwise`.
+    /// Runs the simulation until `holds` returns true. If this takes longer than `RECOVERY_US_MAX`,
+    /// the run fails with the message `otherwise`.
     pub(super) fn expect(&mut self, otherwise: &str, holds: impl Fn(&Simulation) -> bool) {
-        self.expect_within(CALM_US_MAX, otherwise, holds);
+        self.expect_within(RECOVERY_US_MAX, otherwise, holds);
     }
 
     pub(super) fn expect_within(
@@ -136,18 +138,18 @@ impl Simulation {
     ) {
         let end_us = self.time_us + bound_us;
         self.run_while(|simulation| simulation.time_us < end_us && !holds(simulation));
-        if !self.is_broken() && !holds(self) {
+        if !self.has_violation() && !holds(self) {
             let seconds = bound_us / SECOND;
-            self.fail_with_stand(&format!("{otherwise}, {seconds} s after the last fault"));
+            self.fail_with_state(&format!("{otherwise}, {seconds} s after the last fault"));
         }
     }
 
     /// Fails the run with this message, followed by the state of all nodes.
-    pub(super) fn fail_with_stand(&mut self, text: &str) {
-        self.checker.fail(format!("{text}: {}", self.stand()));
+    pub(super) fn fail_with_state(&mut self, text: &str) {
+        self.checker.fail(format!("{text}: {}", self.describe_state()));
     }
 
-    fn stand(&self) -> String {
+    fn describe_state(&self) -> String {
         let nodes = self.up().map(|(id, process)| {
             let (node, replica) = (&process.node, &process.node.replica);
             format!(
@@ -171,27 +173,27 @@ impl Simulation {
 
     /// Returns true if there is one leader, all members accept it, and all have applied the same
     /// slots.
-    pub(super) fn is_level(&self) -> bool {
+    pub(super) fn has_converged(&self) -> bool {
         let leaders = self.leaders();
         let [(leader, _)] = leaders[..] else { return false };
         let newest = self.checker.configuration();
         // A removed member must have learned of its removal and stopped.
-        let is_left = |(id, _): (NodeId, &super::machine::Process)| newest.removed.contains(&id);
-        if self.up().any(is_left) {
+        let is_removed = |(id, _): (NodeId, &super::machine::Process)| newest.removed.contains(&id);
+        if self.up().any(is_removed) {
             return false;
         }
         let below = self.machines[&leader].process.as_ref().map(|up| up.node.first_unapplied());
-        let is_content = |(id, process): (NodeId, &super::machine::Process)| {
+        let is_caught_up = |(id, process): (NodeId, &super::machine::Process)| {
             let node = &process.node;
             Some(node.first_unapplied()) == below
-                && node.replica.happy_with(self.now(id)) == Some(leader)
+                && node.replica.working_leader(self.now(id)) == Some(leader)
         };
-        self.up().filter(|(id, _)| newest.contains(*id)).all(is_content)
+        self.up().filter(|(id, _)| newest.contains(*id)).all(is_caught_up)
     }
 
     pub(super) fn is_settled(&self) -> bool {
         let mut clients = 0..self.clients.all.len();
-        self.is_level()
+        self.has_converged()
             && self.up().all(|(_, process)| process.is_quiet())
             && !clients.any(|index| self.clients.waits(index))
     }
@@ -204,13 +206,13 @@ impl Simulation {
         for key in keys {
             let before = self.clients.acknowledged_count;
             for _ in 0..10 {
-                if self.is_broken() || self.clients.acknowledged_count > before {
+                if self.has_violation() || self.clients.acknowledged_count > before {
                     break;
                 }
                 self.ask_leader(&key, Action::Get);
                 self.expect("a final read got no reply", |simulation| !simulation.clients.waits(0));
             }
-            if !self.is_broken() && self.clients.acknowledged_count == before {
+            if !self.has_violation() && self.clients.acknowledged_count == before {
                 self.checker.fail("a final read was rejected ten times".to_owned());
             }
         }
@@ -218,13 +220,13 @@ impl Simulation {
 
     /// Checks that a healthy leader stays the leader. With `Election::HighestId`, the leader must
     /// be the voter with the highest id among the nodes that are up.
-    fn expect_peace(&mut self) {
+    fn expect_stable_leader(&mut self) {
         // After all disks were full, one node sees free space before the others, and leadership is
         // transferred to it. Wait until no disk is full.
         self.expect("a disk is still full", |simulation| {
             simulation.up().all(|(_, process)| !process.state.is_full())
         });
-        let heard_us = self.time_us + HEARD_WITHIN_US;
+        let heard_us = self.time_us + HEARTBEATS_US;
         self.run_while(|simulation| simulation.time_us < heard_us);
         if self.plan.behaviour.election == Election::HighestId {
             self.expect("the voter with the highest id is not the leader", |simulation| {
@@ -235,7 +237,7 @@ impl Simulation {
             });
         }
         let leaders = self.leaders();
-        let end_us = self.time_us + WATCH_US;
+        let end_us = self.time_us + OBSERVE_US;
         self.run_while(|simulation| simulation.time_us < end_us);
         let later = self.leaders();
         if leaders != later {

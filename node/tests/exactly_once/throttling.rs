@@ -10,38 +10,41 @@ use paxos::NodeId;
 use super::cluster::Cluster;
 use crate::snapshot_driver::SnapshotDriver;
 
-const EVERY_BYTES: u64 = 16 << 10;
+const SNAPSHOT_INTERVAL_BYTES: u64 = 16 << 10;
 const VALUE_BYTES: u64 = 1_000;
 /// Bytes that the link carries in one step of 5 ms. This is 20 KB per second.
 const STEP_BYTES: usize = 100;
 const STEPS_MAX: usize = 4_000;
 
 /// Sends and receives snapshots for one node.
-struct Desk {
-    place: usize,
+struct SnapshotEndpoint {
+    index: usize,
     driver: SnapshotDriver,
 }
 
-impl Desk {
-    fn of(place: usize) -> Desk {
-        let disk = Arc::new(FaultyDisk::new(place as u64));
-        Desk { place, driver: SnapshotDriver::new(disk, EVERY_BYTES, Vec::new()) }
+impl SnapshotEndpoint {
+    fn of(index: usize) -> SnapshotEndpoint {
+        let disk = Arc::new(FaultyDisk::new(index as u64));
+        SnapshotEndpoint {
+            index,
+            driver: SnapshotDriver::new(disk, SNAPSHOT_INTERVAL_BYTES, Vec::new()),
+        }
     }
 
     fn tick(&mut self, cluster: &mut Cluster, journal_bytes: u64) {
-        let now = cluster.now(self.place);
-        self.driver.tick(now, &mut cluster.nodes[self.place], journal_bytes);
+        let now = cluster.now(self.index);
+        self.driver.tick(now, &mut cluster.nodes[self.index], journal_bytes);
     }
 
     fn receive(&mut self, cluster: &Cluster, from: usize, part: TransferMessage) {
-        let (now, node) = (cluster.now(self.place), &cluster.nodes[self.place]);
+        let (now, node) = (cluster.now(self.index), &cluster.nodes[self.index]);
         self.driver.receive(now, NodeId(from as u32 + 1), part, node);
     }
 }
 
 /// Trims the log of `other` to the same first slot as the log of `leader`. Otherwise the lagging
 /// peer could fetch the older entries from `other` and would not need a snapshot.
-fn trim_as(cluster: &mut Cluster, leader: usize, other: usize) {
+fn trim_to_match(cluster: &mut Cluster, leader: usize, other: usize) {
     let first_kept = cluster.nodes[leader].replica.first_kept();
     let (replica, output) = cluster.nodes[other].replica_mut();
     replica.trim(first_kept.min(replica.first_unchosen()), output);
@@ -56,8 +59,8 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
     let leader = cluster.leader();
     let (behind, third) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.wait(200);
-    cluster.cut_off(behind);
-    let (mut sender, mut receiver) = (Desk::of(leader), Desk::of(behind));
+    cluster.partition(behind);
+    let (mut sender, mut receiver) = (SnapshotEndpoint::of(leader), SnapshotEndpoint::of(behind));
     let value = "v".repeat(VALUE_BYTES as usize);
     let client = cluster.client(leader);
     let mut written = 0;
@@ -71,7 +74,7 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
         cluster.nodes[leader].replica.first_kept() > first_missing,
         "the log still contains all entries, so no snapshot is needed"
     );
-    trim_as(&mut cluster, leader, third);
+    trim_to_match(&mut cluster, leader, third);
 
     cluster.heal();
     let writers: Vec<_> = (0..10).map(|_| cluster.client(leader)).collect();
@@ -92,7 +95,7 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
             }
         }
         cluster.step();
-        trim_as(&mut cluster, leader, third);
+        trim_to_match(&mut cluster, leader, third);
         let [at_leader, at_peer] = [leader, behind].map(|at| cluster.nodes[at].first_unapplied());
         if at_peer.0 + 20 > at_leader.0 {
             assert!(slowed, "the peer caught up without the writers being throttled");
@@ -107,7 +110,7 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
         }
         sender.tick(&mut cluster, written);
         receiver.tick(&mut cluster, 0);
-        slowed |= sender.driver.snapshots.slowed_for().next().is_some();
+        slowed |= sender.driver.snapshots.throttled_for().next().is_some();
         carried += STEP_BYTES;
         let outbox = &sender.driver.outbox.0;
         while outbox.borrow().front().is_some_and(|it| borsh::object_length(it).unwrap() <= carried)

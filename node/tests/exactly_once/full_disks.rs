@@ -23,7 +23,7 @@ fn write_in_flight_does_not_block_the_log_when_all_disks_become_full() {
     cluster.step();
     cluster.set_full(old, true);
     // Isolate one node, so that the next leader needs the promise of the old leader.
-    cluster.cut_off(other);
+    cluster.partition(other);
     cluster.wait(2_500);
     cluster.heal();
     cluster.wait(2_500);
@@ -32,7 +32,7 @@ fn write_in_flight_does_not_block_the_log_when_all_disks_become_full() {
     assert_eq!(cluster.ask(leader, client, "DEL gone; EXISTS gone late"), ":1 :1");
     let rejected = cluster.ask(leader, client, "SET more 1");
     assert!(rejected.starts_with("-OOM"), "{rejected}");
-    (0..3).for_each(|place| cluster.set_full(place, false));
+    (0..3).for_each(|index| cluster.set_full(index, false));
     cluster.wait(50);
     assert_eq!(cluster.ask(leader, client, "SET more 1"), "+OK");
     cluster.assert_equal();
@@ -43,16 +43,16 @@ fn write_in_flight_does_not_block_the_log_when_all_disks_become_full() {
 #[test]
 #[ignore = "slow"]
 fn cluster_keeps_a_leader_while_all_disks_are_full() {
-    const STEPS_A_SECOND: usize = 200;
+    const STEPS_PER_SECOND: usize = 200;
     let mut cluster = Cluster::new(3);
     cluster.leader();
-    (0..3).for_each(|place| cluster.set_full(place, true));
+    (0..3).for_each(|index| cluster.set_full(index, true));
     let mut leaderless = 0;
-    for _ in 0..150 * STEPS_A_SECOND {
+    for _ in 0..150 * STEPS_PER_SECOND {
         cluster.step();
-        leaderless += usize::from(cluster.who_leads().is_none());
+        leaderless += usize::from(cluster.current_leader().is_none());
     }
-    assert!(leaderless < STEPS_A_SECOND / 4, "no leader for {leaderless} steps of 5 ms");
+    assert!(leaderless < STEPS_PER_SECOND / 4, "no leader for {leaderless} steps of 5 ms");
 }
 
 /// PITFALLS 59: most disks are full, but the leader has space. It rejects writes that add data
@@ -68,7 +68,7 @@ fn leader_with_space_rejects_new_data_while_most_disks_are_full() {
     cluster.set_full(one, true);
     cluster.set_full(other, true);
     cluster.wait(500);
-    assert_eq!(cluster.who_leads(), Some(leader));
+    assert_eq!(cluster.current_leader(), Some(leader));
     let rejected = cluster.ask(leader, client, "SET more 1");
     assert!(rejected.starts_with("-OOM"), "{rejected}");
     assert_eq!(cluster.ask(leader, client, "DEL gone"), ":1");
@@ -78,7 +78,7 @@ fn leader_with_space_rejects_new_data_while_most_disks_are_full() {
     assert_eq!(cluster.ask(leader, client, "SET more 1"), "+OK");
     // The leader and `one` have space and form a quorum. The third node, whose disk is still full,
     // is not needed and reports that it cannot accept entries.
-    let able: Vec<_> = cluster.able_peers(leader).collect();
+    let able: Vec<_> = cluster.accepting_peers(leader).collect();
     assert_eq!(able, [one]);
 }
 
@@ -86,17 +86,17 @@ fn leader_with_space_rejects_new_data_while_most_disks_are_full() {
 fn consumers_continue_and_producers_are_rejected_while_all_disks_are_full() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     cluster.ask(leader, client, "RPUSH jobs a b c d e f g h i; MSET lock0 me lock1 me lock2 me");
-    (0..3).for_each(|place| cluster.set_full(place, true));
+    (0..3).for_each(|index| cluster.set_full(index, true));
     cluster.wait(5_000);
-    for place in 0..3 {
-        let client = cluster.client(place);
+    for index in 0..3 {
+        let client = cluster.client(index);
         for consumer in [
             "LMOVE jobs active LEFT LEFT",
-            &format!("EVAL return(redis.call('del','lock{place}')) 0"),
+            &format!("EVAL return(redis.call('del','lock{index}')) 0"),
             "EVAL redis.call('set','job',redis.call('lpop','jobs')) 0",
             "MULTI; LPOP jobs; INCR done; EXEC",
         ] {
-            let reply = cluster.ask(place, client, consumer);
+            let reply = cluster.ask(index, client, consumer);
             assert!(!reply.contains("OOM"), "{consumer}: {reply}");
         }
         for producer in [
@@ -104,7 +104,7 @@ fn consumers_continue_and_producers_are_rejected_while_all_disks_are_full() {
             "EVAL redis.call('rpush','jobs','x') 0",
             "MULTI; DEL missing; RPUSH jobs x; EXEC",
         ] {
-            let reply = cluster.ask(place, client, producer);
+            let reply = cluster.ask(index, client, producer);
             assert!(reply.contains("OOM the disks"), "{producer}: {reply}");
         }
     }
@@ -122,7 +122,7 @@ fn single_node_with_full_disk_still_leads() {
     cluster.set_full(0, true);
     for _ in 0..1_000 {
         cluster.step();
-        assert_eq!(cluster.who_leads(), Some(0));
+        assert_eq!(cluster.current_leader(), Some(0));
     }
     assert_eq!(cluster.ask(0, client, "DEL gone"), ":1");
     let rejected = cluster.ask(0, client, "SET more 1");
@@ -155,7 +155,7 @@ fn full_node_is_needed_after([writes, deletions]: [usize; 2]) {
         let key = &large[..50_000];
         assert_eq!(cluster.ask(old, client, &format!("DEL {key} {key}")), ":0");
     }
-    cluster.cut_off(old);
+    cluster.partition(old);
     cluster.wait(5_000);
 
     let (leader, client) = cluster.client_of_leader();
@@ -182,7 +182,7 @@ pub(crate) fn leader_with_full_disk_rejects_only_forwarded_commands_that_add_dat
     cluster.send(follower, client, "SET a 1; GET gone; DEL gone; MULTI; SET b 1; EXEC; EXISTS a b");
     cluster.step();
     assert_eq!(cluster.lost.len(), 1, "all commands are in one batch");
-    (0..3).for_each(|place| cluster.set_full(place, true));
+    (0..3).for_each(|index| cluster.set_full(index, true));
     cluster.wait(100);
     cluster.lose(|_| false);
     cluster.wait(2_500);
@@ -218,21 +218,21 @@ pub(crate) fn no_write_is_rejected_while_a_leader_with_full_disk_transfers_leade
     cluster.step();
     cluster.set_full(old, true);
     cluster.wait(150);
-    assert!(cluster.nodes[old].replica.is_handing_over());
-    let clients = [0, 1, 2].map(|place| (place, cluster.client(place)));
-    for (place, client) in clients {
-        cluster.send(place, client, "SET k v");
+    assert!(cluster.nodes[old].replica.is_transferring_leadership());
+    let clients = [0, 1, 2].map(|index| (index, cluster.client(index)));
+    for (index, client) in clients {
+        cluster.send(index, client, "SET k v");
     }
     cluster.step();
     cluster.lose(|_| false);
     cluster.wait(1_000);
     cluster.set_full(old, false);
     cluster.wait(2_000);
-    for (place, client) in clients {
+    for (index, client) in clients {
         assert_eq!(
-            cluster.replies(place, client),
+            cluster.replies(index, client),
             "+OK",
-            "on node {place}, with {old} as the old leader"
+            "on node {index}, with {old} as the old leader"
         );
     }
 }

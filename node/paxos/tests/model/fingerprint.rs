@@ -4,7 +4,7 @@
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Print {
+pub struct Fingerprint {
     a: u64,
     b: u64,
 }
@@ -14,14 +14,14 @@ fn fold(x: u64, y: u64) -> u64 {
     (product as u64) ^ (product >> 64) as u64
 }
 
-impl Print {
+impl Fingerprint {
     pub fn of(value: &impl Hash) -> u128 {
-        let mut print = Print::default();
-        value.hash(&mut print);
-        print.wide()
+        let mut fingerprint = Fingerprint::default();
+        value.hash(&mut fingerprint);
+        fingerprint.finish_u128()
     }
 
-    pub fn wide(self) -> u128 {
+    pub fn finish_u128(self) -> u128 {
         u128::from(fold(self.a, 0x9E37_79B9_7F4A_7C15)) << 64
             | u128::from(fold(self.b, 0xC2B2_AE3D_27D4_EB4F))
     }
@@ -32,7 +32,7 @@ impl Print {
     }
 }
 
-impl Hasher for Print {
+impl Hasher for Fingerprint {
     fn write(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];
@@ -63,24 +63,24 @@ impl Hasher for Print {
     }
 
     fn finish(&self) -> u64 {
-        self.wide() as u64
+        self.finish_u128() as u64
     }
 }
 
 /// Hasher for maps whose keys are not hashes.
-pub type Quick = BuildHasherDefault<Print>;
+pub type FastHash = BuildHasherDefault<Fingerprint>;
 
 /// Hasher for maps whose keys are already hashes. It uses the key itself as its hash.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Printed(u64);
+pub struct IdentityHasher(u64);
 
-impl Hasher for Printed {
+impl Hasher for IdentityHasher {
     fn write(&mut self, _: &[u8]) {
         unreachable!("only fingerprints are hashed with this hasher");
     }
 
-    fn write_u128(&mut self, print: u128) {
-        self.0 = print as u64;
+    fn write_u128(&mut self, fingerprint: u128) {
+        self.0 = fingerprint as u64;
     }
 
     fn finish(&self) -> u64 {

@@ -2,13 +2,13 @@
 
 use paxos::{ElectionStrategy, NodeId};
 
-use super::{CALM_US_MAX, Event, SECOND, Simulation, WATCH_US};
+use super::{Event, OBSERVATION_US, RECOVERY_US_MAX, SECOND, Simulation};
 
 impl Simulation {
-    pub(super) fn calm_down(&mut self) {
+    pub(super) fn stop_faults(&mut self) {
         let now_us = self.cluster.time_us;
         self.cluster.trace.line(|| format!("---- faults stop at {now_us} µs"));
-        self.calm = true;
+        self.fault_free = true;
         self.cut.clear();
         // Heal all links and drop the messages in flight. Also drop pending disconnect
         // notifications, which a pause may have delayed by seconds.
@@ -17,8 +17,8 @@ impl Simulation {
         self.last_arrival_us.clear();
         // Handle all delayed events now: paused nodes resume, and hung fsyncs complete.
         let is_held_up = |event: &Event| {
-            matches!(event, Event::SyncEnds { .. })
-                || event.needs_awake().is_some_and(|node| self.paused_until.contains_key(&node))
+            matches!(event, Event::SyncCompleted { .. })
+                || event.handling_node().is_some_and(|node| self.paused_until.contains_key(&node))
         };
         let held_up: Vec<(u64, u64)> =
             self.queue.iter().filter(|(_, event)| is_held_up(event)).map(|(key, _)| *key).collect();
@@ -54,7 +54,7 @@ impl Simulation {
                 self.cluster.write_tombstone(id, number);
             } else if number < newest.number {
                 let voter = *self.chance.pick(&voters);
-                self.cluster.ask(id, voter);
+                self.cluster.request_catch_up(id, voter);
             }
         }
         self.after(SECOND / 2, Event::Introduce);
@@ -69,19 +69,19 @@ impl Simulation {
             let checker = &simulation.cluster.checker;
             let progress =
                 checker.last_chosen() > before && checker.acknowledged_count() > acknowledged;
-            !progress && simulation.cluster.time_us < begun_us + CALM_US_MAX
+            !progress && simulation.cluster.time_us < begun_us + RECOVERY_US_MAX
         });
-        if self.cluster.time_us >= begun_us + CALM_US_MAX {
+        if self.cluster.time_us >= begun_us + RECOVERY_US_MAX {
             let leaders = self.cluster.leaders();
             self.cluster.checker.fail(format!(
                 "no new batch was chosen within {} s of the last fault; leaders: {leaders:?}",
-                CALM_US_MAX / SECOND
+                RECOVERY_US_MAX / SECOND
             ));
         }
     }
 
     /// Returns whether a client of a deposed leader is still waiting for the outcome of its batch.
-    pub(super) fn somebody_waits(&self) -> bool {
+    pub(super) fn has_undecided_batch(&self) -> bool {
         self.cluster.nodes.values().filter_map(|node| node.process.as_ref()).any(|process| {
             let leading = process.replica.leading();
             process.pending.values().any(|ballot| leading != Some(*ballot))
@@ -91,15 +91,15 @@ impl Simulation {
     /// Stops the clients, and checks that all members learn all entries and that all waiting
     /// clients get a reply. While the outcome of a deposed leader's batch is undecided, other
     /// clients keep writing, because only new entries can decide it.
-    pub(super) fn expect_level(&mut self) {
-        self.clients_work = false;
+    pub(super) fn expect_convergence(&mut self) {
+        self.are_clients_active = false;
         let begun_us = self.cluster.time_us;
         self.run_while(|simulation| {
-            !simulation.is_settled() && simulation.cluster.time_us < begun_us + CALM_US_MAX
+            !simulation.is_settled() && simulation.cluster.time_us < begun_us + RECOVERY_US_MAX
         });
-        self.calm_us = self.cluster.time_us - self.plan.faults_us;
-        if self.cluster.time_us >= begun_us + CALM_US_MAX {
-            let stand: Vec<String> = self
+        self.recovery_us = self.cluster.time_us - self.plan.faults_us;
+        if self.cluster.time_us >= begun_us + RECOVERY_US_MAX {
+            let states: Vec<String> = self
                 .cluster
                 .nodes
                 .iter()
@@ -115,9 +115,9 @@ impl Simulation {
                 .collect();
             self.cluster.checker.fail(format!(
                 "not recovered {} s after the last fault; chosen up to slot {}: {}",
-                CALM_US_MAX / SECOND,
+                RECOVERY_US_MAX / SECOND,
                 self.cluster.checker.last_chosen(),
-                stand.join("; ")
+                states.join("; ")
             ));
         }
     }
@@ -139,30 +139,34 @@ impl Simulation {
         };
         // Whether all removed nodes have learned of their removal and stopped.
         let are_gone = members.iter().all(|id| configuration.contains(*id));
-        let is_content = |id: &NodeId| {
-            self.cluster.replica(*id).and_then(|replica| replica.happy_with(self.cluster.now(*id)))
+        let follows_leader = |id: &NodeId| {
+            self.cluster
+                .replica(*id)
+                .and_then(|replica| replica.working_leader(self.cluster.now(*id)))
                 == leaders.first().map(|(leader, _)| *leader)
         };
         let promised = members.iter().filter_map(|id| self.cluster.replica(*id));
         let highest_promise = promised.map(|replica| replica.promised()).max();
-        let hands_over = |(leader, _): &(NodeId, _)| {
-            self.cluster.replica(*leader).is_some_and(|replica| replica.is_handing_over())
+        let is_transferring = |(leader, _): &(NodeId, _)| {
+            self.cluster
+                .replica(*leader)
+                .is_some_and(|replica| replica.is_transferring_leadership())
         };
         are_gone
-            && !leaders.iter().any(hands_over)
+            && !leaders.iter().any(is_transferring)
             && candidates.count() == 0
             && highest_promise == leaders.first().map(|(_, ballot)| *ballot)
             && leaders.len() == 1
             && is_right(leaders[0].0)
-            && members.iter().all(is_content)
-            && self.cluster.is_level()
+            && members.iter().all(follows_leader)
+            && self.cluster.has_converged()
             && !members.iter().any(waits)
     }
 
     /// Checks that a healthy leader is not replaced (PITFALLS 20).
-    pub(super) fn expect_peace(&mut self) {
+    pub(super) fn expect_stable_leader(&mut self) {
         let leaders = self.cluster.leaders();
-        let end_us = self.cluster.time_us + WATCH_US;
+        let end_us = self.cluster.time_us + OBSERVATION_US;
         self.run_while(|simulation| simulation.cluster.time_us < end_us);
         let later = self.cluster.leaders();
         if leaders != later {

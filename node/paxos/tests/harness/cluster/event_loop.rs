@@ -9,7 +9,7 @@ use crate::harness::harness_bug::HarnessBug;
 
 impl Cluster {
     /// Processes the output of a replica in the same way as the node's `engine.rs`.
-    pub(super) fn absorb(&mut self, id: NodeId, output: Output) {
+    pub(super) fn process_output(&mut self, id: NodeId, output: Output) {
         let Output {
             records,
             now,
@@ -35,18 +35,18 @@ impl Cluster {
             self.checker.sent(id, incarnation, &envelope.message);
             self.outbox.push(envelope);
         }
-        self.checker.call_is_over(id);
+        self.checker.call_finished(id);
         for (slot, value) in applicable {
             self.apply(id, slot, &value);
         }
         for batch in lost {
             self.coverage.count(Rare::LostBatch);
             self.checker.lost(batch);
-            self.settle(id, batch, "is lost");
+            self.report_outcome(id, batch, "is lost");
         }
         for batch in unknown {
             self.coverage.count(Rare::UnknownBatch);
-            self.settle(id, batch, "has an unknown outcome");
+            self.report_outcome(id, batch, "has an unknown outcome");
         }
         self.serve_reads(id, reads, &reads_rejected);
         self.snapshots_wanted.extend(snapshot_for.into_iter().map(|to| (id, to)));
@@ -138,11 +138,11 @@ impl Cluster {
     fn count_settings(&mut self, id: NodeId) {
         let Some(replica) = self.replica(id) else { return };
         let configuration = replica.configuration();
-        let of_files = Some(self.nodes[&id].settings.lease_terms);
-        let states_others =
-            configuration.lease_terms.is_some() && configuration.lease_terms != of_files;
+        let from_files = Some(self.nodes[&id].settings.lease_terms);
+        let overrides_files =
+            configuration.lease_terms.is_some() && configuration.lease_terms != from_files;
         let is_raised = configuration.store_version > 1;
-        self.coverage.add(Rare::LeaseTermsStated, u64::from(states_others));
+        self.coverage.add(Rare::LeaseTermsOverridden, u64::from(overrides_files));
         self.coverage.add(Rare::StoreVersionRaised, u64::from(is_raised));
     }
 
@@ -157,13 +157,13 @@ impl Cluster {
         let bug = self.bug;
         let node = self.node(id);
         let Some(process) = &mut node.process else { return };
-        let behind = process.replica.checkpoint();
-        let before = std::mem::replace(&mut process.checkpoint, behind.clone());
+        let after = process.replica.checkpoint();
+        let before = std::mem::replace(&mut process.checkpoint, after.clone());
         let mut synced = Vec::new();
         if node.disk.last_segment_len() > node.segment_groups {
             synced = node.disk.roll(match bug {
                 Some(HarnessBug::NoCheckpoint) => Vec::new(),
-                Some(HarnessBug::CheckpointOfWhatFollows) => behind,
+                Some(HarnessBug::CheckpointOfWhatFollows) => after,
                 _ => before,
             });
         }
@@ -194,12 +194,12 @@ impl Cluster {
                 .is_some_and(|process| process.pending.contains_key(&batch))
         {
             self.checker.acknowledged(batch, slot);
-            self.settle(id, batch, "is done");
+            self.report_outcome(id, batch, "is done");
         }
     }
 
     /// Reports the outcome of a batch to its client.
-    fn settle(&mut self, id: NodeId, batch: BatchId, fate: &str) {
+    fn report_outcome(&mut self, id: NodeId, batch: BatchId, fate: &str) {
         let process = self.node(id).process.as_mut().expect("the process is running");
         let leading = process.replica.leading();
         match process.pending.remove(&batch) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use node::disk::DataDirError;
-use node::peers::Remembered;
+use node::peers::VotingState;
 use paxos::NodeId;
 
 use super::MS;
@@ -14,7 +14,7 @@ use super::simulation::{Event, Simulation, TICK_US};
 
 impl Simulation {
     /// Adds a new machine. Its node is formatted and joins the cluster later.
-    pub(super) fn install(&mut self) -> NodeId {
+    pub(super) fn add_machine(&mut self) -> NodeId {
         let last = self.machines.last_key_value().expect("there are machines").0;
         let id = NodeId(last.0 + 1);
         let machine = formatted(&mut self.chance, &self.plan, id, self.seed);
@@ -42,7 +42,7 @@ impl Simulation {
                 return self.restore_current_dir(node);
             }
             self.delay_replies(node);
-            return self.ask_witnesses(node, nonce);
+            return self.query_witnesses(node, nonce);
         }
         let replayed = self.checker.check_journal(node, &machine.journal);
         let was_there = machine.newest_snapshot_file();
@@ -54,7 +54,7 @@ impl Simulation {
                     Some(records) => self.checker.replayed(node, records),
                     None => self.checker.check_repair(node, &machine.journal, replica),
                 }
-                if found.cut.is_some() {
+                if found.truncated_at.is_some() {
                     self.coverage.count(Rare::TailCut);
                 }
                 if snapshot_below > paxos::Slot::FIRST {
@@ -75,9 +75,9 @@ impl Simulation {
                 if (replica.first_available()..replica.first_kept()).contains(&snapshot_below) {
                     self.coverage.count(Rare::AppliedFromJournal);
                 }
-                let remembered = Remembered::of(&process.node.replica);
+                let remembered = VotingState::of(&process.node.replica);
                 self.checker.introduced(node, machine.started, remembered);
-                self.ask_witnesses(node, nonce);
+                self.query_witnesses(node, nonce);
             }
             Err(error) => self.on_start_refused(node, &error),
         }
@@ -102,7 +102,7 @@ impl Simulation {
         let text = format!("{error:#}");
         self.trace(|| format!("{node} refuses to start: {text}"));
         let names_file = text.contains("segment-") || text.contains("no journal file");
-        if !error.is::<DataDirError>() || !self.spoiled.contains(&node) || !names_file {
+        if !error.is::<DataDirError>() || !self.lost_data.contains(&node) || !names_file {
             return self.checker.fail(format!("{node} refuses to start: {text}"));
         }
         self.coverage.count(Rare::RefusedCorruptJournal);
@@ -130,16 +130,16 @@ impl Simulation {
 
     /// Handles a process exit. Its clients see their connections close. The other nodes notice
     /// immediately only if `hints` is set in the run's plan.
-    pub(super) fn ended(&mut self, node: NodeId, connections: Vec<Connection>, back_in_us: u64) {
-        self.checker.ended(node);
+    pub(super) fn on_exit(&mut self, node: NodeId, connections: Vec<Connection>, downtime_us: u64) {
+        self.checker.exited(node);
         self.wake(node);
         for connection in BTreeSet::from_iter(connections.into_iter().chain(self.actors_at(node))) {
             if !self.is_wire(connection) {
-                self.reach_client(connection, Event::Closed { connection });
+                self.send_to_client(connection, Event::Closed { connection });
             }
         }
         self.break_wires_of(node);
-        self.after(back_in_us, Event::Start { node });
+        self.after(downtime_us, Event::Start { node });
         if self.plan.hints {
             for peer in self.ids().into_iter().filter(|peer| *peer != node) {
                 let delay_us = self.chance.below(3 * MS);

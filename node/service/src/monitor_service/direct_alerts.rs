@@ -37,10 +37,10 @@ pub(super) fn test(cluster: &str, id: &str) -> Value {
     })
 }
 
-/// Sends an alert that resolves after `lasts`, unless it is resent.
-pub(super) async fn send(to: &Alertmanager, alert: &Value, lasts: Duration) -> Result<()> {
+/// Sends an alert that resolves after `duration`, unless it is resent.
+pub(super) async fn send(to: &Alertmanager, alert: &Value, duration: Duration) -> Result<()> {
     let (mut alert, now) = (alert.clone(), SystemTime::now());
     alert["startsAt"] = rfc3339(now).into();
-    alert["endsAt"] = rfc3339(now + lasts).into();
+    alert["endsAt"] = rfc3339(now + duration).into();
     web::post(to.url(PATH), json!([alert]).to_string()).await.map(drop)
 }

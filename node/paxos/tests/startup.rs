@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::seeds::{number, panic_of};
+use crate::harness::seeds::{catch_panic, number};
 use paxos::{Ballot, BatchId, Configuration, NodeId, Record, Settings, Slot, Value};
 
 const MS: u64 = 1_000;
@@ -18,7 +18,7 @@ const IDS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// Time limit for an election, in milliseconds. The nodes first wait up to 200 ms for a heartbeat.
 /// They may then have to wait for leases granted before startup to expire. The first election may
 /// fail, so the limit also covers a second one.
-const LEADER_WITHIN_MS: u64 = 600;
+const ELECTION_DEADLINE_MS: u64 = 600;
 
 /// What a node has on disk for one slot. `Open` is an accepted entry, with the number of its ballot
 /// (1 or 2). `Chosen` is an entry that the node knows to be chosen. Its ballot is 0 if the node did
@@ -51,7 +51,7 @@ enum History {
 
 #[test]
 #[ignore = "slow"]
-fn pitfall_63_cluster_soon_has_a_leader_from_any_initial_state() {
+fn pitfall_63_cluster_elects_a_leader_quickly_from_any_initial_state() {
     let mut starts = Vec::new();
     for history in [History::Commands, History::Change, History::Changed] {
         let disks = disks(history);
@@ -156,7 +156,7 @@ fn leader_after_ms(history: History, disks: &[Disk; 3]) -> u64 {
     while !leads(&cluster) {
         step(&mut cluster);
         assert_eq!(cluster.checker.violation, None, "{start}");
-        assert!(cluster.time_us <= LEADER_WITHIN_MS * MS, "no leader: {start}");
+        assert!(cluster.time_us <= ELECTION_DEADLINE_MS * MS, "no leader: {start}");
     }
     cluster.time_us / MS
 }
@@ -178,7 +178,7 @@ fn write_disks(cluster: &mut Cluster, history: History, disks: &[Disk; 3]) {
         node: NodeId(ballot as u32),
     };
     // Tell the checker which store version each node supports.
-    IDS.into_iter().for_each(|id| cluster.checker.can_do(id, 1));
+    IDS.into_iter().for_each(|id| cluster.checker.set_supported_store_version(id, 1));
     let mut write = |at: usize, record: Record| {
         let records = [record];
         let disk = &mut cluster.nodes.get_mut(&IDS[at]).expect("the node exists").disk;
@@ -240,12 +240,12 @@ const SEEDS_MAX: u64 = 1_000;
 
 #[test]
 #[ignore = "slow"]
-fn pitfall_21_nodes_that_act_at_the_same_moments_elect_a_leader() {
+fn pitfall_21_nodes_in_lockstep_elect_a_leader() {
     let seeds = number("SEEDS").map_or(SEEDS_QUICK, |seeds| seeds.min(SEEDS_MAX));
     let from = number("FROM").unwrap_or(0);
     for seed in from..from + seeds {
         assert!(
-            panic_of(|| elect_twice(seed)).is_none(),
+            catch_panic(|| elect_twice(seed)).is_none(),
             "seed {seed} failed:\n  FROM={seed} SEEDS=1 cargo test -p paxos -- --include-ignored pitfall_21"
         );
     }
@@ -269,12 +269,12 @@ fn elect_twice(seed: u64) {
 
 /// Advances time by one second, after which there must be exactly one leader.
 fn elect(cluster: &mut Cluster, seed: u64) {
-    let before = cluster.checker.begun_count();
+    let before = cluster.checker.started_ballot_count();
     let until_us = cluster.time_us + 1_000 * MS;
     while cluster.time_us < until_us {
         step(cluster);
     }
-    let begun = cluster.checker.begun_count() - before;
+    let begun = cluster.checker.started_ballot_count() - before;
     assert_eq!(cluster.checker.violation, None, "seed {seed}");
     assert_eq!(cluster.leaders().len(), 1, "seed {seed}");
     // Each node may start one ballot, because they may all start an election at the same moment.

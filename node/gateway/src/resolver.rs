@@ -11,9 +11,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 /// Minimum interval between lookups of the same name.
-const LOOKUP_PAUSE: Duration = Duration::from_secs(1);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(crate) struct Names {
+pub(crate) struct Resolver {
     names: BTreeMap<String, Name>,
     /// See [`Options::routes`](crate::Options::routes).
     routes: Option<BTreeMap<String, String>>,
@@ -29,9 +29,9 @@ struct Name {
     looked_up_at: Option<Instant>,
 }
 
-impl Names {
-    pub(crate) fn new(routes: Option<BTreeMap<String, String>>) -> Names {
-        Names { names: BTreeMap::new(), routes }
+impl Resolver {
+    pub(crate) fn new(routes: Option<BTreeMap<String, String>>) -> Resolver {
+        Resolver { names: BTreeMap::new(), routes }
     }
 
     /// Picks the next address of a name, round-robin. Returns `None` until the first lookup has
@@ -74,7 +74,8 @@ impl Name {
                 Err(error) => self.last_error = Some(error),
             }
         }
-        if self.lookup.is_some() || self.looked_up_at.is_some_and(|at| at.elapsed() < LOOKUP_PAUSE)
+        if self.lookup.is_some()
+            || self.looked_up_at.is_some_and(|at| at.elapsed() < LOOKUP_INTERVAL)
         {
             return;
         }
@@ -95,7 +96,7 @@ mod tests {
     #[test]
     fn member_without_a_route_is_not_used() {
         let mut names =
-            Names::new(Some([("10.0.0.1:1".to_owned(), "127.0.0.1:1".to_owned())].into()));
+            Resolver::new(Some([("10.0.0.1:1".to_owned(), "127.0.0.1:1".to_owned())].into()));
         assert_eq!(names.choose("10.0.0.1:1").unwrap(), "127.0.0.1:1".parse().ok());
         assert!(names.choose("10.0.0.2:1").is_err());
         assert_eq!(names.chosen("10.0.0.2:1"), None);
@@ -106,7 +107,7 @@ mod tests {
         // Looking up a name without a port fails without sending a packet.
         let found = ["[::1]:1", "127.0.0.2:1", "127.0.0.1:1"].map(|it| it.parse().unwrap());
         let name = Name { found: found.to_vec(), ..Name::default() };
-        let mut names = Names { names: [("db".to_owned(), name)].into(), routes: None };
+        let mut names = Resolver { names: [("db".to_owned(), name)].into(), routes: None };
         for index in [2, 1, 0, 2] {
             assert_eq!(names.choose("db").unwrap(), Some(found[index]));
             assert_eq!(names.chosen("db"), Some(found[index]));

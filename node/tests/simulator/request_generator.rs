@@ -9,12 +9,18 @@ use redis_client::resp;
 
 use super::broken::Broken;
 use super::chance::Chance;
-use super::clients::{Asked, Clients, What, object};
+use super::clients::{Clients, PendingRequest, RequestKind, key_group};
 use super::plan::Plan;
 
 impl Clients {
     /// Returns the bytes of the client's next requests.
-    pub fn ask(&mut self, index: usize, time_us: u64, plan: &Plan, chance: &mut Chance) -> Bytes {
+    pub fn next_requests(
+        &mut self,
+        index: usize,
+        time_us: u64,
+        plan: &Plan,
+        chance: &mut Chance,
+    ) -> Bytes {
         let mut out = BytesMut::new();
         if self.all[index].watched.is_some() {
             self.guarded(index, time_us, plan, chance, &mut out);
@@ -31,7 +37,13 @@ impl Clients {
     }
 
     /// Returns the bytes of a request that performs the given action on one key.
-    pub fn ask_for(&mut self, index: usize, time_us: u64, key: &Bytes, action: Action) -> Bytes {
+    pub fn request_for(
+        &mut self,
+        index: usize,
+        time_us: u64,
+        key: &Bytes,
+        action: Action,
+    ) -> Bytes {
         let mut out = BytesMut::new();
         self.single(index, time_us, key.clone(), action, &mut out);
         out.freeze()
@@ -77,9 +89,9 @@ impl Clients {
         format!("v{}{padding}", self.values).into()
     }
 
-    fn push(&mut self, index: usize, what: What, argv: Vec<Vec<u8>>, out: &mut BytesMut) {
+    fn push(&mut self, index: usize, kind: RequestKind, argv: Vec<Vec<u8>>, out: &mut BytesMut) {
         encode(out, &argv);
-        self.all[index].asked.push_back(Asked { what, argv });
+        self.all[index].pending.push_back(PendingRequest { kind, argv });
     }
 
     fn record(&mut self, index: usize, time_us: u64, key: Bytes, action: Action) -> usize {
@@ -103,8 +115,8 @@ impl Clients {
         out: &mut BytesMut,
     ) {
         let argv = argv(&key, &action);
-        let place = self.record(index, time_us, key, action);
-        self.push(index, What::Recorded(place), argv, out);
+        let history_index = self.record(index, time_us, key, action);
+        self.push(index, RequestKind::Recorded(history_index), argv, out);
     }
 
     /// Sends a random command on any data type, or a transaction of such commands.
@@ -113,14 +125,14 @@ impl Clients {
         let owned = |command: &Command| command.iter().map(|word| word.to_vec()).collect();
         if let [command] = &request.commands[..] {
             let argv = owned(command);
-            return self.push(index, What::Varied { request, may_abort: false }, argv, out);
+            return self.push(index, RequestKind::Varied { request, may_abort: false }, argv, out);
         }
-        self.push(index, What::Queue("OK"), words(&["MULTI"]), out);
+        self.push(index, RequestKind::Queue("OK"), words(&["MULTI"]), out);
         for command in &request.commands {
-            self.push(index, What::Queue("QUEUED"), owned(command), out);
+            self.push(index, RequestKind::Queue("QUEUED"), owned(command), out);
         }
         let may_abort = std::mem::take(&mut self.all[index].watching);
-        self.push(index, What::Varied { request, may_abort }, words(&["EXEC"]), out);
+        self.push(index, RequestKind::Varied { request, may_abort }, words(&["EXEC"]), out);
     }
 
     // ---- transactions -------------------------------------------------------------------------
@@ -135,12 +147,12 @@ impl Clients {
         out: &mut BytesMut,
     ) {
         let (counter, register) = (counter(plan, number), register(plan, number));
-        let look = vec![(counter.clone(), Action::Get), (register.clone(), Action::Get)];
+        let reads = vec![(counter.clone(), Action::Get), (register.clone(), Action::Get)];
         if !self.may_write(&counter) {
-            return self.exec(index, time_us, None, look, out);
+            return self.exec(index, time_us, None, reads, out);
         }
         let actions = match chance.below(5) {
-            0 => look,
+            0 => reads,
             1 => vec![(counter, Action::Incr), (register, Action::Set(self.value(plan)))],
             2 => vec![(register, Action::Del), (counter, Action::Incr)],
             // This transaction's writes are generated later, once the client has read the watched
@@ -154,11 +166,11 @@ impl Clients {
         let name = String::from_utf8_lossy(&key).into_owned();
         self.all[index].watching = true;
         if self.broken != Some(Broken::WatchesNothing) {
-            self.push(index, What::Watch, words(&["WATCH", &name]), out);
+            self.push(index, RequestKind::Watch, words(&["WATCH", &name]), out);
         }
         let get = argv(&key, &Action::Get);
-        let place = self.record(index, time_us, key, Action::Get);
-        self.push(index, What::LookWatched(place), get, out);
+        let history_index = self.record(index, time_us, key, Action::Get);
+        self.push(index, RequestKind::ReadWatched(history_index), get, out);
     }
 
     /// Sends a transaction that depends on the value of the watched key.
@@ -170,14 +182,14 @@ impl Clients {
         chance: &mut Chance,
         out: &mut BytesMut,
     ) {
-        let Some((key, held)) = self.all[index].watched.take() else { return };
-        let counter = counter(plan, object(&key).parse().expect("registers are numbered"));
+        let Some((key, watched_value)) = self.all[index].watched.take() else { return };
+        let counter = counter(plan, key_group(&key).parse().expect("registers are numbered"));
         let write = match chance.one_in(3) {
             true => Action::Del,
             false => Action::Set(self.value(plan)),
         };
         let actions = vec![(key.clone(), write), (counter, Action::Incr)];
-        self.exec(index, time_us, Some((key, held)), actions, out);
+        self.exec(index, time_us, Some((key, watched_value)), actions, out);
     }
 
     fn exec(
@@ -188,16 +200,21 @@ impl Clients {
         actions: Vec<(Bytes, Action)>,
         out: &mut BytesMut,
     ) {
-        self.push(index, What::Queue("OK"), words(&["MULTI"]), out);
+        self.push(index, RequestKind::Queue("OK"), words(&["MULTI"]), out);
         for (key, action) in &actions {
-            self.push(index, What::Queue("QUEUED"), argv(key, action), out);
+            self.push(index, RequestKind::Queue("QUEUED"), argv(key, action), out);
         }
-        let guard = watched.as_ref().map(|(_, held)| held.clone());
-        let look = watched.map(|(key, _)| (key, Action::Get));
+        let guard = watched.as_ref().map(|(_, watched_value)| watched_value.clone());
+        let reads = watched.map(|(key, _)| (key, Action::Get));
         let may_abort = std::mem::take(&mut self.all[index].watching);
-        let all = Action::All(look.into_iter().chain(actions).collect());
-        let place = self.record(index, time_us, Bytes::new(), all);
-        self.push(index, What::Exec { place, may_abort, guard }, words(&["EXEC"]), out);
+        let all = Action::All(reads.into_iter().chain(actions).collect());
+        let history_index = self.record(index, time_us, Bytes::new(), all);
+        self.push(
+            index,
+            RequestKind::Exec { history_index, may_abort, guard },
+            words(&["EXEC"]),
+            out,
+        );
     }
 
     // ---- deadlines ----------------------------------------------------------------------------
@@ -214,13 +231,18 @@ impl Clients {
             let keys: Vec<&String> = self.deadlines.keys().collect();
             let key = (*chance.pick(&keys)).clone();
             let argv = words(&["GET", &key]);
-            return self.push(index, What::Look { key, invoked_us: time_us }, argv, out);
+            return self.push(
+                index,
+                RequestKind::ReadWithTtl { key, invoked_us: time_us },
+                argv,
+                out,
+            );
         }
         let key = format!("lock{}-{time_us}-{}", self.all[index].number, self.values);
         self.values += 1;
         let ttl_ms = chance.between(20, 3_000);
         let argv = words(&["SET", &key, "held", "PX", &ttl_ms.to_string()]);
-        self.push(index, What::Store { key, ttl_ms, invoked_us: time_us }, argv, out);
+        self.push(index, RequestKind::SetWithTtl { key, ttl_ms, invoked_us: time_us }, argv, out);
     }
 }
 

@@ -30,13 +30,13 @@ pub(super) enum Origin {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct Fairness {
     losers: BTreeSet<(Awaited, Origin)>,
     /// Keys whose sleepers are delayed, each with the time at which the delay expires.
     delays: BTreeMap<Awaited, u64>,
 }
 
-impl Turns {
+impl Fairness {
     /// Call this for each key of an applied pop. Returns true if this ends a delay.
     pub(super) fn note_pop(&mut self, awaited: Awaited, origin: Origin, has_lost: bool) -> bool {
         if self.losers.len() >= LOSERS_MAX {
@@ -103,10 +103,10 @@ mod tests {
         let spec = commands::check(pop.as_command()).expect("a known command");
         let key =
             Store::new().awaited(BlockingCall { spec, db: 0, command: pop.as_command() })[0].key;
-        let mut turns = Turns::default();
+        let mut fairness = Fairness::default();
         for pool in 0..3 * LOSERS_MAX as u64 {
-            turns.note_pop(Awaited { key, pool }, Origin::Other(NodeId(2)), true);
-            assert!((1..=LOSERS_MAX).contains(&turns.losers.len()));
+            fairness.note_pop(Awaited { key, pool }, Origin::Other(NodeId(2)), true);
+            assert!((1..=LOSERS_MAX).contains(&fairness.losers.len()));
         }
     }
 }

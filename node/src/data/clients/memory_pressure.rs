@@ -15,7 +15,7 @@ use super::{Client, ClientId, ClientTable};
 const NO_PROGRESS_US: u64 = 200_000;
 /// Like `NO_PROGRESS_US`, but applies while the node is executing requests, which may take longer.
 /// Given a quorum, at least one request completes within this time.
-const NO_PROGRESS_AT_WORK_US: u64 = 2_000_000;
+const NO_PROGRESS_WHILE_BUSY_US: u64 = 2_000_000;
 /// A longer iteration is counted as this duration, because no client can make progress during it.
 const ITERATION_US_MAX: u64 = 50_000;
 /// A finisher must send this many bytes to count as making progress. Otherwise it could keep its
@@ -27,7 +27,7 @@ const PROGRESS_BYTES: usize = 64 << 10;
 const EVICTED_BYTES_MIN: usize = 512;
 
 #[derive(Debug, Default)]
-pub(super) struct Relief {
+pub(super) struct MemoryPressure {
     /// The clock for all times in this module. It pauses during long iterations.
     clock_us: u64,
     /// Monotonic time at which `clock_us` was last advanced.
@@ -52,7 +52,7 @@ struct Finisher {
     is_complete: bool,
 }
 
-impl Relief {
+impl MemoryPressure {
     pub(super) fn clock_us(&self) -> u64 {
         self.clock_us
     }
@@ -61,7 +61,7 @@ impl Relief {
         self.is_evicting
     }
 
-    pub(super) fn lets_finish(&self, id: ClientId) -> bool {
+    pub(super) fn is_finisher(&self, id: ClientId) -> bool {
         self.finisher.is_some_and(|finisher| finisher.id == id && !finisher.is_complete)
     }
 
@@ -75,49 +75,49 @@ impl Relief {
 impl ClientTable {
     /// Call this when a client above the memory floor has made progress.
     pub(in crate::data) fn note_progress(&mut self) {
-        self.relief.progress_us = self.relief.clock_us;
+        self.pressure.progress_us = self.pressure.clock_us;
     }
 
     /// Evicts at most one client, and returns it with the reason for its memory usage. Call this in
     /// each iteration.
     pub fn evict(&mut self, now_us: u64) -> Option<(ClientId, &'static str)> {
         let passed_us =
-            now_us.saturating_sub(std::mem::replace(&mut self.relief.advanced_us, now_us));
-        self.relief.clock_us += passed_us.min(ITERATION_US_MAX);
+            now_us.saturating_sub(std::mem::replace(&mut self.pressure.advanced_us, now_us));
+        self.pressure.clock_us += passed_us.min(ITERATION_US_MAX);
         if self.memory.is_reached() {
-            self.follow_finisher();
+            self.track_finisher();
             self.choose_finisher();
-            self.relief.is_evicting |= self.is_stuck();
+            self.pressure.is_evicting |= self.is_stuck();
         } else {
             self.note_progress();
-            self.relief.finisher = None;
-            self.relief.is_evicting &= self.memory.bytes() >= self.memory.bytes_max() / 2;
-            if !self.relief.is_evicting {
+            self.pressure.finisher = None;
+            self.pressure.is_evicting &= self.memory.bytes() >= self.memory.bytes_max() / 2;
+            if !self.pressure.is_evicting {
                 return None;
             }
         }
         let overdue = self.iter().filter(|(id, client)| self.is_overdue(*id, client));
         let held = overdue.map(|(id, client)| (client.evictable_bytes(), id));
         let most = held.filter(|(bytes, _)| *bytes >= EVICTED_BYTES_MIN).max();
-        if self.relief.is_evicting && most.is_none() {
+        if self.pressure.is_evicting && most.is_none() {
             // A client with long replies will soon either read them or be evicted.
             let will_free =
                 |client: &Client| client.has_unsent() && !self.is_below_memory_floor(client);
             self.memory.allows_one_reply = !self.by_id.values().any(will_free);
         }
         let (_, id) = most?;
-        let because = self.get(id)?.why_it_holds();
+        let reason = self.get(id)?.memory_usage_reason();
         let (bytes, bytes_max) = (self.memory.bytes(), self.memory.bytes_max());
-        self.cut_off(
+        self.disconnect_to_free_memory(
             id,
             &format!("clients use {bytes} of {bytes_max} bytes in total (clients_bytes_max)"),
         );
-        Some((id, because))
+        Some((id, reason))
     }
 
     /// Records the finisher's progress, and releases the role once its write is executed.
-    fn follow_finisher(&mut self) {
-        let Some(mut finisher) = self.relief.finisher.take() else { return };
+    fn track_finisher(&mut self) {
+        let Some(mut finisher) = self.pressure.finisher.take() else { return };
         let Some(client) = self.get(finisher.id).filter(|client| !client.is_ending()) else {
             return;
         };
@@ -128,23 +128,23 @@ impl ClientTable {
         // reading.
         let bytes = client.incomplete_bytes();
         if !client.has_room() {
-            finisher.progress_us = self.relief.clock_us;
+            finisher.progress_us = self.pressure.clock_us;
         } else if bytes >= finisher.bytes + PROGRESS_BYTES {
             finisher = Finisher {
                 bytes,
-                progress_us: self.relief.clock_us,
+                progress_us: self.pressure.clock_us,
                 has_progressed: true,
                 ..finisher
             };
             self.note_progress();
         }
-        self.relief.finisher = Some(finisher);
+        self.pressure.finisher = Some(finisher);
     }
 
     /// Picks the client that has waited longest with an incomplete request, preferring short
     /// requests.
     fn choose_finisher(&mut self) {
-        if self.relief.finisher.is_some() || self.memory.is_far_above() {
+        if self.pressure.finisher.is_some() || self.memory.is_far_above_limit() {
             return;
         }
         let waits = |client: &Client| {
@@ -158,8 +158,8 @@ impl ClientTable {
         else {
             return;
         };
-        let (bytes, progress_us) = (client.incomplete_bytes(), self.relief.clock_us);
-        self.relief.finisher =
+        let (bytes, progress_us) = (client.incomplete_bytes(), self.pressure.clock_us);
+        self.pressure.finisher =
             Some(Finisher { id, bytes, progress_us, has_progressed: false, is_complete: false });
         // Wake the connection's task.
         self.change(id, |_| ());
@@ -169,26 +169,26 @@ impl ClientTable {
     /// dropped to zero.
     fn is_stuck(&self) -> bool {
         let works = |client: &Client| {
-            (client.is_at_work() || client.has_held()) && !self.is_below_memory_floor(client)
+            (client.is_executing() || client.has_held()) && !self.is_below_memory_floor(client)
         };
-        match self.relief.clock_us - self.relief.progress_us {
+        match self.pressure.clock_us - self.pressure.progress_us {
             _ if self.memory.floor_bytes() == 0 => true,
             ..NO_PROGRESS_US => false,
-            NO_PROGRESS_AT_WORK_US.. => true,
-            _ if self.relief.finisher.is_some_and(|finisher| finisher.has_progressed) => false,
+            NO_PROGRESS_WHILE_BUSY_US.. => true,
+            _ if self.pressure.finisher.is_some_and(|finisher| finisher.has_progressed) => false,
             _ => !self.by_id.values().any(works),
         }
     }
 
     fn is_overdue(&self, id: ClientId, client: &Client) -> bool {
-        let Relief { clock_us, is_evicting, finisher, .. } = self.relief;
+        let MemoryPressure { clock_us, is_evicting, finisher, .. } = self.pressure;
         let idle_us = clock_us - client.memory.active_us;
         let is_large = client.evictable_bytes() > self.memory.floor_bytes();
         let is_urgent =
-            is_evicting || (is_large && client.has_unsent() && self.memory.is_far_above());
-        let reads_nothing = is_large && client.has_unsent() && idle_us >= NO_PROGRESS_AT_WORK_US;
-        let sends_too_little = self.relief.lets_finish(id)
-            && finisher.is_some_and(|it| clock_us - it.progress_us >= NO_PROGRESS_AT_WORK_US);
+            is_evicting || (is_large && client.has_unsent() && self.memory.is_far_above_limit());
+        let reads_nothing = is_large && client.has_unsent() && idle_us >= NO_PROGRESS_WHILE_BUSY_US;
+        let sends_too_little = self.pressure.is_finisher(id)
+            && finisher.is_some_and(|it| clock_us - it.progress_us >= NO_PROGRESS_WHILE_BUSY_US);
         !client.has_ended()
             && ((is_urgent && idle_us >= NO_PROGRESS_US) || reads_nothing || sends_too_little)
     }

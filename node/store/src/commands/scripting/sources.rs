@@ -4,7 +4,7 @@
 //! | key | value |
 //! |---|---|
 //! | lowercase SHA-1 | [`LOADED`] or [`EVALUATED`], followed by the source |
-//! | [`ORDER`] | the LRU list: the SHA-1 of each `EVAL` script, least recently used first |
+//! | [`LRU_LIST`] | the LRU list: the SHA-1 of each `EVAL` script, least recently used first |
 //!
 //! Store version 2 has a *ring* instead of the LRU list. Version 3 converts it on first use.
 //!
@@ -26,7 +26,7 @@ pub(super) type Sha = [u8; SHA_BYTES];
 const LOADED: u8 = b'L';
 /// Marks a script added by `EVAL`. It is kept until a newer script evicts it.
 const EVALUATED: u8 = b'E';
-const ORDER: &[u8] = b"order";
+const LRU_LIST: &[u8] = b"order";
 const NEXT_POSITION: &[u8] = b"next";
 /// Maximum number of `EVAL` scripts kept. Some applications send a different script with every
 /// call.
@@ -49,7 +49,7 @@ pub(super) fn find<'a>(store: &'a Store, sha: &[u8]) -> Option<(Sha, &'a [u8])> 
 pub(super) fn count(store: &Store) -> usize {
     let is_ring_full = get(store, &(EVALUATED_MAX - 1).to_be_bytes()).is_some();
     let other_keys = match next_position(store) {
-        None => u16::from(get(store, ORDER).is_some()),
+        None => u16::from(get(store, LRU_LIST).is_some()),
         Some(_) if is_ring_full => 1 + EVALUATED_MAX,
         Some(next) => 1 + u16::from_be_bytes(next),
     };
@@ -66,18 +66,18 @@ pub(super) fn load(store: &mut Store, sha: &Sha, text: &[u8]) -> Outcome {
 }
 
 /// Stores an `EVAL` script if there is room for it. This may evict another `EVAL` script.
-pub(super) fn remember(store: &mut Store, sha: &Sha, text: &[u8]) {
+pub(super) fn cache_eval_script(store: &mut Store, sha: &Sha, text: &[u8]) {
     if origin(store, sha).is_some() {
-        return note_use(store, sha);
+        return record_use(store, sha);
     }
     // The script runs even if it cannot be cached.
     let _ = store.atomically(|store| {
-        let displaced =
+        let evicted =
             if store.version() >= 3 { put_last(store, sha) } else { put_into_ring(store, sha) };
-        if let Some(displaced) = displaced
-            && origin(store, &displaced) == Some(EVALUATED)
+        if let Some(evicted) = evicted
+            && origin(store, &evicted) == Some(EVALUATED)
         {
-            store.keyspace.remove(SCRIPTS, &displaced);
+            store.keyspace.remove(SCRIPTS, &evicted);
         }
         put(store, sha, &[&[EVALUATED], text].concat());
         check_memory(store)
@@ -85,50 +85,50 @@ pub(super) fn remember(store: &mut Store, sha: &Sha, text: &[u8]) {
 }
 
 /// Records that a write called a cached script, so that other scripts are evicted first.
-pub(super) fn note_use(store: &mut Store, sha: &Sha) {
-    if rule!(UsedScriptStays, store.version() >= 3)
+pub(super) fn record_use(store: &mut Store, sha: &Sha) {
+    if rule!(UsedScriptIsNotEvicted, store.version() >= 3)
         && origin(store, sha) == Some(EVALUATED)
-        && !order(store).iter().rev().take(RECENT_COUNT).any(|recent| recent == sha)
+        && !lru_list(store).iter().rev().take(RECENT_COUNT).any(|recent| recent == sha)
     {
         put_last(store, sha);
     }
 }
 
-fn order(store: &Store) -> &[Sha] {
-    get(store, ORDER).unwrap_or_default().as_chunks().0
+fn lru_list(store: &Store) -> &[Sha] {
+    get(store, LRU_LIST).unwrap_or_default().as_chunks().0
 }
 
 /// Moves or appends a script to the end of the LRU list. Returns the evicted script if the list was
 /// full.
 fn put_last(store: &mut Store, sha: &Sha) -> Option<Sha> {
-    let mut texts = take_ring(store).unwrap_or_else(|| order(store).to_vec());
-    texts.retain(|other| other != sha);
-    let displaced = (texts.len() >= usize::from(EVALUATED_MAX)).then(|| texts.remove(0));
-    texts.push(*sha);
-    put(store, ORDER, texts.as_flattened());
-    displaced
+    let mut scripts = take_ring(store).unwrap_or_else(|| lru_list(store).to_vec());
+    scripts.retain(|other| other != sha);
+    let evicted = (scripts.len() >= usize::from(EVALUATED_MAX)).then(|| scripts.remove(0));
+    scripts.push(*sha);
+    put(store, LRU_LIST, scripts.as_flattened());
+    evicted
 }
 
 /// Removes the ring, if there is one, and returns its scripts, oldest first.
 fn take_ring(store: &mut Store) -> Option<Vec<Sha>> {
     let next = u16::from_be_bytes(next_position(store)?);
     store.keyspace.remove(SCRIPTS, NEXT_POSITION);
-    let mut texts = Vec::new();
+    let mut scripts = Vec::new();
     for position in (next..EVALUATED_MAX).chain(0..next).map(u16::to_be_bytes) {
-        texts.extend(in_ring(store, position));
+        scripts.extend(in_ring(store, position));
         store.keyspace.remove(SCRIPTS, &position);
     }
-    Some(texts)
+    Some(scripts)
 }
 
 /// Puts a script at the next position in the ring. Returns the script that it replaced.
 fn put_into_ring(store: &mut Store, sha: &Sha) -> Option<Sha> {
     let position = next_position(store).unwrap_or([0; 2]);
-    let displaced = in_ring(store, position);
+    let evicted = in_ring(store, position);
     let next = u16::from_be_bytes(position).wrapping_add(1) % EVALUATED_MAX;
     put(store, NEXT_POSITION, &next.to_be_bytes());
     put(store, &position, sha);
-    displaced
+    evicted
 }
 
 fn in_ring(store: &Store, position: [u8; 2]) -> Option<Sha> {

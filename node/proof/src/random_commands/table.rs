@@ -1,15 +1,15 @@
-//! The commands that [`super::Variety`] draws from.
+//! The commands that [`super::CommandGenerator`] draws from.
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
     /// A command, or the commands of a transaction separated by `;`. `@list` stands for one of two
-    /// list keys. `Variety::fill` replaces the placeholders that start with `$`.
+    /// list keys. `CommandGenerator::fill` replaces the placeholders that start with `$`.
     pub(super) text: &'static str,
     /// The source that replaces `$script`.
     pub(super) script: &'static str,
     pub(super) is_read: bool,
     pub(super) expect: Expect,
-    pub(super) learns: Option<Learn>,
+    pub(super) captures: Option<Capture>,
 }
 
 /// The valid replies. Errors are identified by their code.
@@ -22,7 +22,7 @@ pub(super) enum Expect {
 
 /// What the generator keeps from a reply for use in later requests.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Learn {
+pub(super) enum Capture {
     Sha,
     Payload,
     Library,
@@ -33,7 +33,7 @@ const fn write(text: &'static str) -> Row {
 }
 
 const fn script(text: &'static str, script: &'static str) -> Row {
-    Row { text, script, is_read: false, expect: Expect::Success, learns: None }
+    Row { text, script, is_read: false, expect: Expect::Success, captures: None }
 }
 
 impl Row {
@@ -49,8 +49,8 @@ impl Row {
         Row { expect: Expect::Error(error), ..self }
     }
 
-    const fn learns(self, what: Learn) -> Row {
-        Row { learns: Some(what), ..self }
+    const fn captures(self, what: Capture) -> Row {
+        Row { captures: Some(what), ..self }
     }
 
     pub(super) fn name(&self) -> String {
@@ -109,7 +109,7 @@ pub(super) const ROWS: &[Row] = &[
     write("GEOSEARCHSTORE @near @geo FROMLONLAT $float $float BYRADIUS 4000 km STOREDIST"),
     write("SORT @list ALPHA LIMIT 0 20 STORE @sorted"),
     write("SORT @set BY nosort LIMIT 0 20 STORE @sorted"),
-    write("DUMP $any").read().learns(Learn::Payload),
+    write("DUMP $any").read().captures(Capture::Payload),
     write("RESTORE @copy 0 $payload REPLACE"),
     write("COPY $any @copy DB $small REPLACE"),
     write("PEXPIRE $any $ms"),
@@ -129,10 +129,10 @@ pub(super) const ROWS: &[Row] = &[
     write("INCR v:undone; SADD v:set:0 $member; SRANDMEMBER v:set:0 -9999999999999; DEL @list")
         .fails("EXECABORT"),
     script("EVAL_RO $script 0", "return assert(not redis.call('GET', 'v:undone'))").read(),
-    script("SCRIPT LOAD $script", LOADED).learns(Learn::Sha),
+    script("SCRIPT LOAD $script", LOADED).captures(Capture::Sha),
     write("EVALSHA $sha 1 @zset write"),
     write("EVALSHA_RO $sha 1 @zset").read(),
-    script("FUNCTION LOAD REPLACE $script", LIBRARY).learns(Learn::Library),
+    script("FUNCTION LOAD REPLACE $script", LIBRARY).captures(Capture::Library),
     write("FCALL $function 2 @list @seen $value"),
 ];
 

@@ -28,14 +28,14 @@ impl Election {
         self.connected(now_us).filter_map(move |(node, peer)| {
             let theirs = &peer.heartbeat.connected;
             let is_better = theirs.len() > own_count
-                && self.reaches_as_much(now_us, node, peer)
+                && self.is_at_least_as_connected(now_us, node, peer)
                 && peer.heartbeat.pace != Pace::Resigned;
             is_better.then_some((theirs.len(), node))
         })
     }
 
     /// True if the peer `node` can reach every node that this node can.
-    pub(super) fn reaches_as_much(&self, now_us: u64, node: NodeId, peer: &Peer) -> bool {
+    pub(super) fn is_at_least_as_connected(&self, now_us: u64, node: NodeId, peer: &Peer) -> bool {
         let theirs = &peer.heartbeat.connected;
         self.connected(now_us).all(|(other, _)| other == node || theirs.contains(&other))
     }
@@ -113,7 +113,7 @@ impl Election {
         match heartbeat.full {
             _ if heartbeat.leading != Some(ballot) => None,
             true => is_heard.then_some(true),
-            false => self.happy_with(now_us).map(|_| false),
+            false => self.working_leader(now_us).map(|_| false),
         }
     }
 
@@ -121,22 +121,22 @@ impl Election {
     /// replies to its first heartbeats are still in transit, because its followers would otherwise
     /// start another election.
     pub(crate) fn leader_reaches_quorum(&self, now_us: u64, configuration: &Configuration) -> bool {
-        self.is_fresh(now_us) || self.is_quorum_connected(now_us, configuration)
+        self.is_newly_elected(now_us) || self.is_quorum_connected(now_us, configuration)
     }
 
     /// True if this leader can expect lease grants from a quorum, counting nodes that have leases
     /// enabled and are sending heartbeats. Right after the election, a node whose first heartbeat
     /// has not arrived yet counts too. If this is false, the leader must not wait for grants,
     /// because they would never arrive.
-    pub(crate) fn can_be_granted(&self, now_us: u64, configuration: &Configuration) -> bool {
+    pub(crate) fn can_expect_grants(&self, now_us: u64, configuration: &Configuration) -> bool {
         let might_grant = |node: &NodeId| {
-            let Some(peer) = self.peers.get(node) else { return self.is_fresh(now_us) };
+            let Some(peer) = self.peers.get(node) else { return self.is_newly_elected(now_us) };
             match peer.received_us {
                 Some(at) => {
                     let heard = now_us.saturating_sub(at) < self.settings.timing.silence_us;
                     required!(SilentNodesCannotGrant, heard) && peer.heartbeat.lease_us > 0
                 }
-                None => peer.heartbeat.sequence == 0 && self.is_fresh(now_us),
+                None => peer.heartbeat.sequence == 0 && self.is_newly_elected(now_us),
             }
         };
         let own = self.settings.id;
@@ -145,7 +145,7 @@ impl Election {
     }
 
     /// True if the replies to this leader's first heartbeats may still be in transit.
-    fn is_fresh(&self, now_us: u64) -> bool {
+    fn is_newly_elected(&self, now_us: u64) -> bool {
         let silence_us = self.settings.timing.silence_us;
         self.elected_us.is_some_and(|at| now_us.saturating_sub(at) < silence_us)
     }

@@ -17,10 +17,10 @@ const OTHER: NodeId = NodeId(3);
 /// Length of the simulated pause. It is longer than all timeouts and leases.
 const PAUSE_MS: u64 = 5_000;
 
-type Entry = (&'static str, fn(&mut Replica, Now, &mut Output));
+type EntryPoint = (&'static str, fn(&mut Replica, Now, &mut Output));
 
 /// All replica methods that take the current time and may mutate the replica.
-const ENTRIES: [Entry; 15] = [
+const ENTRY_POINTS: [EntryPoint; 15] = [
     ("step", |replica, now, output| {
         let envelope = Envelope { from: OTHER, to: replica.id(), message: Message::Ping };
         replica.step(now, envelope, output);
@@ -43,7 +43,7 @@ const ENTRIES: [Entry; 15] = [
     }),
     ("disconnected", |replica, now, output| replica.disconnected(now, OTHER, output)),
     ("connected", |replica, now, output| replica.connected(now, OTHER, output)),
-    ("give_up_store", Replica::give_up_store),
+    ("give_up_store", Replica::discard_store),
     ("install", |replica, now, output| {
         replica.install(now, Slot::FIRST, Configuration::default(), output);
     }),
@@ -60,7 +60,7 @@ const ENTRIES: [Entry; 15] = [
 
 #[test]
 fn first_call_after_a_pause_suspects_no_other_node() {
-    for (name, enter) in ENTRIES {
+    for (name, enter) in ENTRY_POINTS {
         for id in [LEADER, FOLLOWER] {
             let (mut replica, now) = paused(id);
             let connected = |replica: &Replica| {
@@ -104,14 +104,14 @@ fn first_call_after_a_pause_suspects_no_other_node() {
 }
 
 /// Scans the source code for all methods that take the current time and may mutate the replica.
-/// `ENTRIES` must list each of them.
+/// `ENTRY_POINTS` must list each of them.
 #[test]
-fn entries_list_all_functions_that_get_the_time() {
+fn entry_points_list_all_methods_that_take_the_time() {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/src");
-    let rooms =
+    let submodules =
         std::fs::read_dir(format!("{directory}/replica")).expect("read the replica directory");
-    let rooms = rooms.map(|entry| entry.expect("a file").path());
-    let files = rooms.chain([format!("{directory}/replica.rs").into()]);
+    let submodules = submodules.map(|entry| entry.expect("a file").path());
+    let files = submodules.chain([format!("{directory}/replica.rs").into()]);
     let mut found = BTreeSet::new();
     for file in files {
         let text = std::fs::read_to_string(&file).expect("a source file");
@@ -123,7 +123,8 @@ fn entries_list_all_functions_that_get_the_time() {
             }
         }
     }
-    let listed: BTreeSet<String> = ENTRIES.iter().map(|(name, _)| (*name).to_owned()).collect();
+    let listed: BTreeSet<String> =
+        ENTRY_POINTS.iter().map(|(name, _)| (*name).to_owned()).collect();
     assert_eq!(found, listed);
 }
 
@@ -133,7 +134,7 @@ fn entries_list_all_functions_that_get_the_time() {
 #[test]
 fn node_with_late_ticks_still_suspects_a_dead_leader() {
     for tick_ms in [5, 30, 60] {
-        let mut cluster = led();
+        let mut cluster = cluster_with_leader();
         cluster.crash(LEADER, 0);
         cluster.run(3_000, tick_ms, &[]);
         assert_eq!(cluster.leaders().len(), 1, "a tick every {tick_ms} ms");
@@ -143,7 +144,7 @@ fn node_with_late_ticks_still_suspects_a_dead_leader() {
 /// Returns the replica of node `id` after a pause, and the current time. The leader has proposed an
 /// entry that is not chosen yet.
 fn paused(id: NodeId) -> (Replica, Now) {
-    let mut cluster = led();
+    let mut cluster = cluster_with_leader();
     assert!(
         cluster
             .replica(LEADER)
@@ -156,7 +157,7 @@ fn paused(id: NodeId) -> (Replica, Now) {
     (cluster.replica(id).expect("the node is running").clone(), cluster.now(id))
 }
 
-fn led() -> Cluster {
+fn cluster_with_leader() -> Cluster {
     let mut cluster = Cluster::three_nodes(100);
     cluster.take_over(LEADER);
     cluster.run(200, 5, &[]);

@@ -7,8 +7,8 @@ use node::wire::{FRAME_BYTES_MAX, FrameDecoder};
 use paxos::{NodeId, Now};
 
 use super::coverage::Rare;
-use super::gateways::Way;
-use super::machine::{Connection, Machine, Process, Sent, Turned};
+use super::gateways::Direction;
+use super::machine::{Connection, IterationResult, Machine, Process, Sent};
 use super::simulation::{Event, Simulation};
 use super::{MS, SECOND};
 
@@ -22,16 +22,16 @@ impl Simulation {
         let now = machine.now(time_us);
         let Some(process) = &mut machine.process else { return };
         what(process, now);
-        if self.plan.gather_us == 0 || self.calm {
-            return self.turn(node);
+        if self.plan.gather_us == 0 || self.is_recovering {
+            return self.run_iteration(node);
         }
         let nonce = process.nonce;
         if !std::mem::replace(&mut process.gathers, true) {
-            self.after(self.plan.gather_us, Event::Turn { node, nonce });
+            self.after(self.plan.gather_us, Event::Iteration { node, nonce });
         }
     }
 
-    pub(super) fn turn(&mut self, node: NodeId) {
+    pub(super) fn run_iteration(&mut self, node: NodeId) {
         let time_us = self.time_us;
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         let now = machine.now(time_us);
@@ -40,22 +40,22 @@ impl Simulation {
         if let Some(failure) = process.disk_failure() {
             return self.disk_failed(node, &failure);
         }
-        let turned = process.turn(now);
+        let result = process.run_iteration(now);
         let starts_writing = !process.writing && process.appender.waiting_count() > 0;
         process.writing |= starts_writing;
-        let starts_filing = !process.filing && process.has_file_work();
-        process.filing |= starts_filing;
+        let starts_file_task = !process.is_file_task_running && process.has_file_task();
+        process.is_file_task_running |= starts_file_task;
         let nonce = process.nonce;
         let has_store = process.node.replica.has_store();
-        let is_cut_in_install = !self.calm
+        let is_cut_in_install = !self.is_recovering
             && (self.cut_next_install && process.is_installing()
                 || self.cut_next_storeless && !has_store);
-        let runs_twice = process.node.runs_twice();
+        let runs_twice = process.node.has_duplicate_process();
         let differs = process.node.replay.failure();
         let has_diverged = process.node.divergence.diverged().is_some();
         machine.remember_lease();
-        self.checker.written(node, &turned.records, turned.position);
-        if let Some(position) = turned.synced {
+        self.checker.written(node, &result.records, result.position);
+        if let Some(position) = result.synced {
             self.checker.synced(node, position);
         }
         if runs_twice {
@@ -67,23 +67,23 @@ impl Simulation {
         if has_diverged {
             self.checker.fail(format!("{node} has diverged"));
         }
-        self.checker.record_sent(node, &turned.messages, turned.claimed);
-        if turned.more {
-            self.after(5, Event::Turn { node, nonce });
+        self.checker.record_sent(node, &result.messages, result.claimed);
+        if result.more {
+            self.after(5, Event::Iteration { node, nonce });
         }
         if starts_writing {
             let delay_us = self.chance.between(5, 50);
             self.after(delay_us, Event::Append { node, nonce });
         }
-        if turned.reads_journal {
+        if result.reads_journal {
             let delay_us =
-                self.chance.between(50, if self.calm { 200 } else { self.plan.file_us.1 });
+                self.chance.between(50, if self.is_recovering { 200 } else { self.plan.file_us.1 });
             self.after(delay_us, Event::ReadJournal { node, nonce });
         }
-        if starts_filing {
+        if starts_file_task {
             let (low, high) = self.plan.file_us;
             let delay_us = self.chance.between(low, high);
-            self.after(delay_us, Event::File { node, nonce });
+            self.after(delay_us, Event::FileTask { node, nonce });
         }
         if is_cut_in_install {
             self.cut_next_install = false;
@@ -91,7 +91,7 @@ impl Simulation {
             self.cut_in_install(node, nonce);
         }
         self.wake_data(node);
-        self.carry_out(node, nonce, turned);
+        self.process_result(node, nonce, result);
     }
 
     /// Schedules a data thread iteration if that thread has work. Occasionally the iteration is
@@ -102,52 +102,52 @@ impl Simulation {
         let Some(process) = process.filter(|process| process.data_has_work(now)) else { return };
         let nonce = process.nonce;
         if !std::mem::replace(&mut process.data_is_scheduled, true) {
-            let is_held = !self.calm && self.chance.ppm(self.plan.stall_ppm);
+            let is_stalled = !self.is_recovering && self.chance.ppm(self.plan.stall_ppm);
             let delay_us =
-                if is_held { self.chance.between(25 * MS, 2 * SECOND) } else { self.hop_us() };
-            self.coverage.add(Rare::DataThreadHeld, u64::from(is_held));
-            self.after(delay_us, Event::DataTurn { node, nonce });
+                if is_stalled { self.chance.between(25 * MS, 2 * SECOND) } else { self.hop_us() };
+            self.coverage.add(Rare::DataThreadStalled, u64::from(is_stalled));
+            self.after(delay_us, Event::DataIteration { node, nonce });
         }
     }
 
     /// Returns how long one of a node's threads takes to wake the other.
     fn hop_us(&mut self) -> u64 {
-        self.chance.between(5, 20 + if self.calm { 0 } else { self.plan.gather_us })
+        self.chance.between(5, 20 + if self.is_recovering { 0 } else { self.plan.gather_us })
     }
 
-    pub(super) fn turn_data(&mut self, node: NodeId) {
+    pub(super) fn run_data_iteration(&mut self, node: NodeId) {
         let now = self.now(node);
         let machine = self.machines.get_mut(&node).expect("the machine exists");
         let Some(process) = &mut machine.process else { return };
         process.data_is_scheduled = false;
-        let (turned, nonce) = (process.turn_data(now), process.nonce);
+        let (result, nonce) = (process.run_data_iteration(now), process.nonce);
         let data = &process.node.data;
         if !data.to_consensus.report.has_dropped_store {
             self.checker.applied(node, data.first_unapplied(), data.store.state_hash());
         }
-        if turned.is_urgent {
+        if result.is_urgent {
             let delay_us = self.hop_us();
-            self.after(delay_us, Event::Turn { node, nonce });
+            self.after(delay_us, Event::Iteration { node, nonce });
         }
-        self.coverage.add(Rare::LeasedRead, turned.counts.reads_leased);
-        self.coverage.add(Rare::RoundRead, turned.counts.reads_served);
-        self.coverage.add(Rare::LeaseRejected, turned.reads_without_lease);
-        self.coverage.add(Rare::FollowerRead, turned.counts.reads_followed);
-        self.watch_actors(node, turned.has_installed);
-        for (connection, bytes) in turned.replies {
+        self.coverage.add(Rare::LeasedRead, result.counts.reads_leased);
+        self.coverage.add(Rare::RoundRead, result.counts.reads_served);
+        self.coverage.add(Rare::LeaseRejected, result.reads_without_lease);
+        self.coverage.add(Rare::FollowerRead, result.counts.reads_followed);
+        self.watch_actors(node, result.has_installed);
+        for (connection, bytes) in result.replies {
             if self.is_wire(connection) {
-                self.write_wire(connection, Way::ToGateway, &bytes);
+                self.write_wire(connection, Direction::ToGateway, &bytes);
             } else if !self.muted.remove(&connection) {
-                self.reach_client(connection, Event::Reply { connection, bytes });
+                self.send_to_client(connection, Event::Reply { connection, bytes });
             }
         }
-        for connection in turned.closed {
+        for connection in result.closed {
             if self.is_wire(connection) {
-                self.desert_wire(connection);
+                self.close_wire_remotely(connection);
                 continue;
             }
-            self.check_closing(connection, turned.has_installed);
-            self.reach_client(connection, Event::Closed { connection });
+            self.check_closing(connection, result.has_installed);
+            self.send_to_client(connection, Event::Closed { connection });
         }
         self.wake_data(node);
     }
@@ -157,13 +157,13 @@ impl Simulation {
         self.suspended.remove(&node);
     }
 
-    fn carry_out(&mut self, node: NodeId, nonce: u64, turned: Turned) {
-        self.coverage.add(Rare::WritersSlowed, u64::from(turned.slows));
-        self.coverage.add(Rare::HashRecorded, u64::from(turned.records_hash));
-        self.coverage.add(Rare::BatchResent, turned.counts.batches_resent);
-        self.coverage.add(Rare::BatchVoid, turned.counts.batches_void);
-        self.coverage.add(Rare::EntryVoid, turned.counts.entries_void);
-        for note in &turned.notes {
+    fn process_result(&mut self, node: NodeId, nonce: u64, result: IterationResult) {
+        self.coverage.add(Rare::WritersSlowed, u64::from(result.throttles));
+        self.coverage.add(Rare::HashRecorded, u64::from(result.records_hash));
+        self.coverage.add(Rare::BatchResent, result.counts.batches_resent);
+        self.coverage.add(Rare::BatchVoid, result.counts.batches_void);
+        self.coverage.add(Rare::EntryVoid, result.counts.entries_void);
+        for note in &result.notes {
             self.coverage.note(note);
             self.trace(|| format!("{node} {note:?}"));
             if let paxos::Note::Elected { .. } = note {
@@ -174,7 +174,7 @@ impl Simulation {
         let is_over = |note: &paxos::Note| {
             matches!(note, paxos::Note::Deposed { led: true, .. } | paxos::Note::Released { .. })
         };
-        if turned.notes.iter().any(is_over)
+        if result.notes.iter().any(is_over)
             && let Some(process) = self.process(node)
             && !process.has_good_disk(self.now(node))
         {
@@ -183,18 +183,18 @@ impl Simulation {
                 false => Rare::SlowLeaderLeft,
             });
         }
-        for sent in turned.frames {
-            self.carry((node, nonce), sent);
+        for sent in result.frames {
+            self.transmit_frame((node, nonce), sent);
         }
-        if turned.is_gone {
-            self.bury(node);
-        } else if turned.has_left {
+        if result.is_removed {
+            self.stop_removed_node(node);
+        } else if result.may_exit {
             self.finish(node);
         }
     }
 
     /// Sends an event to a client. The events of one connection arrive in order.
-    pub(super) fn reach_client(&mut self, connection: Connection, event: Event) {
+    pub(super) fn send_to_client(&mut self, connection: Connection, event: Event) {
         let mut arrival_us = self.time_us + self.chance.between(20, 400);
         let last_us = self.last_reply_us.entry(connection).or_default();
         arrival_us = arrival_us.max(*last_us);
@@ -202,11 +202,11 @@ impl Simulation {
         self.after(arrival_us - self.time_us, event);
     }
 
-    fn carry(&mut self, (from, nonce): (NodeId, u64), sent: Sent) {
+    fn transmit_frame(&mut self, (from, nonce): (NodeId, u64), sent: Sent) {
         let Sent { to, frame, is_bulk } = sent;
-        let lossy = !self.calm;
-        let leads_there = |process: &Process| process.connections.reaches(to);
-        if !self.process(from).is_some_and(leads_there) {
+        let lossy = !self.is_recovering;
+        let reaches_peer = |process: &Process| process.connections.reaches(to);
+        if !self.process(from).is_some_and(reaches_peer) {
             return;
         }
         if self.cut.contains(&(from, to)) || (lossy && self.chance.ppm(self.plan.loss_ppm)) {
@@ -216,7 +216,7 @@ impl Simulation {
             let delay_us = self.chance.below(300 * MS);
             self.after(delay_us, Event::Deliver { from, nonce, to, frame: frame.clone() });
         }
-        let (low, high) = if self.calm { (40, 300) } else { self.plan.delay_us };
+        let (low, high) = if self.is_recovering { (40, 300) } else { self.plan.delay_us };
         let mut arrival_us = self.time_us + self.chance.between(low, high);
         let is_slow = lossy && self.plan.bulk_bytes_per_s > 0 && is_bulk;
         if is_slow {
@@ -227,7 +227,7 @@ impl Simulation {
         }
         // Liveness requires forwarded batches to arrive in order, as they do over TCP. Safety does
         // not, so they may be reordered until the faults end.
-        let is_in_order = self.plan.in_order || (self.calm && is_bulk);
+        let is_in_order = self.plan.in_order || (self.is_recovering && is_bulk);
         if is_in_order && !is_slow {
             let last_us = self.last_arrival_us.entry((from, to)).or_default();
             arrival_us = arrival_us.max(*last_us);
@@ -237,7 +237,7 @@ impl Simulation {
     }
 
     /// Returns the log time that the node `from` reports to the node `to` when they connect.
-    pub(super) fn told_time(&self, from: NodeId, to: NodeId) -> Option<LogTimeSample> {
+    pub(super) fn reported_time(&self, from: NodeId, to: NodeId) -> Option<LogTimeSample> {
         let (there, here) = (self.now(from), self.now(to));
         let stamp = self.process(from)?.node.measured_time()?;
         let mono_us = here.mono_us as i64 - stamp.ago_us(there.mono_us) as i64;

@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gateway_core::{Event, Gateway, Output, Reason, Settings, Socket, TICK_US};
-use resp::gateway::{Abilities, Frame, Request, Status};
+use resp::gateway::{Capabilities, Frame, Request, Status};
 use resp::{Command, RequestLimits, RequestParser};
 
 pub(crate) const HOLD_TICKS: u64 = 50;
 pub(crate) const MEMORY_BYTES_MAX: usize = 8 << 20;
 pub(crate) const OK: &[u8] = b"+OK\r\n";
 
-pub(crate) struct Stage {
+pub(crate) struct Harness {
     pub(crate) gateway: Gateway,
     /// The status at each address. Any other address does not respond.
     pub(crate) nodes: BTreeMap<String, Status>,
@@ -36,14 +36,14 @@ pub(crate) fn status(node: u32, members: &[u32]) -> Status {
         members: members.iter().map(|id| (*id, format!("n{id}"))).collect(),
         repeatable: vec!["get".into(), "object|encoding".into()],
         shareable: Vec::new(),
-        abilities: Abilities::default(),
+        capabilities: Capabilities::default(),
         pops: vec!["blpop".into()],
     }
 }
 
-impl Stage {
+impl Harness {
     /// Creates a gateway for members n1 to n3, with n1 as the leader.
-    pub(crate) fn new(seeds: &[&str]) -> Stage {
+    pub(crate) fn new(seeds: &[&str]) -> Harness {
         let gateway = Gateway::new(Settings {
             seeds: seeds.iter().map(|seed| seed.to_string()).collect(),
             hold_us: HOLD_TICKS * TICK_US,
@@ -51,7 +51,7 @@ impl Stage {
             secret: 0,
         });
         let (nodes, heartbeats, upstreams, closed, reasons, doubt_count) = Default::default();
-        let mut stage = Stage {
+        let mut harness = Harness {
             gateway,
             nodes,
             now_us: 0,
@@ -61,19 +61,20 @@ impl Stage {
             reasons,
             doubt_count,
         };
-        stage.set_members(&[1, 2, 3]);
-        stage.pass(2);
-        stage
+        harness.set_members(&[1, 2, 3]);
+        harness.run_ticks(2);
+        harness
     }
 
-    /// Like [`Stage::new`], with nodes that allow `GET` and `INCR` on shared upstream connections.
-    pub(crate) fn sharing() -> Stage {
-        let mut stage = Stage::new(&["n1"]);
-        for status in stage.nodes.values_mut() {
+    /// Like [`Harness::new`], with nodes that allow `GET` and `INCR` on shared upstream
+    /// connections.
+    pub(crate) fn sharing() -> Harness {
+        let mut harness = Harness::new(&["n1"]);
+        for status in harness.nodes.values_mut() {
             status.shareable = vec!["get".into(), "incr".into()];
         }
-        stage.pass(1);
-        stage
+        harness.run_ticks(1);
+        harness
     }
 
     /// Replaces the members. The first one is the leader.
@@ -81,7 +82,7 @@ impl Stage {
         self.nodes = members.iter().map(|id| (format!("n{id}"), status(*id, members))).collect();
     }
 
-    pub(crate) fn pass(&mut self, ticks: u64) {
+    pub(crate) fn run_ticks(&mut self, ticks: u64) {
         for _ in 0..ticks {
             self.now_us += TICK_US;
             self.gateway.tick(self.now_us);

@@ -16,7 +16,7 @@ use api::backup_job::Report;
 
 /// Returns the interval between calls to [`is_due`]. Even with nine voters, each turn is polled
 /// several times.
-pub(super) fn look_every(every_ms: u64) -> Duration {
+pub(super) fn poll_interval(every_ms: u64) -> Duration {
     Duration::from_millis((every_ms / 30).min(30_000))
 }
 
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_take_turns_and_send_one_backup_in_each_period() {
+    fn voters_rotate_and_send_one_backup_per_period() {
         assert_eq!(attempts(Works), [(0, 1), (30, 2), (60, 3)]);
     }
 
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn host_that_hangs_or_lies_costs_only_its_own_period() {
+    fn host_that_hangs_or_lies_affects_only_its_own_period() {
         assert_eq!(attempts(Hangs), [(0, 1), (30, 2), (60, 3)]);
         assert_eq!(attempts(Lies), [(30, 2), (60, 3)]);
     }
