@@ -97,7 +97,7 @@ mod tests {
     use crate::spanned;
 
     #[test]
-    fn each_key_of_a_preset_sets_its_own_field() {
+    fn each_preset_key_sets_its_own_field() {
         let table = |behaviour| toml::Table::try_from(behaviour).unwrap();
         let default = table(Behaviour::default());
         let numbers = default.iter().filter_map(|(key, value)| Some((key, value.as_integer()?)));

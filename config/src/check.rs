@@ -13,7 +13,7 @@ pub const VOTERS_MAX: usize = 9;
 
 /// Rules of the form `(setting, factor, other, reason)`: `setting` must be at least `factor` times
 /// `other`.
-const NOT_BELOW: [(&str, u64, &str, &str); 4] = [
+const LOWER_BOUNDS: [(&str, u64, &str, &str); 4] = [
     ("phase1_ms", 1, "heartbeat_ms", "a phase 1 attempt takes at least one round trip"),
     (
         "phase1_max_ms",
@@ -35,8 +35,8 @@ const NOT_BELOW: [(&str, u64, &str, &str); 4] = [
     ),
 ];
 
-/// Like [`NOT_BELOW`], but these rules apply only if leases are enabled.
-const NOT_BELOW_WITH_LEASES: [(&str, u64, &str, &str); 3] = [
+/// Like [`LOWER_BOUNDS`], but these rules apply only if leases are enabled.
+const LOWER_BOUNDS_WITH_LEASES: [(&str, u64, &str, &str); 3] = [
     ("phase1_ms", 2, "lease_ms", "a candidate may have to wait for a lease to expire"),
     (
         "silence_ms",
@@ -60,7 +60,7 @@ pub(crate) fn behaviour(behaviour: &Behaviour, table: &Spanned, findings: &Findi
     }
     let Behaviour { heartbeat_ms, silence_ms, silence_jitter_ms, .. } = *behaviour;
     let about = |key: &str, message: String, hint: String| {
-        findings.add(Problem::error(table.place(key), message).hint(hint));
+        findings.add(Problem::error(table.span_of(key), message).hint(hint));
     };
     let six_heartbeats_ms = 6 * heartbeat_ms;
     match behaviour.election {
@@ -106,8 +106,8 @@ pub(crate) fn behaviour(behaviour: &Behaviour, table: &Spanned, findings: &Findi
         }
     };
     let uses_leases = behaviour.reads == Reads::Lease && behaviour.election == Election::Ballot;
-    let with_leases = NOT_BELOW_WITH_LEASES.iter().filter(|_| uses_leases);
-    for (key, times, other, why) in NOT_BELOW.iter().chain(with_leases) {
+    let with_leases = LOWER_BOUNDS_WITH_LEASES.iter().filter(|_| uses_leases);
+    for (key, times, other, why) in LOWER_BOUNDS.iter().chain(with_leases) {
         let bound_name = match times {
             1 => (*other).to_owned(),
             _ => format!("twice {other}"),
@@ -138,8 +138,8 @@ pub(crate) fn node(config: &NodeConfig, root: &Spanned, findings: &Findings) {
     if config.security.peers == PeerSecurity::Plain && !peer.ip().is_loopback() {
         let message =
             format!("peers = \"plain\", but the peer address {peer} is not a loopback address");
-        let problem = Problem::error(root.place("security.peers"), message)
-            .conflict(root.place("listen.peer"), "")
+        let problem = Problem::error(root.span_of("security.peers"), message)
+            .conflict(root.span_of("listen.peer"), "")
             .hint(
                 "any process that can reach that port could join the cluster: set peers = \"tls\"",
             );
@@ -156,7 +156,7 @@ fn ports(listen: &Listen, root: &Spanned, findings: &Findings) {
             other.port() == address.port() && (any_ip || other.ip() == address.ip())
         };
         let Some((other, _)) = listen[..position].iter().find(is_same) else { continue };
-        let place = |key| root.place(&format!("listen.{key}"));
+        let place = |key| root.span_of(&format!("listen.{key}"));
         let message = format!("listen.{key} and listen.{other} are both {address}");
         let problem = Problem::error(place(key), message).conflict(place(other), "");
         findings.add(problem.hint("use a different port for each"));
@@ -182,7 +182,7 @@ pub(crate) fn members(members: &Members, root: &Spanned, findings: &Findings) {
     let voters = members.members.iter().filter(|member| member.role == Role::Voter).count();
     if !(1..=VOTERS_MAX).contains(&voters) {
         let problem =
-            Problem::error(root.place("member"), format!("the cluster has {voters} voters"));
+            Problem::error(root.span_of("member"), format!("the cluster has {voters} voters"));
         findings.add(problem.hint(format!("a cluster needs 1 to {VOTERS_MAX} voters")));
     }
 }

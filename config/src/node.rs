@@ -85,13 +85,13 @@ impl NodeConfig {
 
 /// Names of files and directories that the system may create on a new file system. `*` is a
 /// wildcard.
-pub const NAMES_OF_DISKS: [&str; 7] =
+pub const FILE_SYSTEM_ENTRIES: [&str; 7] =
     ["lost+found", ".snapshot*", ".zfs", ".Trash*", "quota.*", "aquota.*", ".autorelabel"];
 
-/// Returns true if `name` matches one of [`NAMES_OF_DISKS`]. A directory that contains only such
-/// entries counts as empty.
-pub fn is_name_of_disk(name: &str) -> bool {
-    NAMES_OF_DISKS.iter().any(|known| match known.strip_suffix('*') {
+/// Returns true if `name` matches one of [`FILE_SYSTEM_ENTRIES`]. A directory that contains only
+/// such entries counts as empty.
+pub fn is_file_system_entry(name: &str) -> bool {
+    FILE_SYSTEM_ENTRIES.iter().any(|known| match known.strip_suffix('*') {
         Some(beginning) => name.starts_with(beginning),
         None => name == *known,
     })
@@ -276,7 +276,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn exactly_the_reloaded_settings_follow_their_line() {
+    fn exactly_the_reloadable_settings_follow_the_marker_line() {
         let running = example();
         let mut file = example();
         file.name = "other".to_owned();
@@ -295,14 +295,14 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn written_settings_can_be_read_again() {
+    fn settings_round_trip_through_toml() {
         let (node, members) = (example(), example_members());
         assert_eq!(NodeConfig::parse(&node.to_toml(), "node.toml").unwrap(), node);
         assert_eq!(Members::parse(&members.to_toml(), "members.toml").unwrap(), members);
     }
 
     #[test]
-    fn file_that_ends_with_the_mark_is_continued_by_the_access_file() {
+    fn file_ending_with_the_marker_line_continues_in_the_access_file() {
         let directory = tempfile::tempdir().unwrap();
         let (path, access_path) =
             (directory.path().join("node-1.toml"), directory.path().join(ACCESS_FILE));

@@ -13,30 +13,30 @@ const WRITABLE_BY_OTHERS: u32 = 0o022;
 const STICKY: u32 = 0o1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum Exposure {
     /// The path component is owned by this account, and only root can have assigned that owner.
-    Given { uid: u32 },
+    OwnedBy { uid: u32 },
     /// The path component is owned by an account that may have created it itself, in a shared
     /// directory such as `/tmp`.
-    Claimed,
+    OwnedInSharedDir,
     /// Other accounts can write to the path component.
-    Open,
+    WritableByOthers,
 }
 
 /// Walks from `/` to `path`, following symlinks. Returns the first component that an account other
 /// than root controls. The mode of `path` itself is ignored.
-pub fn obstacle(path: &Path) -> Option<(PathBuf, Obstacle)> {
+pub fn find_exposure(path: &Path) -> Option<(PathBuf, Exposure)> {
     walk(path)?.err()
 }
 
-/// Returns whether `path` exists and only root can replace it. [`obstacle`] reports nothing for a
-/// missing path, but another account may create it at any time, for example in `/tmp`.
-pub fn is_of_root(path: &Path) -> bool {
+/// Returns whether `path` exists and only root can replace it. [`find_exposure`] reports nothing
+/// for a missing path, but another account may create it at any time, for example in `/tmp`.
+pub fn is_controlled_by_root(path: &Path) -> bool {
     walk(path) == Some(Ok(()))
 }
 
 /// Returns `None` if a component of the path does not exist.
-fn walk(path: &Path) -> Option<Result<(), (PathBuf, Obstacle)>> {
+fn walk(path: &Path) -> Option<Result<(), (PathBuf, Exposure)>> {
     let parts = |path: &Path| Vec::from_iter(path.iter().rev().map(PathBuf::from));
     let (mut above, mut left, mut symlinks) = (PathBuf::from("/"), parts(path), 0);
     while let Some(part) = left.pop() {
@@ -44,25 +44,25 @@ fn walk(path: &Path) -> Option<Result<(), (PathBuf, Obstacle)>> {
         let is_shared = directory.mode() & WRITABLE_BY_OTHERS != 0;
         // In a sticky directory, other accounts can add entries but cannot replace root's.
         if is_shared && directory.mode() & STICKY == 0 {
-            return Some(Err((above, Obstacle::Open)));
+            return Some(Err((above, Exposure::WritableByOthers)));
         }
-        let place = above.join(part);
-        let found = place.symlink_metadata().ok()?;
+        let component = above.join(part);
+        let found = component.symlink_metadata().ok()?;
         match found.uid() {
             0 if symlinks == SYMLINKS_MAX => return None,
             0 if found.is_symlink() => {
                 symlinks += 1;
-                left.extend(parts(&fs::read_link(&place).ok()?));
+                left.extend(parts(&fs::read_link(&component).ok()?));
             }
-            0 => above = place,
-            _ if is_shared => return Some(Err((place, Obstacle::Claimed))),
-            uid => return Some(Err((place, Obstacle::Given { uid }))),
+            0 => above = component,
+            _ if is_shared => return Some(Err((component, Exposure::OwnedInSharedDir))),
+            uid => return Some(Err((component, Exposure::OwnedBy { uid }))),
         }
     }
     Some(Ok(()))
 }
 
 /// Returns whether other accounts can write to the directory itself.
-pub fn is_open(directory: &fs::Metadata) -> bool {
+pub fn is_writable_by_others(directory: &fs::Metadata) -> bool {
     directory.mode() & WRITABLE_BY_OTHERS != 0
 }

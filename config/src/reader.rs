@@ -202,7 +202,7 @@ impl<'a> Section<'a> {
         let message = format!(
             "schema = {schema} is newer than 1, the newest format that this release can read"
         );
-        self.findings.add(Problem::error(self.content.place("schema"), message).hint(remedy));
+        self.findings.add(Problem::error(self.content.span_of("schema"), message).hint(remedy));
         None
     }
 

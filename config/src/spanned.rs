@@ -79,7 +79,7 @@ impl Spanned {
 
     /// Returns the span of the value at a dotted key path such as `listen.peer`, or the span of
     /// `self` if there is no such value.
-    pub fn place(&self, path: &str) -> &Span {
+    pub fn span_of(&self, path: &str) -> &Span {
         &self.get(path).unwrap_or(self).span
     }
 

@@ -15,7 +15,7 @@ fn every_preset_loads() {
 }
 
 #[test]
-fn the_default_preset_writes_down_every_default() {
+fn default_preset_lists_every_default() {
     let text = PRESETS.iter().find(|(name, _)| *name == "default").unwrap().1;
     assert_eq!(preset("default").unwrap(), Behaviour::default());
     let written = text.parse::<toml::Table>().unwrap();
@@ -34,7 +34,7 @@ fn highest_id_takes_over_after_two_heartbeats() {
 }
 
 #[test]
-fn the_other_presets_hold_only_what_they_change() {
+fn other_presets_contain_only_overrides() {
     let default = toml::Table::try_from(Behaviour::default()).unwrap();
     for (name, text) in PRESETS.iter().filter(|(name, _)| *name != "default") {
         for (key, value) in text.parse::<toml::Table>().unwrap() {
@@ -47,7 +47,7 @@ fn the_other_presets_hold_only_what_they_change() {
 }
 
 #[test]
-fn an_unknown_preset_names_the_one_that_was_meant() {
+fn unknown_preset_suggests_the_closest_name() {
     insta::assert_snapshot!(preset("highestid").unwrap_err(), @r#"
     error: there is no preset highestid: the presets are default, wan, highest-id
      |
@@ -89,7 +89,7 @@ fn all_preset_errors_are_reported_together() {
 }
 
 #[test]
-fn values_that_contradict_each_other_are_found() {
+fn contradictory_values_are_reported() {
     let text = "heartbeat_ms = 50\nsilence_ms = 200\nphase1_max_ms = 100\nstalled_ms = 100\n\
                 segment_bytes = 65536\n";
     insta::assert_snapshot!(Behaviour::parse(text, "mine.toml").unwrap_err(), @r"
@@ -147,7 +147,7 @@ http = "127.0.0.1:7381"
 "#;
 
 #[test]
-fn a_short_node_file_is_enough() {
+fn minimal_node_file_gets_the_defaults() {
     let node = NodeConfig::parse(NODE, "node.toml").unwrap();
     assert_eq!(node.behaviour, Behaviour::default());
     assert_eq!(node.security.clients, config::ClientSecurity::Auth);
@@ -259,7 +259,7 @@ fn insecure_and_invalid_node_settings_are_rejected() {
 }
 
 #[test]
-fn a_password_in_a_file_is_not_repeated_pitfall_94() {
+fn password_in_a_file_is_not_echoed_pitfall_94() {
     let text = NODE.to_owned() + "[security]\npassword = \"hunter2\"\n";
     let output = NodeConfig::parse(&text, "node.toml").unwrap_err().to_string();
     assert!(output.contains("`password`") && !output.contains("hunter2"), "{output}");

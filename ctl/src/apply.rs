@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::messages::message;
+use deploy::discovery::cluster_state;
+use deploy::discovery::facts::{self, AllFacts};
 use deploy::execute::run::{HEALTHY_WITHIN, Run};
-use deploy::learn::cluster_state;
-use deploy::learn::facts::{self, AllFacts};
 use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request, Risk, Stage};
 use deploy::progress::{Event, Progress};
-use deploy::reach::audit;
-use deploy::reach::fleet::{Fleet, in_parallel};
-use deploy::reach::lock::{self, Holder};
+use deploy::remote::audit;
+use deploy::remote::fleet::{Fleet, in_parallel};
+use deploy::remote::lock::{self, Holder};
 use deploy::{execute, role};
 use hosts::{Host, Inventory};
 use serde_json::json;
@@ -33,9 +33,14 @@ use crate::job::{self, Context};
 
 /// Hooks through which a command customizes its [`Operation`].
 pub trait Change {
-    /// Drafts the plan for the nodes. `_unasked` has one error per host whose state could not be
-    /// read.
-    fn draft(&self, request: &Request<'_>, facts: &AllFacts, _unasked: &[Error]) -> Result<Plan> {
+    /// Drafts the plan for the nodes. `_host_errors` has one error per host whose state could not
+    /// be read.
+    fn draft(
+        &self,
+        request: &Request<'_>,
+        facts: &AllFacts,
+        _host_errors: &[Error],
+    ) -> Result<Plan> {
         request.draft(Group::Nodes, facts)
     }
 
@@ -155,7 +160,7 @@ struct Planned<'a> {
     plan: Plan,
     facts: AllFacts,
     /// One error for each host that could not be reached or read.
-    unasked: Vec<Error>,
+    host_errors: Vec<Error>,
     /// True after [`Plan::postpone_start`].
     is_postponed: bool,
 }
@@ -195,7 +200,7 @@ impl<'a, C: Change> Driver<'a, C> {
             applied.has_changed_services |= stage == Stage::Services && !plans.is_empty();
             for (group, executed) in self.execute_all(&plans).await {
                 match executed {
-                    Ok((audit_id, planned)) => applied.note_executed(&planned, audit_id),
+                    Ok((audit_id, planned)) => applied.record_executed(&planned, audit_id),
                     Err(error)
                         if error.kind == Kind::Outdated
                             && self.lock_wait.may_wait(self.context) =>
@@ -221,7 +226,7 @@ impl<'a, C: Change> Driver<'a, C> {
         for (group, outcome) in in_parallel(groups, self.parallel(), plan).await {
             match outcome {
                 Ok(planned) => {
-                    applied.note_planned(&planned);
+                    applied.record_planned(&planned);
                     plans.push(planned);
                 }
                 Err(error) => applied.fail(group, error)?,
@@ -245,7 +250,7 @@ impl<'a, C: Change> Driver<'a, C> {
             Err(error) => return Err(lock::explain(error, &fleet).await),
         };
         if self.request.is_dry_run
-            && let Some(Holder { who, what, .. }) = lock::live(&fleet).await
+            && let Some(Holder { who, what, .. }) = lock::active_holder(&fleet).await
         {
             context.ui.warn(format!(
                 "{who} is changing the hosts with {what:?}, so this plan may soon be outdated"
@@ -257,26 +262,27 @@ impl<'a, C: Change> Driver<'a, C> {
     /// Gathers facts from the hosts, drafts the plan for `group`, and checks that it is allowed to
     /// run.
     async fn plan(&self, group: Group<'a>, fleet: &Fleet) -> Result<Planned<'a>> {
-        let (facts, unasked) = facts::survey(fleet).await;
+        let (facts, host_errors) = facts::survey(fleet).await;
         let draft = match group {
-            Group::Nodes => self.change.draft(&self.request, &facts, &unasked),
+            Group::Nodes => self.change.draft(&self.request, &facts, &host_errors),
             Group::Service(_) => {
                 // A service has only one host, so fail if that host did not respond.
-                Error::merge(unasked.clone())?;
+                Error::merge(host_errors.clone())?;
                 self.request.draft(group, &facts)
             }
         };
-        let plan = draft
-            .and_then(|draft| self.request.review(group, draft, &facts))
-            .map_err(|error| cluster_state::explain(error, &facts::by_node(&facts), &unasked))?;
+        let plan =
+            draft.and_then(|draft| self.request.review(group, draft, &facts)).map_err(|error| {
+                cluster_state::explain(error, &facts::by_node(&facts), &host_errors)
+            })?;
         if facts.is_empty() {
             // If no host responded, an empty plan does not mean that there is nothing to do.
-            Error::merge(unasked.clone())?;
+            Error::merge(host_errors.clone())?;
         }
         if let Some(member) = fleet.service() {
             execute::ensure_can_start(member, &facts[&member.host.id], &plan.hosts[0]).await?;
         }
-        Ok(Planned { group, plan, facts, unasked, is_postponed: false })
+        Ok(Planned { group, plan, facts, host_errors, is_postponed: false })
     }
 
     /// Returns the plans to execute, given the user's decision on the risks of each. A plan without
@@ -302,7 +308,7 @@ impl<'a, C: Change> Driver<'a, C> {
                 Consent::Postponed(risk) => {
                     planned.postpone_start();
                     let name = &planned.plan.hosts[0].name;
-                    if let Some(why) = risk.postponement() {
+                    if let Some(why) = risk.postponement_reason() {
                         warnings.push(message!("{name}: {why}").about(name));
                     }
                     applied.postponed.entry(risk).or_default().push(name.clone());

@@ -10,7 +10,7 @@ use clap::{Args, ColorChoice, ValueEnum};
 use config::reader::Word;
 pub use config::validate::duration;
 use deploy::plan::RiskKind;
-use deploy::reach::ssh::quote_path;
+use deploy::remote::ssh::quote_path;
 
 use crate::error::{self, Kind};
 
@@ -117,8 +117,8 @@ pub enum Format {
 pub fn version() -> &'static str {
     static VERSION: LazyLock<String> = LazyLock::new(|| {
         let version = env!("CARGO_PKG_VERSION");
-        match deploy::artifacts::carried::find(
-            deploy::artifacts::carried::NODE,
+        match deploy::artifacts::embedded::find(
+            deploy::artifacts::embedded::NODE,
             std::env::consts::ARCH,
         ) {
             Some(it) => format!("{version} (commit {}, node {})", it.commit, it.release),

@@ -8,8 +8,8 @@ mod inventory;
 mod selection;
 
 pub use connection::{
-    connect, connect_all, connect_selected, connect_to_change, ensure_none_skipped, except_on,
-    of_selected, parallel, skipped_json,
+    connect, connect_all, connect_selected, connect_to_change, ensure_none_skipped,
+    errors_of_selected, fail_if_skipped, parallel, skipped_json,
 };
 pub use inventory::{
     is_run_dir, load_inventory, load_inventory_quietly, show_insecure, ssh_address,

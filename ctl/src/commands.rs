@@ -55,13 +55,13 @@ pub enum Verb {
     #[command(flatten)]
     SetUp(SetUp),
     #[command(flatten)]
-    Watch(Watch),
+    Inspect(Inspect),
     #[command(flatten)]
     Run(Run),
     #[command(flatten)]
-    Change(Change),
+    Members(Members),
     #[command(flatten)]
-    Save(Save),
+    Data(Data),
     #[command(hide = true)]
     Completions(completions::Args),
     /// Print the man page.
@@ -82,7 +82,7 @@ pub enum SetUp {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Watch {
+pub enum Inspect {
     Status(status::Args),
     Logs(logs::Args),
     Call(call::Args),
@@ -117,12 +117,12 @@ pub enum Run {
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Change {
+pub enum Members {
     Member(member::Args),
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Save {
+pub enum Data {
     Backup(backup::Args),
     Restore(restore::Args),
     Recover(recover::Args),
@@ -139,57 +139,58 @@ impl Verb {
     pub fn works_with_run(&self) -> bool {
         matches!(
             self,
-            Verb::Watch(Watch::Status(_) | Watch::Logs(_) | Watch::Call(_) | Watch::Bench(_))
-                | Verb::Run(Run::Start(_))
+            Verb::Inspect(
+                Inspect::Status(_) | Inspect::Logs(_) | Inspect::Call(_) | Inspect::Bench(_)
+            ) | Verb::Run(Run::Start(_))
                 | Verb::SetUp(SetUp::User(_))
-                | Verb::Save(Save::Import(_) | Save::Export(_))
+                | Verb::Data(Data::Import(_) | Data::Export(_))
         )
     }
 
     #[rustfmt::skip]
     pub fn job(self, context: &Context) -> Job<'_> {
-        use CtrlC::{AfterStep, AtOnce, ByItself};
-        use DryRun::{Accepted, Unsupported};
+        use CtrlC::{AfterStep, Immediate, Cooperative};
+        use DryRun::{Supported, Unsupported};
         match self {
             Verb::SetUp(verb) => match verb {
-                SetUp::Init(args) =>      Job::new(Accepted, AtOnce, init::run(args, context)),
-                SetUp::Check(args) =>     Job::new(Accepted, AtOnce, check::run(args, context)),
-                SetUp::Up(args) =>        Job::new(Accepted, AfterStep, up::run(args, context)),
-                SetUp::User(args) =>      Job::new(Accepted, ByItself, user::run(args, context)),
-                SetUp::Bootstrap(args) => Job::new(Accepted, AtOnce, bootstrap::run(args, context)),
+                SetUp::Init(args) =>      Job::new(Supported, Immediate, init::run(args, context)),
+                SetUp::Check(args) =>     Job::new(Supported, Immediate, check::run(args, context)),
+                SetUp::Up(args) =>        Job::new(Supported, AfterStep, up::run(args, context)),
+                SetUp::User(args) =>      Job::new(Supported, Cooperative, user::run(args, context)),
+                SetUp::Bootstrap(args) => Job::new(Supported, Immediate, bootstrap::run(args, context)),
             },
-            Verb::Watch(verb) => match verb {
-                Watch::Status(args) =>    Job::new(Accepted, ByItself, status::run(args, context)),
-                Watch::Logs(args) =>      Job::new(Accepted, ByItself, logs::run(args, context)),
-                Watch::Call(args) =>      Job::new(Unsupported, AtOnce, call::run(args, context)),
-                Watch::Bench(args) =>     Job::new(Unsupported, AfterStep, bench::run(args, context)),
-                Watch::Monitor(args) =>   Job::new(Unsupported, AtOnce, monitor::run(args, context)),
+            Verb::Inspect(verb) => match verb {
+                Inspect::Status(args) =>    Job::new(Supported, Cooperative, status::run(args, context)),
+                Inspect::Logs(args) =>      Job::new(Supported, Cooperative, logs::run(args, context)),
+                Inspect::Call(args) =>      Job::new(Unsupported, Immediate, call::run(args, context)),
+                Inspect::Bench(args) =>     Job::new(Unsupported, AfterStep, bench::run(args, context)),
+                Inspect::Monitor(args) =>   Job::new(Unsupported, Immediate, monitor::run(args, context)),
             },
             Verb::Run(verb) => match verb {
-                Run::Here(args) =>        Job::new(Unsupported, ByItself, run::run(args, context)),
-                Run::Gateway(args) =>     Job::new(Unsupported, ByItself, gateway::run(args, context)),
-                Run::Start(args) =>       Job::new(Accepted, AfterStep, start::run(start::Action::Start, args, context)),
-                Run::Stop(args) =>        Job::new(Accepted, AfterStep, stop::run(args, context)),
-                Run::Restart(args) =>     Job::new(Accepted, AfterStep, start::restart(args, context)),
-                Run::Rollback(args) =>    Job::new(Accepted, AfterStep, start::run(start::Action::RollBack, args, context)),
-                Run::Exec(args) =>        Job::new(Unsupported, AtOnce, exec::run(args, context)),
-                Run::Destroy(args) =>     Job::new(Accepted, AfterStep, destroy::run(args, context)),
+                Run::Here(args) =>        Job::new(Unsupported, Cooperative, run::run(args, context)),
+                Run::Gateway(args) =>     Job::new(Unsupported, Cooperative, gateway::run(args, context)),
+                Run::Start(args) =>       Job::new(Supported, AfterStep, start::run(start::Action::Start, args, context)),
+                Run::Stop(args) =>        Job::new(Supported, AfterStep, stop::run(args, context)),
+                Run::Restart(args) =>     Job::new(Supported, AfterStep, start::restart(args, context)),
+                Run::Rollback(args) =>    Job::new(Supported, AfterStep, start::run(start::Action::RollBack, args, context)),
+                Run::Exec(args) =>        Job::new(Unsupported, Immediate, exec::run(args, context)),
+                Run::Destroy(args) =>     Job::new(Supported, AfterStep, destroy::run(args, context)),
             },
-            Verb::Change(verb) => match verb {
-                Change::Member(args) =>   Job::new(Accepted, AfterStep, member::run(args, context)),
+            Verb::Members(verb) => match verb {
+                Members::Member(args) =>   Job::new(Supported, AfterStep, member::run(args, context)),
             },
-            Verb::Save(verb) => match verb {
-                Save::Backup(args) =>     Job::new(Unsupported, AtOnce, backup::run(args, context)),
-                Save::Restore(args) =>    Job::new(Accepted, AfterStep, restore::run(args, context)),
-                Save::Recover(args) =>    Job::new(Accepted, AfterStep, recover::run(args, context)),
-                Save::Skip(args) =>       Job::new(Accepted, AfterStep, skip::run(args, context)),
-                Save::Import(args) =>     Job::new(Accepted, ByItself, import::run(args, context)),
-                Save::Export(args) =>     Job::new(Accepted, ByItself, export::run(args, context)),
-                Save::Debug(what) =>      what.job(context),
+            Verb::Data(verb) => match verb {
+                Data::Backup(args) =>     Job::new(Unsupported, Immediate, backup::run(args, context)),
+                Data::Restore(args) =>    Job::new(Supported, AfterStep, restore::run(args, context)),
+                Data::Recover(args) =>    Job::new(Supported, AfterStep, recover::run(args, context)),
+                Data::Skip(args) =>       Job::new(Supported, AfterStep, skip::run(args, context)),
+                Data::Import(args) =>     Job::new(Supported, Cooperative, import::run(args, context)),
+                Data::Export(args) =>     Job::new(Supported, Cooperative, export::run(args, context)),
+                Data::Debug(what) =>      what.job(context),
             },
-            Verb::Completions(args) =>    Job::new(Accepted, AtOnce, completions::run(args, context)),
-            Verb::Man =>                  Job::new(Accepted, AtOnce, man::run(context)),
-            Verb::Loopback(action) =>     Job::new(Unsupported, ByItself, loopback::run(action, context)),
+            Verb::Completions(args) =>    Job::new(Supported, Immediate, completions::run(args, context)),
+            Verb::Man =>                  Job::new(Supported, Immediate, man::run(context)),
+            Verb::Loopback(action) =>     Job::new(Unsupported, Cooperative, loopback::run(action, context)),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use deploy::local_file;
-use deploy::reach::ssh::quote_path;
+use deploy::remote::ssh::quote_path;
 
 use crate::error::{Error, Result, file_error};
 

@@ -12,7 +12,7 @@ use crate::error::{self, Error, Kind, Result};
 use crate::ui::{self, Interrupt};
 
 /// Grace period for the current step after `--timeout` expires.
-const LAST_STEP_WITHIN: Duration = Duration::from_secs(5);
+const TIMEOUT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// Stack size per thread. It is enough for the most deeply nested TOML that the parser accepts from
 /// a host: 80 tables, each with an 80-part key. Unused stack consumes no memory.
 pub const STACK_BYTES: usize = 64 << 20;
@@ -28,7 +28,7 @@ pub struct Job<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DryRun {
     /// The command honors the option, or never changes anything.
-    Accepted,
+    Supported,
     /// The command would ignore the option and make changes, so it refuses to run.
     Unsupported,
 }
@@ -36,9 +36,9 @@ pub enum DryRun {
 /// How a command stops on Ctrl-C or when `--timeout` expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CtrlC {
-    AtOnce,
+    Immediate,
     /// The command checks `context.interrupt` and exits promptly.
-    ByItself,
+    Cooperative,
     /// The command finishes its current step, which can take a while.
     AfterStep,
 }
@@ -60,7 +60,7 @@ pub fn execute(name: &str, global: Global, job: impl FnOnce(&Context) -> Job<'_>
     if global.verbose > 0 {
         ui::start_tracing(global.verbose);
     }
-    deploy::reach::ssh::sudo::ask_with(ui::ask_sudo_password);
+    deploy::remote::ssh::sudo::set_prompt(ui::ask_sudo_password);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_stack_size(STACK_BYTES)
@@ -71,7 +71,7 @@ pub fn execute(name: &str, global: Global, job: impl FnOnce(&Context) -> Job<'_>
         ui: ui::Ui::new(&global),
         global,
         interrupt: Interrupt::default(),
-        began: Instant::now(),
+        started_at: Instant::now(),
     };
     let outcome = runtime.block_on(supervise(job(&context), name, &context));
     // Dropping the tasks closes their ssh connections. Wait only briefly, because a thread may be
@@ -95,11 +95,11 @@ async fn supervise(job: Job<'_>, name: &str, context: &Context) -> Result<ExitCo
     let timeout = global.timeout.unwrap_or(Duration::MAX);
     // A dry run has no steps that need to finish.
     let changes_in_steps = ctrl_c == CtrlC::AfterStep && !global.dry_run;
-    let stops_by_itself = changes_in_steps || ctrl_c == CtrlC::ByItself;
+    let is_cooperative = changes_in_steps || ctrl_c == CtrlC::Cooperative;
     ui::watch_ctrl_c(interrupt.clone(), ui.clone(), changes_in_steps);
     tokio::select! {
         outcome = &mut work => return outcome,
-        () = interrupt.requested(), if !stops_by_itself => {
+        () = interrupt.requested(), if !is_cooperative => {
             return Err(Error::new(Kind::Interrupted, "stopped by Ctrl-C"));
         }
         () = tokio::time::sleep(timeout) => {}
@@ -107,7 +107,7 @@ async fn supervise(job: Job<'_>, name: &str, context: &Context) -> Result<ExitCo
     // The timeout expired. Let the current step finish, so that the command can release its locks
     // and report its result.
     interrupt.request();
-    if stops_by_itself && let Ok(outcome) = tokio::time::timeout(LAST_STEP_WITHIN, work).await {
+    if is_cooperative && let Ok(outcome) = tokio::time::timeout(TIMEOUT_GRACE_PERIOD, work).await {
         return outcome;
     }
     Err(Error::new(

@@ -4,7 +4,7 @@
 mod child_process;
 mod gateway;
 pub mod loopback;
-pub mod marks;
+pub mod markers;
 mod node;
 pub mod ports;
 pub mod setup;
@@ -23,7 +23,7 @@ use config::{
     Behaviour, ClientSecurity, Listen, MemberConfig, Members, NodeConfig, PeerSecurity, Role,
     Security, Trace,
 };
-use deploy::learn::facts::Identity;
+use deploy::discovery::facts::Identity;
 use deploy::poll::Poll;
 use redis_client::Target;
 use tokio::time::Instant;
@@ -35,8 +35,8 @@ pub use node::{LocalNode, last_lines, metric, status};
 
 /// Maximum number of nodes, which is also the maximum number of voters in an inventory.
 pub const SERVERS_MAX: u32 = 9;
-const PORTS_APART: u16 = 10;
-const PORTS_OF_A_NODE: u16 = 3;
+const PORT_STRIDE: u16 = 10;
+const PORTS_PER_NODE: u16 = 3;
 
 #[derive(Clone, Debug)]
 pub struct Spec {
@@ -82,7 +82,7 @@ impl Spec {
 
     /// Returns the addresses of node `id`. IDs start at 1.
     pub fn listen(&self, id: u32) -> Listen {
-        let first = self.base_port + PORTS_APART * (id as u16 - 1);
+        let first = self.base_port + PORT_STRIDE * (id as u16 - 1);
         let at = |offset: u16| (self.address, first + offset).into();
         let [client, peer, http] = [0, 1, 2].map(at);
         Listen::new(client, peer, http)
@@ -90,7 +90,7 @@ impl Spec {
 
     /// Returns the address of the `paxosctl run` gateway, on the port after the first node's ports.
     pub fn gateway_address(&self) -> SocketAddr {
-        (self.address, self.base_port + PORTS_OF_A_NODE).into()
+        (self.address, self.base_port + PORTS_PER_NODE).into()
     }
 
     pub fn addresses(&self) -> Vec<SocketAddr> {
@@ -110,8 +110,8 @@ fn copy_backup(spec: &Spec, node: &LocalNode) -> Result<()> {
 
 /// Returns the highest `base_port` for which the ports of all nodes and the gateway are at most 65535.
 pub fn highest_base_port(servers: u32) -> u16 {
-    let last_offset = PORTS_APART * (servers as u16 - 1) + (PORTS_OF_A_NODE - 1);
-    u16::MAX - last_offset.max(PORTS_OF_A_NODE)
+    let last_offset = PORT_STRIDE * (servers as u16 - 1) + (PORTS_PER_NODE - 1);
+    u16::MAX - last_offset.max(PORTS_PER_NODE)
 }
 
 /// A running cluster. Dropping it kills the node processes.
@@ -221,13 +221,13 @@ impl LocalCluster {
     /// Waits until there is a leader and every running node has applied all chosen log entries.
     /// Returns the leader's ID.
     pub async fn wait_until_caught_up(&mut self, within: Duration) -> Result<u32> {
-        self.wait_until_close(within, 0).await
+        self.wait_for_max_lag(within, 0).await
     }
 
     /// Waits until every running node lags by at most `slots_max` slots, and returns the leader's
     /// ID. Pass a nonzero value while clients are writing: the nodes are polled at different times,
     /// so they report different slots.
-    pub async fn wait_until_close(&mut self, within: Duration, slots_max: u64) -> Result<u32> {
+    pub async fn wait_for_max_lag(&mut self, within: Duration, slots_max: u64) -> Result<u32> {
         self.wait(within, "not all nodes caught up", |seen| {
             let Observation { nodes, leader, statuses, waited } = seen;
             let chosen_slot = statuses.iter().flatten().map(|s| s.chosen_slot).max().unwrap_or(0);
@@ -287,7 +287,7 @@ impl LocalCluster {
             {
                 return Ok(leader);
             }
-            self.nobody_died()?;
+            self.check_no_node_exited()?;
             if !poll.next_try().await {
                 return Err(Error::new(Kind::Unavailable, format!("{failure} within {within:?}"))
                     .because(self.describe(&statuses)));
@@ -296,8 +296,8 @@ impl LocalCluster {
     }
 
     /// Returns an error if any node has exited unexpectedly.
-    pub fn nobody_died(&mut self) -> Result<()> {
-        self.nodes.iter_mut().try_for_each(LocalNode::still_runs)
+    pub fn check_no_node_exited(&mut self) -> Result<()> {
+        self.nodes.iter_mut().try_for_each(LocalNode::check_running)
     }
 
     /// Stops all nodes. Kills those that do not exit within `timeout`, and returns their names.
@@ -306,8 +306,8 @@ impl LocalCluster {
         let poll = Poll::within(timeout, Duration::from_millis(5));
         let mut killed = Vec::new();
         for node in &mut self.nodes {
-            while !node.has_ended() && poll.next_try().await {}
-            if !node.has_ended() {
+            while !node.has_exited() && poll.next_try().await {}
+            if !node.has_exited() {
                 killed.push(node.name.clone());
                 node.kill();
             }

@@ -41,7 +41,7 @@ fn parse_and_run() -> ExitCode {
     }
     let ui = ui::Ui::new(&cli.global);
     if cli.verb.works_with_run()
-        && let Err(error) = cluster::discovery::prefer(&mut cli.global, &ui)
+        && let Err(error) = cluster::discovery::select_running_cluster(&mut cli.global, &ui)
     {
         ui.show_error(&error);
         return error::exit_code(error.kind);

@@ -43,11 +43,11 @@ pub struct Ui {
     /// Whether the stream is a terminal that supports redrawing in place.
     pub stdout_is_live: bool,
     pub stderr_is_live: bool,
-    can_ask: bool,
+    is_interactive: bool,
     yes: bool,
     /// The command prefix to use in hints (see [`Global::paxosctl`]).
     pub paxosctl: String,
-    is_asking: Arc<AtomicBool>,
+    is_prompting: Arc<AtomicBool>,
     hosts: Arc<OnceLock<Vec<Host>>>,
 }
 
@@ -94,10 +94,10 @@ impl Ui {
             stdout_is_terminal,
             stdout_is_live: stdout_is_terminal && !console::is_dumb(),
             stderr_is_live: stderr_is_terminal && !console::is_dumb(),
-            can_ask: io::stdin().is_terminal() && stderr_is_terminal,
+            is_interactive: io::stdin().is_terminal() && stderr_is_terminal,
             yes: global.yes,
             paxosctl: global.paxosctl(),
-            is_asking: Arc::default(),
+            is_prompting: Arc::default(),
             hosts: Arc::default(),
         }
     }
@@ -114,7 +114,7 @@ impl Ui {
 
     /// Merges messages that are identical apart from their host.
     pub fn merged(&self, texts: impl IntoIterator<Item = impl Into<Message>>) -> Vec<Message> {
-        repeats::sentences(self.hosts(), &Vec::from_iter(texts.into_iter().map(Into::into)))
+        repeats::merge_messages(self.hosts(), &Vec::from_iter(texts.into_iter().map(Into::into)))
     }
 
     /// Like [`Ui::data`], but on a terminal, long lines wrap between words.
@@ -204,12 +204,12 @@ impl Ui {
     }
 
     pub fn hint(&self, text: impl AsRef<str>) {
-        let text = self.complete(text.as_ref());
+        let text = self.complete_hint(text.as_ref());
         self.say_wrapped(format!("{} {text}", self.on_stderr("hint:", Style::Bold)));
     }
 
     /// Adds `-i` to those commands in a hint that need it and do not already have it.
-    pub fn complete(&self, hint: &str) -> String {
+    pub fn complete_hint(&self, hint: &str) -> String {
         let mut hint = hint.replace("`paxosctl ", &format!("`{} ", self.paxosctl));
         // Undo this for commands that already specify an inventory or do not need one.
         for word in ["-i", "init", "gateway"] {
@@ -220,7 +220,7 @@ impl Ui {
     }
 
     pub fn describe(&self, error: &Error) -> String {
-        error_text::describe(error, self.hosts(), |hint| self.complete(hint))
+        error_text::describe(error, self.hosts(), |hint| self.complete_hint(hint))
     }
 
     pub fn show_error(&self, error: &Error) {
@@ -236,7 +236,7 @@ impl Ui {
 
     /// Asks a yes-or-no question. Without a terminal, the answer is yes.
     pub fn confirm_on_terminal(&self, question: &str) -> Result<(), Error> {
-        if self.can_ask { self.confirm(question) } else { Ok(()) }
+        if self.is_interactive { self.confirm(question) } else { Ok(()) }
     }
 
     /// Asks a yes-or-no question. Without a terminal, returns an error that names the flag to use.
@@ -244,8 +244,8 @@ impl Ui {
         if self.yes {
             return Ok(());
         }
-        if !self.can_ask {
-            return Err(cannot_ask(question, "--yes"));
+        if !self.is_interactive {
+            return Err(cannot_prompt(question, "--yes"));
         }
         let answer = self.ask(&format!("{question} [y/N] "))?;
         match answer.to_ascii_lowercase().as_str() {
@@ -256,7 +256,7 @@ impl Ui {
 
     /// Offers the user an optional action. Without a terminal, or with `--yes`, the answer is no.
     pub fn offer(&self, question: &str) -> bool {
-        self.can_ask && !self.yes && self.confirm(question).is_ok()
+        self.is_interactive && !self.yes && self.confirm(question).is_ok()
     }
 
     /// Returns a channel that receives a message when the next line is read from stdin. At EOF, it
@@ -276,8 +276,8 @@ impl Ui {
 
     /// Confirms an action that cannot be undone. `--yes` is not sufficient; scripts use `flag`.
     pub fn confirm_phrase(&self, question: &str, phrase: &str, flag: &str) -> Result<(), Error> {
-        if !self.can_ask {
-            return Err(cannot_ask(question, flag));
+        if !self.is_interactive {
+            return Err(cannot_prompt(question, flag));
         }
         let answer = self.ask(&format!("{question}\nType `{phrase}` to continue: "))?;
         if answer == phrase {
@@ -291,9 +291,9 @@ impl Ui {
         self.finish_progress();
         let _ = io::stderr().write_all(wrapped(prompt, &Term::stderr()).as_bytes());
         let mut line = String::new();
-        self.is_asking.store(true, Ordering::Relaxed);
+        self.is_prompting.store(true, Ordering::Relaxed);
         let read_result = io::stdin().read_line(&mut line);
-        self.is_asking.store(false, Ordering::Relaxed);
+        self.is_prompting.store(false, Ordering::Relaxed);
         read_result.map_err(|error| {
             Error::new(Kind::Internal, "cannot read the answer from stdin").because(error)
         })?;
@@ -376,7 +376,7 @@ impl Interrupt {
 pub fn watch_ctrl_c(interrupt: Interrupt, ui: Ui, finishes_step: bool) {
     tokio::spawn(async move {
         wait_for_signal().await;
-        if ui.is_asking.load(Ordering::Relaxed) {
+        if ui.is_prompting.load(Ordering::Relaxed) {
             let _ = writeln!(io::stderr());
             error::exit(Kind::Interrupted);
         }
@@ -464,7 +464,7 @@ pub fn ask_sudo_password(question: &str) -> Option<String> {
     String::from_utf8(typed[..length].strip_suffix(b"\n")?.to_vec()).ok()
 }
 
-fn cannot_ask(question: &str, flag: &str) -> Error {
+fn cannot_prompt(question: &str, flag: &str) -> Error {
     Error::usage(format!("cannot prompt without a terminal: {question}"))
         .hint(format!("use `{flag}` to confirm"))
 }

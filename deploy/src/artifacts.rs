@@ -3,8 +3,8 @@
 
 pub mod backup_file;
 pub mod backup_job;
-pub mod carried;
 pub mod certificates;
+pub mod embedded;
 pub(crate) mod environment;
 pub mod portable;
 pub mod release;

@@ -14,14 +14,14 @@ use self::steps::{
     await_removal, await_snapshots, backups, catch_up, change, data, install, members_toml, reboot,
     restart, service, skip, start_stop,
 };
+use crate::discovery::facts::Facts;
+use crate::discovery::{alerts, preflight};
 use crate::error::{Error, Kind, Result};
-use crate::learn::facts::Facts;
-use crate::learn::{alerts, preflight};
 use crate::plan::{Activation, HostPlan, Scheduled, Step};
 use crate::progress::Progress;
-use crate::reach::audit;
-use crate::reach::fleet::{Fleet, Member};
-use crate::reach::lock::{self, Holder};
+use crate::remote::audit;
+use crate::remote::fleet::{Fleet, Member};
+use crate::remote::lock::{self, Holder};
 
 /// Fails if the plan starts a service that cannot work: its ports are taken or its alert
 /// configuration is invalid. These checks need more than the host's facts.
@@ -31,8 +31,8 @@ pub async fn ensure_can_start(member: &Member, facts: &Facts, plan: &HostPlan) -
         preflight::ensure_ports_available(member).await?;
     }
     // A rollback restores the previous settings, so the inventory's settings do not apply.
-    if (starts || plan.restarts()) && !plan.goes_back() {
-        alerts::check_own_config(member, facts).await?;
+    if (starts || plan.restarts()) && !plan.is_rollback() {
+        alerts::check_custom_config(member, facts).await?;
     }
     Ok(())
 }
@@ -75,7 +75,7 @@ impl Run<'_> {
         let schedule = self.plan.schedule();
         let mut shown_title = None;
         for (position, scheduled) in schedule.iter().enumerate() {
-            let title = scheduled.step.words(self.plan.role).title;
+            let title = scheduled.step.describe(self.plan.role).title;
             let mut outcome = self.fail_if_stopped(&title);
             if outcome.is_ok() {
                 if shown_title.as_ref() != Some(&title) {
@@ -88,7 +88,7 @@ impl Run<'_> {
                 // If the run was asked to stop, for example after losing the operator lock, that
                 // probably caused the error, so include the reason.
                 if error.kind != Kind::Stopped
-                    && let Some(why) = self.progress.stopped_because()
+                    && let Some(why) = self.progress.stop_reason()
                 {
                     error = error.because(why);
                 }
@@ -117,13 +117,15 @@ impl Run<'_> {
             Step::CheckNotApplied { position, unchecked } => {
                 Box::pin(skip::check(self, hosts, *position, unchecked))
             }
-            Step::SkipRequest { position } => Box::pin(
-                self.on_each(hosts, async |_, member, _| skip::leave_out(member, *position).await),
-            ),
+            Step::SkipRequest { position } => {
+                Box::pin(self.on_each(hosts, async |_, member, _| {
+                    skip::skip_request(member, *position).await
+                }))
+            }
             Step::SetUpSupervisor { .. } => {
                 Box::pin(self.on_each(hosts, install::set_up_supervisor))
             }
-            Step::Deploy { activation: Activation::AtOnce, .. } => {
+            Step::Deploy { activation: Activation::Immediate, .. } => {
                 Box::pin(self.on_each(hosts, install::select))
             }
             Step::Deploy { activation: Activation::Unconfirmed, .. } => {
@@ -181,7 +183,7 @@ impl Run<'_> {
                 }))
             }
             Step::CopyInventory => Box::pin(self.on_each(hosts, install::copy_inventory)),
-            Step::TryBackup => Box::pin(self.on_each(&hosts[..1], backups::try_once)),
+            Step::TryBackup => Box::pin(self.on_each(&hosts[..1], backups::send_test_backup)),
             Step::SetUpBackups { .. } | Step::StopBackups => {
                 Box::pin(self.on_each(hosts, backups::write))
             }
@@ -230,13 +232,13 @@ impl Run<'_> {
             None => message!("run ", resume, " again to continue"),
         };
         let doing =
-            format!("stopped at: {} ({completed})", left[0].step.words(self.plan.role).title);
+            format!("stopped at: {} ({completed})", left[0].step.describe(self.plan.role).title);
         let mut summary =
             Error { hints: std::mem::take(&mut error.hints), ..Error::new(Kind::Partly, doing) }
                 .and_hint(message!("the completed steps stay in effect; ", how_to_continue));
         if self.plan.change.is_some() {
             let left: Vec<String> =
-                left.iter().map(|it| it.step.words(self.plan.role).title).collect();
+                left.iter().map(|it| it.step.describe(self.plan.role).title).collect();
             summary = summary.because(format!("remaining steps: {}", left.join(", ")));
         }
         summary.others = std::mem::take(&mut error.others);

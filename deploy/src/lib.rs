@@ -1,8 +1,8 @@
 //! Turns an inventory, a TOML file that describes a cluster's hosts and settings, into a running
 //! cluster. A command goes through four modules:
 //!
-//! 1. [`reach`] connects to the hosts, where the `paxos-host` binary does the work.
-//! 2. [`learn`] reads their state.
+//! 1. [`remote`] connects to the hosts, where the `paxos-host` binary does the work.
+//! 2. [`discovery`] reads their state.
 //! 3. [`plan`] computes the steps from that state to the desired one, without touching any host.
 //! 4. [`execute`] runs those steps.
 //!
@@ -12,14 +12,14 @@
 //! This crate never prints, prompts the user or exits, and it does not depend on the node's code.
 
 pub mod artifacts;
+pub mod discovery;
 pub mod error;
 pub mod execute;
-pub mod learn;
 pub mod local_file;
 pub mod manage;
 pub mod plan;
 pub mod progress;
-pub mod reach;
+pub mod remote;
 pub mod role;
 
 pub use error::{Error, Kind, LoginFailure, Result};

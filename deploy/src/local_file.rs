@@ -9,7 +9,7 @@ use std::path::Path;
 pub use tempfile::NamedTempFile;
 
 /// The name suffix of an incomplete file.
-const ENDING: &str = ".paxosctl-part";
+const SUFFIX: &str = ".paxosctl-part";
 const PRIVATE: u32 = 0o600;
 
 pub fn parent_dir(path: &Path) -> &Path {
@@ -17,12 +17,12 @@ pub fn parent_dir(path: &Path) -> &Path {
 }
 
 /// Creates a temporary file in the same directory as `path`. The umask is applied to `mode`.
-pub fn create_beside(path: &Path, mode: u32) -> io::Result<NamedTempFile> {
+pub fn create_temp_for(path: &Path, mode: u32) -> io::Result<NamedTempFile> {
     remove_abandoned(parent_dir(path));
     let mut prefix = path.file_name().unwrap_or_default().to_owned();
     prefix.push(".");
     let mut builder = tempfile::Builder::new();
-    builder.prefix(&prefix).suffix(ENDING).permissions(Permissions::from_mode(mode));
+    builder.prefix(&prefix).suffix(SUFFIX).permissions(Permissions::from_mode(mode));
     // Keep only the error kind, because the message contains a temporary path that the user would
     // not recognize.
     let part = builder.tempfile_in(parent_dir(path)).map_err(|error| error.kind())?;
@@ -32,15 +32,15 @@ pub fn create_beside(path: &Path, mode: u32) -> io::Result<NamedTempFile> {
     Ok(part)
 }
 
-/// Like [`create_beside`], but readable only by the owner, for client data. Also returns a handle
+/// Like [`create_temp_for`], but readable only by the owner, for client data. Also returns a handle
 /// for asynchronous writes.
 pub fn create_private(path: &Path) -> io::Result<(NamedTempFile, tokio::fs::File)> {
-    let part = create_beside(path, PRIVATE)?;
+    let part = create_temp_for(path, PRIVATE)?;
     let file = part.as_file().try_clone()?;
     Ok((part, file.into()))
 }
 
-/// Renames a file created by [`create_beside`] to `path`. Once this returns, the file survives a
+/// Renames a file created by [`create_temp_for`] to `path`. Once this returns, the file survives a
 /// power failure.
 pub fn persist(part: NamedTempFile, path: &Path) -> io::Result<()> {
     part.as_file().sync_all()?;
@@ -67,7 +67,7 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
             "it is a directory, a device or a broken symlink: specify a regular file",
         ));
     }
-    let part = create_beside(path, if old.is_some() { PRIVATE } else { 0o666 })?;
+    let part = create_temp_for(path, if old.is_some() { PRIVATE } else { 0o666 })?;
     let mut file = part.as_file();
     if let Some(old) = old {
         // Ignore errors: only root can change a file's owner, and other users can only choose a
@@ -84,7 +84,7 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
 fn remove_abandoned(directory: &Path) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         // An empty file may belong to a running command that has not locked it yet.
-        if entry.file_name().to_string_lossy().ends_with(ENDING)
+        if entry.file_name().to_string_lossy().ends_with(SUFFIX)
             && entry.metadata().is_ok_and(|file| file.len() > 0)
             && let Ok(file) = File::options().write(true).open(entry.path())
             && file.try_lock().is_ok()
@@ -119,15 +119,15 @@ mod tests {
     }
 
     #[test]
-    fn only_files_of_killed_commands_are_removed() {
+    fn only_files_abandoned_by_killed_commands_are_removed() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         for name in ["demo.paxos.a1B2c3.paxosctl-part", "film.part"] {
             fs::write(path(name), "data").unwrap();
         }
-        let mut first = create_beside(&path("first"), PRIVATE).unwrap();
+        let mut first = create_temp_for(&path("first"), PRIVATE).unwrap();
         first.write_all(b"data").unwrap();
-        drop(create_beside(&path("second"), PRIVATE).unwrap());
+        drop(create_temp_for(&path("second"), PRIVATE).unwrap());
         persist(first, &path("first")).unwrap();
         let entries = fs::read_dir(&directory).unwrap();
         let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();

@@ -44,11 +44,11 @@ use paxos_host::protocol::{Boot, Deployment, UnconfirmedDeployment};
 use serde::Serialize;
 
 use crate::artifacts::release::Release;
+use crate::discovery::facts::{AllFacts, Data, Facts};
+use crate::discovery::history::History;
 use crate::error::{Error, Kind, Result};
 use crate::layout;
-use crate::learn::facts::{AllFacts, Data, Facts};
-use crate::learn::history::History;
-use crate::reach::diagnosis;
+use crate::remote::diagnosis;
 use addresses::Addresses;
 
 pub use drift::{difference, warnings};
@@ -76,7 +76,7 @@ pub struct Plan {
     pub hosts: Vec<HostPlan>,
     pub voters: usize,
     pub quorum: Quorum,
-    /// Why the quorum guard would currently reject a restart. See [`Plan::foresee_quorum`].
+    /// Why the quorum guard would currently reject a restart. See [`Plan::predict_quorum_risk`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum_risk: Option<String>,
     /// `None` for plans that do not change the configuration in the log, such as `up` and `stop`.
@@ -144,15 +144,16 @@ pub struct HostPlan {
     /// True if health checks ignore the node because it is not a member, or because it stays
     /// stopped across a reboot.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub stays_out: bool,
+    #[serde(rename = "stays_out")]
+    pub is_excluded: bool,
     /// True if the node is down but its host will start it automatically (after a crash, or once
     /// its disk is mounted).
     #[serde(skip)]
-    pub starts_itself: bool,
+    pub will_auto_start: bool,
     /// True if the node is running but the members cannot reach it until it restarts. It does not
     /// contribute to the quorum, so it may always be stopped.
     #[serde(skip)]
-    pub is_cut_off: bool,
+    pub is_isolated: bool,
     /// The unconfirmed deployment that an interrupted command left on the host.
     #[serde(skip)]
     pub unconfirmed: Option<UnconfirmedDeployment>,
@@ -211,7 +212,7 @@ pub fn stop(
                 .hint("restore the previous data_dir in the inventory, then run the command again")
         })?;
         if membership::has_started(facts) {
-            preconditions::own_data(&all, facts)?;
+            preconditions::data_matches_ids(&all, facts)?;
         }
     }
     let host_plan = |host: &&Host| {
@@ -224,7 +225,7 @@ pub fn stop(
             || !found.files.is_empty()
             || found.has_orphaned_boot_entry
             || !found.old_data.is_empty()
-            || found.backup.as_deref().is_some_and(layout::is_of_restore);
+            || found.backup.as_deref().is_some_and(layout::is_restore_file);
         if wipe && has_anything_to_wipe {
             let incarnation = found.identity().map(|identity| identity.incarnation.clone());
             steps.push(Step::BeginWipe);
@@ -244,7 +245,7 @@ pub fn stop(
 /// restarts it after a crash and starts it at boot.
 fn needs_stop(Facts { process, supervisor, .. }: &Facts) -> bool {
     let starts_at_boot = supervisor.boot != Boot::None && !supervisor.is_stopped;
-    process.is_some() || supervisor.is_watched || starts_at_boot
+    process.is_some() || supervisor.is_agent_running || starts_at_boot
 }
 
 pub fn outdated() -> Error {
@@ -302,7 +303,7 @@ impl Plan {
         let is_expected = |host: &HostPlan, step: &Step| {
             let shown_host = shown.hosts.iter().find(|it| it.id == host.id);
             shown_host.is_some_and(|it| it.steps.contains(step))
-                || host.starts_itself && *step == Step::Start && host.activation().is_none()
+                || host.will_auto_start && *step == Step::Start && host.activation().is_none()
         };
         self.hosts.iter().any(|host| host.steps.iter().any(|step| !is_expected(host, step)))
             || self.changes_more_than(shown)
@@ -398,15 +399,15 @@ impl HostPlan {
         })
     }
 
-    pub fn goes_back(&self) -> bool {
+    pub fn is_rollback(&self) -> bool {
         self.activation() == Some(Activation::Rollback)
     }
 
     /// Returns the unconfirmed deployment that this plan's start or restart begins.
     pub(crate) fn new_unconfirmed_deployment(&self) -> Option<UnconfirmedDeployment> {
-        let is_tried = self.activation()? != Activation::AtOnce;
+        let is_tried = self.activation()? != Activation::Immediate;
         let deployment = self.deployment.clone().filter(|_| is_tried)?;
-        Some(UnconfirmedDeployment { deployment, is_rollback: self.goes_back() })
+        Some(UnconfirmedDeployment { deployment, is_rollback: self.is_rollback() })
     }
 
     /// Returns whether the node's addresses in the log must change before it restarts.
@@ -431,7 +432,7 @@ impl HostPlan {
             id: host.id,
             votes: host.votes(),
             is_leader: facts.status.as_ref().is_some_and(|status| status.leader == Some(host.id)),
-            starts_itself: facts.process.is_none() && facts.supervisor.is_watched,
+            will_auto_start: facts.process.is_none() && facts.supervisor.is_agent_running,
             unconfirmed: facts.supervisor.unconfirmed.clone(),
             ..HostPlan::default()
         }

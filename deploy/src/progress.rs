@@ -9,7 +9,7 @@ use serde::Serialize;
 
 /// A transfer is reported whenever its percentage changes. A slow transfer is also reported at this
 /// interval.
-const TRANSFER_TOLD_EVERY: Duration = Duration::from_secs(1);
+const TRANSFER_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
@@ -30,7 +30,7 @@ pub enum Event {
 /// Reports a run's events to the user, and can signal the run to stop before its next step.
 #[derive(Clone)]
 pub struct Progress {
-    tell: Arc<dyn Fn(Event) + Send + Sync>,
+    emit: Arc<dyn Fn(Event) + Send + Sync>,
     stop: Arc<OnceLock<String>>,
 }
 
@@ -41,8 +41,8 @@ impl std::fmt::Debug for Progress {
 }
 
 impl Progress {
-    pub fn new(tell: impl Fn(Event) + Send + Sync + 'static) -> Self {
-        Progress { tell: Arc::new(tell), stop: Arc::default() }
+    pub fn new(emit: impl Fn(Event) + Send + Sync + 'static) -> Self {
+        Progress { emit: Arc::new(emit), stop: Arc::default() }
     }
 
     /// Asks the run to stop before its next step. Only the first reason is kept.
@@ -50,26 +50,26 @@ impl Progress {
         let _ = self.stop.set(because.into());
     }
 
-    pub fn stopped_because(&self) -> Option<&str> {
+    pub fn stop_reason(&self) -> Option<&str> {
         self.stop.get().map(String::as_str)
     }
 
     pub fn phase(&self, title: String) {
-        (self.tell)(Event::Phase { title });
+        (self.emit)(Event::Phase { title });
     }
 
     pub fn step(&self, host: &str, text: impl Into<String>) {
-        (self.tell)(Event::Step { host: host.to_owned(), text: text.into() });
+        (self.emit)(Event::Step { host: host.to_owned(), text: text.into() });
     }
 
     pub(crate) fn warn(&self, texts: Vec<Message>) {
         if !texts.is_empty() {
-            (self.tell)(Event::Warnings { texts });
+            (self.emit)(Event::Warnings { texts });
         }
     }
 
     pub fn tick(&self, host: &str, text: impl Into<String>) {
-        (self.tell)(Event::Tick { host: host.to_owned(), text: text.into() });
+        (self.emit)(Event::Tick { host: host.to_owned(), text: text.into() });
     }
 
     /// Returns a callback that reports one transfer. It takes the bytes transferred so far and the
@@ -79,15 +79,15 @@ impl Progress {
         host: &'a str,
         doing: &'static str,
     ) -> impl Fn(u64, u64) + Send + Sync + 'a {
-        let last_told = Mutex::new((None, Instant::now()));
+        let last_reported = Mutex::new((None, Instant::now()));
         move |done_bytes, total_bytes| {
             let percent = (u128::from(done_bytes) * 100).checked_div(total_bytes.into());
-            let mut last_told = last_told.lock().expect("the lock is never poisoned");
-            let (told_percent, told_at) = *last_told;
-            if percent != told_percent || told_at.elapsed() >= TRANSFER_TOLD_EVERY {
-                *last_told = (percent, Instant::now());
+            let mut last_reported = last_reported.lock().expect("the lock is never poisoned");
+            let (reported_percent, reported_at) = *last_reported;
+            if percent != reported_percent || reported_at.elapsed() >= TRANSFER_REPORT_INTERVAL {
+                *last_reported = (percent, Instant::now());
                 let host = host.to_owned();
-                (self.tell)(Event::Transfer { host, doing, done_bytes, total_bytes });
+                (self.emit)(Event::Transfer { host, doing, done_bytes, total_bytes });
             }
         }
     }
@@ -98,22 +98,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fast_transfer_reports_each_percent_and_its_end() {
+    fn fast_transfer_reports_each_percent_and_completion() {
         let (sender, events) = std::sync::mpsc::channel();
         let progress = Progress::new(move |event| sender.send(event).unwrap());
         let on_sent = progress.transfer("n1", "copy");
         for sent in 1..=10_000 {
             on_sent(sent, 10_000);
         }
-        let told: Vec<Event> = events.try_iter().collect();
+        let reported: Vec<Event> = events.try_iter().collect();
         let event = |done_bytes| Event::Transfer {
             host: "n1".into(),
             doing: "copy",
             done_bytes,
             total_bytes: 10_000,
         };
-        assert!((1..=100).all(|percent| told.contains(&event(100 * percent))), "{told:?}");
-        assert_eq!(told.last(), Some(&event(10_000)));
-        assert!(told.len() < 1_000, "{} events", told.len());
+        assert!((1..=100).all(|percent| reported.contains(&event(100 * percent))), "{reported:?}");
+        assert_eq!(reported.last(), Some(&event(10_000)));
+        assert!(reported.len() < 1_000, "{} events", reported.len());
     }
 }

@@ -21,7 +21,7 @@ use crate::error::Result;
 
 /// Gateways get a shorter timeout: they load no data, and applications have to wait while the
 /// deployment is unconfirmed.
-const GATEWAY_HEALTHY_WITHIN: Duration = Duration::from_secs(20);
+const GATEWAY_HEALTH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns a host's settings file and `access.toml` as one string. Only a node has a
 /// `cluster_uuid`.
@@ -45,7 +45,7 @@ pub fn settings_toml(
 /// `--settle`.
 pub fn healthy_within(role: Role, asked: Duration) -> Duration {
     match role {
-        Role::Gateway => asked.min(GATEWAY_HEALTHY_WITHIN),
+        Role::Gateway => asked.min(GATEWAY_HEALTH_TIMEOUT),
         Role::Node | Role::Monitor => asked,
     }
 }

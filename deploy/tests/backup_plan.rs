@@ -15,7 +15,7 @@ use crate::risks::risks_of_up;
 use crate::world::{UUID, World, steps_of, text};
 
 /// Adds `[backup]` to the inventory and returns its environment file.
-fn add_table(world: &mut World) -> NamedTempFile {
+fn add_backup_table(world: &mut World) -> NamedTempFile {
     let file = NamedTempFile::new().unwrap();
     fs::write(&file, "# a comment\nKEY=hunter2\n").unwrap();
     world.inventory.backup = Some(Backup {
@@ -26,9 +26,9 @@ fn add_table(world: &mut World) -> NamedTempFile {
     file
 }
 
-fn sending() -> (World, NamedTempFile) {
+fn cluster_with_backups() -> (World, NamedTempFile) {
     let mut world = World::running();
-    let file = add_table(&mut world);
+    let file = add_backup_table(&mut world);
     let settings = backup_job::settings(world.inventory.backup.as_ref().unwrap(), None);
     for facts in world.facts.values_mut() {
         facts.backup_job = BackupDigests {
@@ -40,8 +40,8 @@ fn sending() -> (World, NamedTempFile) {
 }
 
 #[test]
-fn new_secret_is_tried_without_a_restart_and_is_in_no_plan_or_error() {
-    let (world, file) = sending();
+fn new_secret_is_tested_without_a_restart_and_never_printed() {
+    let (world, file) = cluster_with_backups();
     assert!(!world.plan().unwrap().differs());
     fs::write(&file, "KEY=hunter3").unwrap();
     let mut plan = world.plan().unwrap();
@@ -58,8 +58,8 @@ fn new_secret_is_tried_without_a_restart_and_is_in_no_plan_or_error() {
 }
 
 #[test]
-fn colleague_without_the_file_keeps_the_secrets_and_hears_of_hosts_without_them() {
-    let (mut world, file) = sending();
+fn missing_environment_file_keeps_secrets_and_reports_hosts_without_them() {
+    let (mut world, file) = cluster_with_backups();
     drop(file);
     assert!(!world.plan().unwrap().differs());
     world.inventory.backup.as_mut().unwrap().every *= 2;
@@ -71,8 +71,8 @@ fn colleague_without_the_file_keeps_the_secrets_and_hears_of_hosts_without_them(
 }
 
 #[test]
-fn missing_table_switches_backups_off_only_with_consent() {
-    let (mut world, _file) = sending();
+fn missing_table_disables_backups_only_after_confirmation() {
+    let (mut world, _file) = cluster_with_backups();
     world.inventory.backup = None;
     let plan = world.plan().unwrap();
     assert_eq!(steps_of(&plan, 1), [Step::StopBackups]);
@@ -82,7 +82,7 @@ fn missing_table_switches_backups_off_only_with_consent() {
 #[test]
 fn restore_sets_backups_up_but_does_not_depend_on_the_storage() {
     let mut world = World::new();
-    let _file = add_table(&mut world);
+    let _file = add_backup_table(&mut world);
     let desired =
         DesiredState { inventory: &world.inventory, releases: &world.releases, fresh_uuid: UUID };
     let plan = plan::restore(&desired, &world.facts, &BackupFile::default(), false).unwrap();

@@ -11,9 +11,9 @@ use certificate::Chain;
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::artifacts::certificates::{Authority, Pair, Trust, hide_private_keys, installed};
 use deploy::artifacts::render;
-use deploy::learn::certificate_findings::{findings, needs_first_authority};
-use deploy::learn::history::Author;
-use deploy::learn::preflight::Outcome;
+use deploy::discovery::certificate_findings::{findings, needs_initial_ca};
+use deploy::discovery::history::Author;
+use deploy::discovery::preflight::Outcome;
 use deploy::plan::RiskKind::{LessSecurity, Lockout};
 use deploy::plan::{self, DesiredState, Plan, Step};
 use hosts::{Certificates, Tls};
@@ -85,7 +85,7 @@ impl Site {
         for host in &plan.hosts {
             let mut history = host.history.clone();
             let author = Author { who: who.into(), when: "2026-01-02T03:04:05Z".into() };
-            history.record(author, &host.transition.differences(), host.goes_back());
+            history.record(author, &host.transition.differences(), host.is_rollback());
             self.world.of(host.id).history = history;
             configure(self.world.of(host.id), &host.node_toml);
         }
@@ -110,7 +110,7 @@ fn reloaded(plan: &Plan) -> Vec<u32> {
 }
 
 #[test]
-fn each_host_gets_a_certificate_for_its_own_address_and_never_the_key_of_the_ca() {
+fn each_host_gets_a_certificate_for_its_own_address_but_never_the_ca_key() {
     let mut site = Site::plain();
     let plan = site.up("ann");
     assert_eq!(reloaded(&plan), [1, 2, 3]);
@@ -170,7 +170,7 @@ fn certificate_of_a_host_is_kept_only_if_its_name_ca_and_key_are_right() {
 }
 
 #[test]
-fn operator_without_the_key_of_the_ca_can_do_all_but_make_certificates() {
+fn operator_without_the_ca_key_can_do_everything_except_issue_certificates() {
     let mut site = Site::encrypted();
     site.install(1, Some(site.issue(1, 300)));
     fs::remove_file(site.path("ca.key")).unwrap();
@@ -194,14 +194,14 @@ fn no_second_ca_is_created_while_a_host_has_a_certificate() {
     fs::remove_file(site.path("ca.pem")).unwrap();
     site.install(1, None);
     site.install(2, None);
-    assert!(!needs_first_authority(&site.world.inventory, &site.world.facts));
+    assert!(!needs_initial_ca(&site.world.inventory, &site.world.facts));
     assert_plan_rejected(&site.world, &["ca.pem does not exist"], "git pull");
     site.install(3, None);
-    assert!(needs_first_authority(&site.world.inventory, &site.world.facts));
+    assert!(needs_initial_ca(&site.world.inventory, &site.world.facts));
 }
 
 #[test]
-fn each_change_of_tls_that_can_harm_clients_is_a_risk() {
+fn each_tls_change_that_can_affect_clients_is_a_risk() {
     let mut site = Site::plain();
     assert_eq!(risks_of_up(&site.world), [Lockout]);
     for (allow_plain, expected) in
@@ -216,7 +216,7 @@ fn each_change_of_tls_that_can_harm_clients_is_a_risk() {
 }
 
 #[test]
-fn another_ca_is_a_risk_but_a_renewal_is_none() {
+fn different_ca_is_a_risk_but_a_renewal_is_not() {
     for age_days in [300, 400] {
         let (mut site, other) = (Site::encrypted(), Site::plain());
         for id in 1..=3 {
@@ -255,7 +255,7 @@ fn restore_gives_certificates_to_new_hosts() {
 }
 
 #[test]
-fn own_files_are_installed_and_their_keys_are_needed_only_for_that() {
+fn supplied_certificates_need_their_keys_only_for_installation() {
     let mut site = Site::with_own_files();
     let saved = site.world.plan().unwrap();
     site.write_files(2, &site.issue(2, 340));
@@ -316,7 +316,7 @@ fn certificate_has_both_addresses_and_exactly_the_names_of_the_inventory() {
 }
 
 #[test]
-fn certificate_of_plain_openssl_is_explained_and_the_remedy_works() {
+fn default_openssl_certificate_is_diagnosed_and_the_suggested_fix_works() {
     let site = Site::with_own_files();
     let make = |options: &str| {
         let line = format!(

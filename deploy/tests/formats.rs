@@ -4,8 +4,8 @@ use test_support::samples::assert_round_trip;
 
 #[test]
 fn files_on_hosts_keep_their_json_formats() {
-    assert_round_trip::<deploy::learn::history::History>("history");
-    assert_round_trip::<deploy::reach::audit::Entry>("audit_entry");
+    assert_round_trip::<deploy::discovery::history::History>("history");
+    assert_round_trip::<deploy::remote::audit::Entry>("audit_entry");
     assert_round_trip::<paxos_host::protocol::Holder>("lock_holder");
 }
 

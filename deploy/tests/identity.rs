@@ -3,8 +3,8 @@
 use crate::world::{UUID, World};
 use api::status::NodeStatus;
 use deploy::artifacts::render;
-use deploy::learn::cluster_state::cluster_uuid;
-use deploy::learn::facts::Data;
+use deploy::discovery::cluster_state::cluster_uuid;
+use deploy::discovery::facts::Data;
 use deploy::plan::{self, Quorum};
 
 #[test]
@@ -21,7 +21,7 @@ fn one_host_cannot_choose_the_identity_of_the_cluster() {
 }
 
 #[test]
-fn clusters_of_one_name_have_their_own_units_on_a_shared_host() {
+fn clusters_with_the_same_name_get_separate_units_on_a_shared_host() {
     let mut inventory = World::new().inventory;
     let [a, b, c] = ["/var/lib/paxos", "/srv/a", "/srv/b"].map(|data_dir| {
         inventory.hosts[0].data_dir = data_dir.into();

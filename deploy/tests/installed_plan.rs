@@ -5,7 +5,7 @@ use crate::world::{
     World, assert_plan_rejected, configure, data_problem, leave_unconfirmed, select_release,
     steps_of, text,
 };
-use deploy::learn::facts::{Data, Facts, PreviousDeployment};
+use deploy::discovery::facts::{Data, Facts, PreviousDeployment};
 use deploy::plan::{self, Plan, Step};
 use deploy::protocol::{Boot, Cause, Deployment};
 
@@ -49,30 +49,30 @@ fn steps(world: &World) -> String {
 }
 
 /// Returns the nodes that a rollback of the whole cluster restarts.
-fn going_back(world: &World) -> Vec<String> {
+fn rolled_back_nodes(world: &World) -> Vec<String> {
     let plan = roll_back(world).unwrap();
     plan.hosts.iter().filter(|host| host.restarts()).map(|host| host.name.clone()).collect()
 }
 
 #[test]
 fn rollback_restarts_only_upgraded_nodes() {
-    assert_eq!(going_back(&changed(["ba", "ba", "ba"])), ["n1", "n2", "n3"]);
+    assert_eq!(rolled_back_nodes(&changed(["ba", "ba", "ba"])), ["n1", "n2", "n3"]);
     // Only n1 has the new release b, from `up -n n1` or from an interrupted `up`. The other nodes
     // still run release a, so they must not change.
-    assert_eq!(going_back(&changed(["ba", "ac", "ac"])), ["n1"]);
+    assert_eq!(rolled_back_nodes(&changed(["ba", "ac", "ac"])), ["n1"]);
     // A rollback was interrupted after n1 and n2, so only n3 still needs a restart.
     let mut world = changed(["aa", "aa", "ba"]);
     world.of(1).previous = None;
-    assert_eq!(going_back(&world), ["n3"]);
+    assert_eq!(rolled_back_nodes(&world), ["n3"]);
     // Only n3 has a new paxos-host. The other nodes were last changed by an earlier deployment.
     let mut world = changed(["aa", "aa", "aa"]);
     world.of(1).previous.as_mut().unwrap().deployment.agent = "older".to_owned();
     world.of(3).current.as_mut().unwrap().agent = "new".to_owned();
-    assert_eq!(going_back(&world), ["n3"]);
+    assert_eq!(rolled_back_nodes(&world), ["n3"]);
     // All nodes run the same release, but n2 has new settings.
     let mut world = changed(["ac", "aa", "ac"]);
     edit_settings(world.of(2), "100", "200");
-    assert_eq!(going_back(&world), ["n2"]);
+    assert_eq!(rolled_back_nodes(&world), ["n2"]);
 }
 
 /// Only n1 had the new release b. Its rollback was interrupted, so n1 is running release a

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::world::{UUID, World, configure, identity, leave_unconfirmed, text};
 use api::status::{Ballot, Configuration, Member, MemberRole, NodeStatus, RejectedPeer, Role};
-use deploy::learn::facts::{Data, Facts};
+use deploy::discovery::facts::{Data, Facts};
 use deploy::plan::cluster_settings::{self, ClusterSettings};
 use deploy::plan::{DesiredState, Plan, guard, member};
 use deploy::{Kind, Result};
@@ -125,7 +125,7 @@ fn assert_rejected(outcome: Result<Plan>, kind: Kind, words: &[&str]) {
 /// An interrupted `restore` left a backup on n4. n4 must not be added, because it would start with
 /// the backup's data instead of the cluster's.
 #[test]
-fn host_with_the_rest_of_a_restore_is_not_added() {
+fn host_with_leftovers_from_a_restore_is_not_added() {
     let mut world = serving();
     world.of(4).backup = Some("backup-0123456789ab".to_owned());
     assert_rejected(
@@ -264,7 +264,7 @@ fn host_with_a_new_id_stops_its_previous_node_first() {
 
 /// `up` has nothing to do, but must report that n4 is in the inventory and not a member.
 #[test]
-fn plan_without_steps_reports_a_host_that_is_no_member() {
+fn empty_plan_reports_a_host_that_is_not_a_member() {
     let mut world = serving();
     let plan = world.plan().unwrap();
     assert!(plan.is_empty() && plan.differs(), "{:?}", plan.notes);
@@ -334,13 +334,13 @@ fn unsafe_change_is_rejected_with_a_hint() {
     );
 
     let mut world = serving();
-    world.of(4).data = Data::Unread { files: 7 };
+    world.of(4).data = Data::Unidentified { files: 7 };
     assert_rejected(
         add(&world, "n4"),
         Kind::Guard,
         &["7 files", "--as-node -- 'cd /var/lib/paxos &&"],
     );
-    world.of(4).data = Data::Identity(deploy::learn::facts::Identity {
+    world.of(4).data = Data::Identity(deploy::discovery::facts::Identity {
         cluster_uuid: "ff".to_owned(),
         ..identity(4)
     });
@@ -400,7 +400,7 @@ fn settings(world: &World, asked: ClusterSettings) -> Result<Plan> {
 /// A settings change takes one request to the leader, or none if the settings are already in
 /// effect.
 #[test]
-fn change_of_settings_takes_one_request_to_the_leader() {
+fn settings_change_takes_one_request_to_the_leader() {
     let mut world = serving();
     for facts in world.facts.values_mut().filter_map(|facts| facts.status.as_mut()) {
         let configuration = &mut facts.configuration;
@@ -514,12 +514,12 @@ fn name_that_looks_like_an_id_selects_no_other_member() {
 /// Makes n3 reject n1 because its data directory is stale. n1 still follows the leader.
 fn reject_n1(world: &mut World) {
     let rejected =
-        RejectedPeer { name: "n1".into(), why: String::new(), older_copy: Some("n1".into()) };
+        RejectedPeer { name: "n1".into(), why: String::new(), stale_disk: Some("n1".into()) };
     world.of(3).status.as_mut().unwrap().rejected = vec![rejected];
 }
 
 #[test]
-fn running_older_copy_counts_for_no_quorum_and_is_rebuilt() {
+fn running_stale_node_does_not_count_toward_a_quorum_and_is_rebuilt() {
     let mut world = serving();
     reject_n1(&mut world);
     let voters = guard::voters_in_facts(&world.inventory, &world.facts);
@@ -535,9 +535,9 @@ fn running_older_copy_counts_for_no_quorum_and_is_rebuilt() {
 }
 
 #[test]
-fn older_copy_is_not_confused_with_its_replacement_and_needs_a_member_as_witness() {
+fn stale_node_is_not_confused_with_its_replacement_and_needs_a_member_as_witness() {
     let copies = |world: &World| {
-        Vec::from_iter(api::status::older_copies(deploy::learn::facts::statuses(&world.facts)))
+        Vec::from_iter(api::status::stale_members(deploy::discovery::facts::statuses(&world.facts)))
     };
     let mut world = serving();
     members(&mut world, &[1, 2, 3, 4].map(|id| (id, MemberRole::Voter)));

@@ -9,9 +9,9 @@ use config::reader::Word;
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::artifacts::release::LocalOnly;
 use deploy::artifacts::render;
-use deploy::learn::differences::Values;
-use deploy::learn::facts::{AllFacts, Data, Facts, PreviousDeployment};
-use deploy::learn::history::Author;
+use deploy::discovery::differences::Values;
+use deploy::discovery::facts::{AllFacts, Data, Facts, PreviousDeployment};
+use deploy::discovery::history::Author;
 use deploy::plan::{
     DesiredState, Group, MemberChange, Operation, Plan, Quorum, Request, RiskKind, Stage,
 };
@@ -47,7 +47,7 @@ impl Case {
         for (id, facts) in case.world.facts.iter_mut().filter(|(_, it)| it.process.is_some()) {
             facts.machine.boot_id = id.to_string();
             facts.supervisor.boot = Boot::Cron;
-            facts.supervisor.offered = Boot::Cron;
+            facts.supervisor.available_boot = Boot::Cron;
             facts.releases.push("0".repeat(12));
             let deployment = deployment("0", &facts.settings);
             facts.previous = Some(PreviousDeployment { deployment, text: facts.settings.clone() });
@@ -89,9 +89,9 @@ impl Case {
         [before, self.facts().values.clone()]
     }
 
-    fn record_change_of_bob(&mut self, [before, after]: [Values; 2], is_rollback: bool) {
+    fn record_change_by_bob(&mut self, [before, after]: [Values; 2], is_rollback: bool) {
         let author = Author { who: "bob".into(), when: "noon".into() };
-        self.facts().history.record(author, &before.differences_to(&after), is_rollback);
+        self.facts().history.record(author, &before.diff(&after), is_rollback);
     }
 
     fn provoke(&mut self, kind: RiskKind) {
@@ -152,13 +152,13 @@ impl Case {
                         *hold *= 2;
                     }
                 });
-                self.record_change_of_bob(change, false);
+                self.record_change_by_bob(change, false);
             }
             RiskKind::UndoRollback => {
                 use_release(&mut self.world, "b");
                 let change =
                     ["b", "a"].map(|it| Values::default().with_release(Some(&it.repeat(12))));
-                self.record_change_of_bob(change, true);
+                self.record_change_by_bob(change, true);
             }
             RiskKind::UndoStop => {
                 stop(self.facts());
@@ -340,7 +340,7 @@ fn busy_gateway() -> Case {
     let facts = case.facts();
     facts.service_status =
         Some(Status { pid: 100, client_count: 1, can_share_ports: true, ..Status::default() });
-    facts.supervisor.can_start_beside = true;
+    facts.supervisor.can_start_alongside = true;
     facts.supervisor.is_outdated = true;
     facts.offered_agent = "c".repeat(12);
     facts.previous.as_mut().unwrap().deployment.setup = facts.current.clone().unwrap().setup;
@@ -385,7 +385,7 @@ fn gateway_upgrade_keeps_its_clients_or_asks_for_confirmation() {
             case.facts().previous_store_versions =
                 Some(config::StoreVersions { oldest: 1, newest: 2 });
         }),
-        row("old agent", |case| case.facts().supervisor.can_start_beside = false),
+        row("old agent", |case| case.facts().supervisor.can_start_alongside = false),
         row("silent", |case| case.facts().service_status = None),
         row("new port", |case| case.host.http_port += 1),
         row("new limit", |case| case.host.limits.nofile = Some(4096)),
@@ -421,7 +421,7 @@ fn removal_of_the_last_receiver_is_a_risk_without_a_history() {
 }
 
 #[test]
-fn postponed_gateway_only_gets_the_file_of_its_release() {
+fn postponed_gateway_only_gets_the_release_uploaded() {
     let mut case = Case::new(Role::Gateway);
     case.provoke(RiskKind::Disconnect);
     let mut plan = case.plan(UP).unwrap().unwrap();

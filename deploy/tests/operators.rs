@@ -5,8 +5,8 @@ use std::path::Path;
 use crate::world::{UUID, World, configure, select_release, text};
 use api::status::{Configuration, Member, MemberRole, NodeStatus, Role};
 use deploy::Result;
-use deploy::learn::facts::{Facts, PreviousDeployment};
-use deploy::learn::history::{Author, History};
+use deploy::discovery::facts::{Facts, PreviousDeployment};
+use deploy::discovery::history::{Author, History};
 use deploy::plan::{DesiredState, Plan, Step, member};
 use hosts::{ClientSecurity, Inventory};
 
@@ -41,7 +41,7 @@ pub(crate) fn record(world: &mut World, plan: &Plan, who: &str) {
     for host in plan.hosts.iter().filter(|host| host.steps.contains(&Step::Record)) {
         let mut history = host.history.clone();
         let author = Author { who: who.into(), when: "2026-01-02T03:04:05Z".into() };
-        history.record(author, &host.transition.differences(), host.goes_back());
+        history.record(author, &host.transition.differences(), host.is_rollback());
         world.of(host.id).history = History::parse(&history.to_json()).unwrap();
     }
 }
@@ -220,7 +220,7 @@ pub(crate) fn admit_n4(world: &mut World) -> [Result<Plan>; 2] {
 }
 
 #[test]
-fn history_of_a_hostile_host_is_limited_and_hides_nothing() {
+fn history_from_a_hostile_host_is_bounded_and_hides_nothing() {
     let changes = [r#"{"author":{"who":"x","when":""},"differences":[]}"#; 51].join(",");
     let error = History::parse(&format!(r#"{{"changes":[{changes}]}}"#)).unwrap_err();
     assert!(error.contains("history.json") && error.contains("too long"), "{error}");

@@ -7,7 +7,7 @@ use crate::world::{
     text,
 };
 use deploy::digest;
-use deploy::learn::facts::{Data, Facts, Identity};
+use deploy::discovery::facts::{Data, Facts, Identity};
 use deploy::plan::{self, Activation, Quorum, Step};
 use deploy::protocol::{Boot, Cause, SupervisorState};
 
@@ -107,10 +107,10 @@ fn a_running_node_that_is_marked_as_stopped_is_set_up_again() {
 /// operator lock. The second plan must contain only confirmed steps. It may have fewer, because
 /// another operator may already have executed some.
 #[test]
-fn plan_with_an_unconfirmed_step_exceeds_the_confirmed_plan() {
+fn plan_with_an_extra_step_exceeds_the_confirmed_plan() {
     let mut world = World::running();
     world.of(2).process = None;
-    world.of(2).supervisor.is_watched = false;
+    world.of(2).supervisor.is_agent_running = false;
     world.of(2).supervisor.is_stopped = true;
     let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
     let down = |facts: &BTreeMap<u32, Facts>| {
@@ -130,10 +130,10 @@ fn plan_with_an_unconfirmed_step_exceeds_the_confirmed_plan() {
 /// A node has exited, but its host would start it at the next boot. `stop` must mark this node as
 /// stopped, because the operator may want to move its data.
 #[test]
-fn stop_marks_a_node_that_does_not_run_as_stopped() {
+fn stop_marks_an_exited_node_as_stopped() {
     let mut world = World::running();
     world.of(3).process = None;
-    world.of(3).supervisor.is_watched = false;
+    world.of(3).supervisor.is_agent_running = false;
     world.of(3).supervisor.boot = Boot::System;
     let steps = |world: &World| {
         let hosts = [world.inventory.host_by_id(3).unwrap()];
@@ -155,7 +155,7 @@ fn plan_is_still_valid_after_a_host_has_restarted_its_node() {
     assert!(after.hosts[1].steps == [Step::Start] && before.is_empty());
     assert!(!before.exceeds(&after) && !after.exceeds(&before));
     // An operator stopped the node, so its host does not restart it.
-    crashed.of(2).supervisor.is_watched = false;
+    crashed.of(2).supervisor.is_agent_running = false;
     assert!(crashed.plan().unwrap().exceeds(&before));
     // The host restarted the node, so only its process id differs. The saved plan stays valid.
     let mut restarted = World::running();
@@ -226,16 +226,16 @@ fn destroy_names_old_data_and_leaves_none_in_a_previous_data_directory() {
 #[test]
 fn foreign_and_unreadable_data_is_rejected() {
     let mut world = World::running();
-    world.of(2).data = Data::Unread { files: 7 };
+    world.of(2).data = Data::Unidentified { files: 7 };
     assert_plan_rejected(
         &world,
         &["n2", "7 files"],
         "Check that the disk for /var/lib/paxos is mounted",
     );
-    world.of(2).data = Data::NotNow { why: "it was interrupted".to_owned() };
+    world.of(2).data = Data::Unavailable { why: "it was interrupted".to_owned() };
     assert_plan_rejected(&world, &["n2", "interrupted"], "Run this command again");
     let mut world = World::new();
-    world.of(2).data = Data::Unread { files: 7 };
+    world.of(2).data = Data::Unidentified { files: 7 };
     assert_plan_rejected(&world, &["n2", "7 files"], "move it away");
 
     let mut world = World::running();
@@ -255,7 +255,7 @@ fn foreign_and_unreadable_data_is_rejected() {
 /// the node with this data, provided that another host confirms that the data belongs to this
 /// cluster.
 #[test]
-fn a_host_that_lost_its_deploy_dir_is_installed_again() {
+fn a_host_that_lost_its_deploy_dir_is_reinstalled() {
     let mut world = World::running();
     let lose = |world: &mut World, id| {
         let facts = world.of(id);
@@ -314,7 +314,7 @@ fn pitfall_52_a_wipe_removes_only_what_is_known_to_be_ours() {
     let plan = down(&world.facts, true).unwrap();
     assert_eq!(plan.summary(), "Plan: stop 3 nodes and permanently remove the data of 3 nodes.");
     let foreign = Identity { cluster_uuid: "ff".to_owned(), ..identity(2) };
-    for data in [Data::Unread { files: 3 }, Data::Identity(foreign)] {
+    for data in [Data::Unidentified { files: 3 }, Data::Identity(foreign)] {
         let mut facts = world.facts.clone();
         facts.get_mut(&2).unwrap().data = data;
         let rejected = down(&facts, true).unwrap_err();
@@ -444,15 +444,15 @@ fn stopped_node_is_deployed_unconfirmed_only_if_it_can_roll_back() {
         activation
     };
     assert_eq!(activation(|_| ()), Activation::Unconfirmed);
-    assert_eq!(activation(|facts| facts.releases.clear()), Activation::AtOnce);
-    assert_eq!(activation(|facts| drop(facts.files.remove("node.toml"))), Activation::AtOnce);
-    assert_eq!(activation(|facts| drop(facts.files.remove("access.toml"))), Activation::AtOnce);
+    assert_eq!(activation(|facts| facts.releases.clear()), Activation::Immediate);
+    assert_eq!(activation(|facts| drop(facts.files.remove("node.toml"))), Activation::Immediate);
+    assert_eq!(activation(|facts| drop(facts.files.remove("access.toml"))), Activation::Immediate);
 }
 
 /// The executor follows `Plan::schedule`. n1 is the leader, and an interrupted `up` left n3
 /// unconfirmed.
 #[test]
-fn display_has_the_order_of_the_execution_and_the_leader_restarts_last() {
+fn plan_is_shown_in_execution_order_and_the_leader_restarts_last() {
     let mut world = World::running();
     for id in 1..=3 {
         select_release(world.of(id), "b");
@@ -470,7 +470,7 @@ fn display_has_the_order_of_the_execution_and_the_leader_restarts_last() {
         for (line, scheduled) in lines[lines.len() - schedule.len()..].iter().zip(&schedule) {
             let names = Vec::from_iter(scheduled.hosts.iter().map(|host| &*host.name)).join(",");
             assert_eq!(line.split_whitespace().nth(1), Some(&*names), "{lines:#?}");
-            assert!(line.ends_with(&scheduled.step.words(hosts::Role::Node).text), "{lines:#?}");
+            assert!(line.ends_with(&scheduled.step.describe(hosts::Role::Node).text), "{lines:#?}");
             if let Step::Restart { .. } = scheduled.step {
                 restarted.push(names);
             }

@@ -1,7 +1,7 @@
 //! Tests the plans of `restart --reboot`. No real host is used.
 
 use api::status::{Configuration, Member, MemberRole, NodeStatus};
-use deploy::learn::facts::{Data, Facts};
+use deploy::discovery::facts::{Data, Facts};
 use deploy::plan::{self, Plan, Step};
 use deploy::protocol::{Boot, Cause, Machine};
 
@@ -23,7 +23,7 @@ fn world() -> World {
     for (&id, facts) in &mut world.facts {
         facts.machine = machine(&format!("boot of n{id}"), OUTERMOST);
         facts.supervisor.boot = Boot::Cron;
-        facts.supervisor.offered = Boot::Cron;
+        facts.supervisor.available_boot = Boot::Cron;
         let members = (1..=3).map(voter).collect();
         let configuration = Configuration { members, ..Configuration::default() };
         facts.status = Some(NodeStatus {
@@ -42,7 +42,7 @@ fn reboot(world: &World, count: usize) -> deploy::Result<Plan> {
     let hosts = Vec::from_iter(&world.inventory.hosts[..count]);
     let mut plan =
         plan::reboot(&world.inventory, &hosts, &world.facts, &machine("own", "pid:[7]"))?;
-    plan.foresee_quorum(&world.inventory, &world.facts);
+    plan.predict_quorum_risk(&world.inventory, &world.facts);
     Ok(plan)
 }
 
@@ -62,7 +62,7 @@ fn leader_reboots_last_after_its_deployment_is_confirmed() {
 }
 
 #[test]
-fn nodes_of_one_machine_reboot_together_and_count_together() {
+fn nodes_on_one_machine_reboot_together_and_count_together() {
     let mut world = world();
     world.of(3).machine = world.of(1).machine.clone();
     let plan = reboot(&world, 3).unwrap();
@@ -102,7 +102,7 @@ fn reboot_is_rejected_for_the_local_machine_or_a_node_that_would_not_restart() {
     );
     assert_rejected(|it| it.machine = machine("boot of n1", "pid:[8]"), "n3 runs in a container");
     assert_rejected(|it| it.supervisor.boot = Boot::None, "nothing would start");
-    assert_rejected(|it| it.supervisor.offered = Boot::None, "nothing would start");
+    assert_rejected(|it| it.supervisor.available_boot = Boot::None, "nothing would start");
     assert_rejected(|it| it.supervisor.is_stopped = true, "nothing would start");
     assert_rejected(|it| it.current = None, "cannot start the node");
     assert_rejected(|it| it.has_invalid_settings = true, "access.toml");
@@ -112,7 +112,7 @@ fn reboot_is_rejected_for_the_local_machine_or_a_node_that_would_not_restart() {
         "bad identity",
     );
     assert_rejected(
-        |it| it.problems = data_problem("/var", Cause::Closed),
+        |it| it.problems = data_problem("/var", Cause::Inaccessible),
         "no permission to enter /var",
     );
 }

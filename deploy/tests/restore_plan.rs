@@ -4,7 +4,7 @@ use crate::world::{UUID, World, assert_plan_rejected, identity, process, text};
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::artifacts::render;
 use deploy::digest;
-use deploy::learn::facts::{Data, Facts, Identity, SETTINGS};
+use deploy::discovery::facts::{Data, Facts, Identity, SETTINGS};
 use deploy::manage::lost_members;
 use deploy::plan::{self, DesiredState, HostPlan, Plan, Step};
 use deploy::protocol::SupervisorState;
@@ -114,7 +114,7 @@ fn ids(plan: &Plan) -> Vec<u32> {
 }
 
 /// Simulates a `restore` step by updating the host facts that later plans depend on.
-fn carry_out(step: &Step, planned: &HostPlan, uuid: &str, world: &mut World) {
+fn simulate_step(step: &Step, planned: &HostPlan, uuid: &str, world: &mut World) {
     let host = world.inventory.host_by_id(planned.id).unwrap();
     let setup = render::setup(&world.inventory, host);
     let (settings, access) = config::split_node_toml(&planned.node_toml);
@@ -154,7 +154,7 @@ fn carry_out(step: &Step, planned: &HostPlan, uuid: &str, world: &mut World) {
         }
         Step::Start => {
             found.backup = None;
-            found.supervisor.is_watched = true;
+            found.supervisor.is_agent_running = true;
             found.process = Some(process(7, found.current.clone().unwrap()));
         }
         other => panic!("`restore` has no such step: {other:?}"),
@@ -163,7 +163,7 @@ fn carry_out(step: &Step, planned: &HostPlan, uuid: &str, world: &mut World) {
 
 /// Executes the first `count` steps of the plan. Returns true if steps remain. If `is_reversed` is
 /// true, each step starts with the last host.
-fn carry_out_some(plan: &Plan, mut count: usize, is_reversed: bool, world: &mut World) -> bool {
+fn simulate_steps(plan: &Plan, mut count: usize, is_reversed: bool, world: &mut World) -> bool {
     for mut scheduled in plan.schedule() {
         if is_reversed {
             scheduled.hosts.reverse();
@@ -173,7 +173,7 @@ fn carry_out_some(plan: &Plan, mut count: usize, is_reversed: bool, world: &mut 
                 return true;
             }
             count -= 1;
-            carry_out(scheduled.step, host, &plan.cluster_uuid, world);
+            simulate_step(scheduled.step, host, &plan.cluster_uuid, world);
         }
     }
     false
@@ -188,7 +188,7 @@ fn interrupted_recover_is_finished_by_the_next_one() {
         for count in 0.. {
             let mut world = majority_lost();
             let plan = restore_as(&first, &world, true).unwrap();
-            let is_interrupted = carry_out_some(&plan, count, is_reversed, &mut world);
+            let is_interrupted = simulate_steps(&plan, count, is_reversed, &mut world);
             let all_run = world.facts.values().all(|facts| facts.process.is_some());
             if world.facts.values().all(|facts| facts.replaced_by.is_empty()) {
                 // No data has been set aside yet, so `recover` reads the disk again.
@@ -208,7 +208,7 @@ fn interrupted_recover_is_finished_by_the_next_one() {
                     world.plan().unwrap()
                 }
             };
-            carry_out_some(&rest, usize::MAX, is_reversed, &mut world);
+            simulate_steps(&rest, usize::MAX, is_reversed, &mut world);
             let uuid = &world.facts[&1].identity().unwrap().cluster_uuid;
             for facts in world.facts.values() {
                 assert!(facts.process.is_some(), "after {count} steps");
@@ -229,7 +229,7 @@ fn interrupted_recover_is_finished_by_the_next_one() {
 fn recover_keeps_the_data_of_a_new_cluster_that_has_started() {
     let mut world = majority_lost();
     let plan = restore_as(&"1".repeat(32), &world, true).unwrap();
-    assert!(!carry_out_some(&plan, usize::MAX, false, &mut world));
+    assert!(!simulate_steps(&plan, usize::MAX, false, &mut world));
     world.facts.values_mut().for_each(|facts| facts.process = None);
     world.of(3).backup = Some(backup_file().name());
     let plan = restore_as(&"2".repeat(32), &world, true).unwrap();
@@ -312,7 +312,7 @@ fn recover_rejects_disks_that_do_not_belong_together() {
     let unfinished = Some("backup-unfinished".to_owned());
     assert_rejected(&|facts| facts.backup = unfinished.clone(), "was interrupted on this host");
     assert_rejected(
-        &|facts| facts.data = Data::NotNow { why: "try later".to_owned() },
+        &|facts| facts.data = Data::Unavailable { why: "try later".to_owned() },
         "try later",
     );
     let other = Identity { cluster_uuid: "f".repeat(32), ..identity(2) };

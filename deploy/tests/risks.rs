@@ -7,7 +7,7 @@ use api::start_error::{Reason, StartError};
 use config::{ClientSecurity, PeerSecurity};
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::artifacts::render;
-use deploy::learn::facts::Data;
+use deploy::discovery::facts::Data;
 use deploy::plan::RiskKind::{
     self, LessSecurity, Lockout, UndoRollback, UndoStop, VolatileStorage,
 };
@@ -47,7 +47,7 @@ fn rolled_back(edit: impl Fn(&mut World)) -> World {
 }
 
 #[test]
-fn changes_of_access_are_risks_only_in_a_cluster_that_exists() {
+fn access_changes_are_risks_only_in_an_existing_cluster() {
     type Edit = fn(&mut World);
     let edits: [(Edit, &[RiskKind]); 10] = [
         (|it| it.inventory.cluster.name = "other".to_owned(), &[Lockout]),
@@ -113,7 +113,7 @@ fn rolled_back_release_stays_rejected_until_it_is_installed_on_purpose() {
 }
 
 #[test]
-fn access_changes_without_the_release_and_settings_that_were_rolled_back() {
+fn access_can_change_without_reinstalling_what_was_rolled_back() {
     let edits: [fn(&mut World); 2] = [
         |world| use_release(world, "b"),
         |world| world.inventory.cluster.config = ConfigChoice::Preset("wan".to_owned()),
@@ -135,7 +135,7 @@ fn access_changes_without_the_release_and_settings_that_were_rolled_back() {
 }
 
 #[test]
-fn held_node_starts_unasked_only_if_the_operator_names_it_or_runs_start() {
+fn held_node_starts_without_confirmation_only_if_named_or_by_start() {
     let mut world = World::running();
     world.of(2).process = None;
     world.of(2).supervisor.is_stopped = true;
@@ -184,7 +184,7 @@ fn volatile_storage_is_a_risk_for_each_new_node_and_for_a_reboot() {
     assert_eq!(risks_of_up(&running), [], "an upgrade");
     let n2 = running.of(2);
     n2.machine.boot_id = "n2".to_owned();
-    n2.supervisor.offered = Boot::Cron;
+    n2.supervisor.available_boot = Boot::Cron;
     n2.supervisor.boot = Boot::Cron;
     let World { inventory, facts, .. } = &running;
     let n2 = [&inventory.hosts[1]];
@@ -199,7 +199,7 @@ fn volatile_storage_is_a_risk_for_each_new_node_and_for_a_reboot() {
 }
 
 #[test]
-fn empty_cluster_is_a_risk_only_where_a_cluster_has_been() {
+fn empty_cluster_is_a_risk_only_where_a_cluster_existed_before() {
     let asks = |world: &World, is_recorded| {
         lost_cluster::risk(&world.plan().unwrap(), &world.facts, is_recorded).is_some()
     };

@@ -1,7 +1,7 @@
 //! Tests the plans of `paxosctl skip`.
 
 use api::crash::{Cause, Crash, CrashReport, Position};
-use deploy::learn::crashes;
+use deploy::discovery::crashes;
 use deploy::plan::{self, Plan, Step};
 
 use crate::world::{World, steps_of, text};
@@ -34,7 +34,7 @@ fn skip(world: &World, unchecked: &[&str]) -> deploy::Result<Plan> {
 }
 
 /// Returns the ids of the nodes that the plan instructs to skip this request.
-fn told(plan: &Plan, position: Position) -> Vec<u32> {
+fn skipping_nodes(plan: &Plan, position: Position) -> Vec<u32> {
     (1..=3).filter(|id| steps_of(plan, *id).contains(&Step::SkipRequest { position })).collect()
 }
 
@@ -53,7 +53,7 @@ fn interrupted(done: &[u32]) -> World {
 }
 
 #[test]
-fn all_nodes_are_stopped_and_checked_before_any_leaves_out_the_request() {
+fn all_nodes_are_stopped_and_checked_before_any_skips_the_request() {
     let expected = "\
 - n1,n2,n3  stop the node
 ~ n1,n2,n3  check that no member has executed the request
@@ -86,18 +86,18 @@ fn node_that_may_have_applied_the_request_must_be_named() {
         skip(&unreadable, &["n3"]).unwrap_err().to_string().contains("its node may be running")
     );
     unreadable.of(3).process = None;
-    unreadable.of(3).supervisor.is_watched = false;
+    unreadable.of(3).supervisor.is_agent_running = false;
     report(&mut rebooted, 2).uncertain_before_ms = TIME_MS - 1;
     report(&mut rebooted, 3).uncertain_before_ms = TIME_MS + 1;
     for (world, ids) in [(unreachable, &[1, 2][..]), (unreadable, &[1, 2]), (rebooted, &[1, 2, 3])]
     {
         assert!(skip(&world, &["n1"]).unwrap_err().advice().to_string().contains("--unchecked n3"));
-        assert_eq!(told(&skip(&world, &["n3"]).unwrap(), POSITION), ids);
+        assert_eq!(skipping_nodes(&skip(&world, &["n3"]).unwrap(), POSITION), ids);
     }
 }
 
 #[test]
-fn minority_waits_for_no_leader_and_names_recover() {
+fn minority_does_not_wait_for_a_leader_and_suggests_recover() {
     let mut world = crashing();
     world.facts.retain(|id, _| *id == 1);
     world.inventory.hosts.truncate(1);
@@ -114,7 +114,7 @@ fn interrupted_skip_continues_and_no_other_command_starts_nodes_that_differ() {
         let (done, left) = [1, 2, 3].split_at(count);
         let world = interrupted(done);
         let plan = skip(&world, &[]).unwrap();
-        assert_eq!(told(&plan, POSITION), left);
+        assert_eq!(skipping_nodes(&plan, POSITION), left);
         assert!((1..=3).all(|id| steps_of(&plan, id).ends_with(&[Step::Start])));
         plan.ensure_no_partial_skip(&world.facts).unwrap();
 
@@ -126,13 +126,13 @@ fn interrupted_skip_continues_and_no_other_command_starts_nodes_that_differ() {
 }
 
 #[test]
-fn second_request_of_the_same_slot_is_left_out_next() {
+fn second_request_in_the_same_slot_is_skipped_next() {
     let (mut world, second) = (interrupted(&[1, 2, 3]), Position { node: 1, ..POSITION });
     report(&mut world, 1).crash = crash(second);
-    assert_eq!(told(&skip(&world, &[]).unwrap(), second), [1, 2, 3]);
+    assert_eq!(skipping_nodes(&skip(&world, &[]).unwrap(), second), [1, 2, 3]);
     report(&mut world, 1).crash = None;
     report(&mut world, 1).skipped.push(second);
-    assert_eq!(told(&skip(&world, &[]).unwrap(), second), [2, 3]);
+    assert_eq!(skipping_nodes(&skip(&world, &[]).unwrap(), second), [2, 3]);
 }
 
 #[test]

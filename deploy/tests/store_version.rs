@@ -68,7 +68,7 @@ fn finish_needs_the_confirmed_release_on_all_members() {
 }
 
 #[test]
-fn release_must_apply_each_version_that_a_node_needs() {
+fn release_must_support_each_version_that_a_node_needs() {
     for (in_effect, on_disk, newest, words) in [
         (3, 3, 2, "cannot be rolled back"),
         (3, 3, 5, "newest store version is 4"),

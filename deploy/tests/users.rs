@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use api::users::{User, UserList, UsersAtNode, fingerprint};
+use api::users::{NodeUsers, User, UserList, fingerprint};
 use deploy::manage::users::{Change, Edit, Node, Nodes};
 use deploy::protocol::Output;
 use deploy::{Error, Kind, Result};
@@ -16,9 +16,9 @@ enum Fault {
     Unreachable,
     NoQuorum,
     /// The node changes only its own copy of the users.
-    Pretends,
+    FakesChanges,
     RejectsChanges,
-    OfAnotherCluster,
+    InAnotherCluster,
     /// The next change is lost, as when the leader dies.
     LosesRequest,
     /// The next change takes effect, but the node reports an error.
@@ -46,7 +46,7 @@ impl Node for FakeNode {
             Fault::Hangs => std::future::pending().await,
             Fault::Unreachable => Err(Error::new(Kind::Ssh, "cannot connect")),
             Fault::Stopped => Err(Error::new(Kind::Remote, "no node is running on this host")),
-            Fault::OfAnotherCluster => Ok("other".to_owned()),
+            Fault::InAnotherCluster => Ok("other".to_owned()),
             _ => Ok("own".to_owned()),
         }
     }
@@ -77,7 +77,7 @@ impl Node for FakeNode {
         let connections = Some([(fingerprint("first"), self.connections.get())].into());
         let stdout = match self.fault.get() {
             Fault::OldRelease => serde_json::to_string(&*list).unwrap(),
-            _ => serde_json::to_string(&UsersAtNode { list: list.clone(), connections }).unwrap(),
+            _ => serde_json::to_string(&NodeUsers { list: list.clone(), connections }).unwrap(),
         };
         Ok(Output { status, stdout, stderr: stderr.to_owned() })
     }
@@ -109,7 +109,7 @@ fn cluster(faults: &[Fault]) -> Nodes<FakeNode> {
     let mut all = Vec::new();
     for &fault in faults {
         let list = match fault {
-            Fault::Pretends | Fault::OfAnotherCluster => Rc::new(RefCell::new(first.clone())),
+            Fault::FakesChanges | Fault::InAnotherCluster => Rc::new(RefCell::new(first.clone())),
             _ => replicated.clone(),
         };
         let name = format!("n{}", all.len() + 1);
@@ -137,9 +137,13 @@ fn names_at(node: &FakeNode) -> Vec<String> {
 
 #[tokio::test]
 async fn one_bad_host_cannot_block_a_removal() {
-    for fault in
-        [Fault::Hangs, Fault::Unreachable, Fault::NoQuorum, Fault::Pretends, Fault::RejectsChanges]
-    {
+    for fault in [
+        Fault::Hangs,
+        Fault::Unreachable,
+        Fault::NoQuorum,
+        Fault::FakesChanges,
+        Fault::RejectsChanges,
+    ] {
         let nodes = cluster(&[fault, Fault::None, Fault::None]);
         change(&nodes, "app", Edit::Remove).await.unwrap();
         assert!(names_at(&nodes.all[1]).is_empty());
@@ -147,9 +151,9 @@ async fn one_bad_host_cannot_block_a_removal() {
 }
 
 #[tokio::test]
-async fn one_host_cannot_pretend_a_removal_or_hide_a_user() {
+async fn one_host_cannot_fake_a_removal_or_hide_a_user() {
     let nodes =
-        cluster_without_retries(&[Fault::Pretends, Fault::LosesRequest, Fault::Unreachable]);
+        cluster_without_retries(&[Fault::FakesChanges, Fault::LosesRequest, Fault::Unreachable]);
     assert_eq!(change(&nodes, "app", Edit::Remove).await.unwrap_err().kind, Kind::Unknown);
     assert!(names_at(&nodes.all[0]).is_empty());
     assert!(
@@ -172,13 +176,13 @@ async fn change_takes_effect_once_if_requests_or_responses_are_lost() {
 
 #[tokio::test]
 async fn node_of_another_cluster_gets_no_change() {
-    let nodes = cluster(&[Fault::OfAnotherCluster, Fault::LosesRequest, Fault::LosesRequest]);
+    let nodes = cluster(&[Fault::InAnotherCluster, Fault::LosesRequest, Fault::LosesRequest]);
     change(&nodes, "web", add("second")).await.unwrap();
     assert_eq!(names_at(&nodes.all[0]), ["app"]);
 }
 
 #[tokio::test]
-async fn change_of_a_colleague_is_a_conflict_only_for_the_same_user() {
+async fn concurrent_change_is_a_conflict_only_for_the_same_user() {
     let nodes = cluster(&[Fault::None; 3]);
     let users = nodes.read().await.unwrap();
     let [web, pay] =
@@ -219,13 +223,13 @@ async fn removal_is_a_risk_if_any_node_has_connections() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn node_that_is_not_counted_does_not_pass_for_unused() {
+async fn node_without_a_connection_count_is_not_assumed_unused() {
     let expected = Some("may lock out clients that use user app on n3".to_owned());
     for fault in [
         Fault::Hangs,
         Fault::Unreachable,
         Fault::NoQuorum,
-        Fault::OfAnotherCluster,
+        Fault::InAnotherCluster,
         Fault::OldRelease,
     ] {
         assert_eq!(

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use deploy::artifacts::release::Release;
 use deploy::artifacts::render;
-use deploy::learn::facts::{Data, Facts, Identity, Process, SETTINGS};
+use deploy::discovery::facts::{Data, Facts, Identity, Process, SETTINGS};
 use deploy::plan::{self, DesiredState, Plan, Step};
 use deploy::protocol::{Cause, Deployment, Directory, DirectoryProblem, UnconfirmedDeployment};
 use deploy::{digest, layout};
@@ -86,7 +86,7 @@ pub(crate) fn leave_unconfirmed(facts: &mut Facts, is_rollback: bool) {
 }
 
 pub(crate) fn data_problem(place: &str, cause: Cause) -> Vec<DirectoryProblem> {
-    vec![DirectoryProblem { directory: Directory::Data, place: place.to_owned(), cause }]
+    vec![DirectoryProblem { directory: Directory::Data, location: place.to_owned(), cause }]
 }
 
 /// An inventory with three hosts, a binary, and each host's facts.
@@ -131,7 +131,7 @@ impl World {
             facts.process = Some(process(100 + host.id, current));
             facts.data = Data::Identity(identity(host.id));
             facts.supervisor.setup = Some(render::setup(&world.inventory, host));
-            facts.supervisor.is_watched = true;
+            facts.supervisor.is_agent_running = true;
             configure(facts, &node_toml);
             let copy = digest::of_bytes(world.inventory.text.as_bytes());
             facts.files.insert(layout::INVENTORY.to_owned(), copy);

@@ -104,7 +104,7 @@ fn url(text: &str) -> Parsed<Setting> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn wrong_table_is_an_error_and_does_not_switch_alerts_off() {
+    fn invalid_table_is_an_error_instead_of_disabling_alerts() {
         let monitor = "[monitoring.host]\naddress = '10.0.0.9'\n";
         let own_file = format!("{monitor}alertmanager_config = '/etc/am.yml'\n");
         let mail = |more| format!("mail = {{ to = 'a@b', from = 'a@b', {more} }}");

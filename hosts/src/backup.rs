@@ -31,7 +31,7 @@ pub(crate) fn read(table: &Section<'_>, resolve: impl Fn(&str) -> PathBuf) -> Op
         let message =
             "send must start with the name or the full path of an executable on the hosts";
         let hint = r#"write each argument as a separate string, such as send = ["restic", "backup", "--stdin"]"#;
-        table.findings.add(Problem::error(table.content.place("send"), message).hint(hint));
+        table.findings.add(Problem::error(table.content.span_of("send"), message).hint(hint));
         return None;
     }
     Some(Backup { every: every?, send, environment })
@@ -53,7 +53,7 @@ fn is_command(word: &str) -> bool {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn wrong_table_is_an_error_and_does_not_switch_backups_off() {
+    fn invalid_table_is_an_error_instead_of_disabling_backups() {
         for (table, expected) in [
             ("send = ['restic']", "has no every"),
             ("every = '1ms'\nsend = ['restic']", "from 1s to 744h"),

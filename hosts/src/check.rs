@@ -17,31 +17,31 @@ const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 /// A host together with the inventory tables that define it, so that messages can point to a
 /// setting's position in the file.
-struct PlacedHost<'a> {
+struct HostWithSpans<'a> {
     host: &'a Host,
     table: &'a Spanned,
     defaults: Option<&'a Spanned>,
 }
 
-impl<'a> PlacedHost<'a> {
+impl<'a> HostWithSpans<'a> {
     /// Returns the value from the host's table, falling back to `[defaults]`.
     fn written(&self, key: &str) -> Option<&'a Spanned> {
         self.table.get(key).or_else(|| self.defaults?.get(key))
     }
 
     /// Returns the position of a value, or of the host's table if the value is a default.
-    fn place(&self, key: &str) -> &'a Span {
+    fn span(&self, key: &str) -> &'a Span {
         &self.written(key).unwrap_or(self.table).span
     }
 
     /// Returns the position of a port in the inventory. If the port is missing or invalid, the host
     /// uses the default port, and this returns the position of the host's table.
-    fn port_place(&self, key: &str, port: u16) -> &'a Span {
+    fn port_span(&self, key: &str, port: u16) -> &'a Span {
         let is_port = |item: &&Spanned| matches!(item.value, Value::Integer(n) if n == port.into());
         &self.written(key).filter(is_port).unwrap_or(self.table).span
     }
 
-    fn advertise_place(&self) -> &'a Span {
+    fn advertise_span(&self) -> &'a Span {
         &self.table.get("advertise").or(self.table.get("address")).unwrap_or(self.table).span
     }
 
@@ -51,7 +51,7 @@ impl<'a> PlacedHost<'a> {
 }
 
 pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
-    let hosts = placed_hosts(draft);
+    let hosts = hosts_with_spans(draft);
     check_names_and_ids(&hosts, findings);
     check_ports(&hosts, findings);
     check_dirs(&hosts, findings);
@@ -67,46 +67,46 @@ pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
     check_config(draft, findings);
 }
 
-fn placed_hosts<'a>(draft: &'a Draft<'a>) -> Vec<PlacedHost<'a>> {
+fn hosts_with_spans<'a>(draft: &'a Draft<'a>) -> Vec<HostWithSpans<'a>> {
     let defaults = draft.root.get("defaults");
     let hosts = draft.inventory.all_hosts().zip(&draft.tables);
-    hosts.map(|(host, table)| PlacedHost { host, table, defaults }).collect()
+    hosts.map(|(host, table)| HostWithSpans { host, table, defaults }).collect()
 }
 
 /// Reports duplicate host names and node ids.
-fn check_names_and_ids(hosts: &[PlacedHost<'_>], findings: &Findings) {
-    let mut names: BTreeMap<&str, &PlacedHost<'_>> = BTreeMap::new();
-    let mut ids: BTreeMap<u32, &PlacedHost<'_>> = BTreeMap::new();
+fn check_names_and_ids(hosts: &[HostWithSpans<'_>], findings: &Findings) {
+    let mut names: BTreeMap<&str, &HostWithSpans<'_>> = BTreeMap::new();
+    let mut ids: BTreeMap<u32, &HostWithSpans<'_>> = BTreeMap::new();
     let free_id = hosts.iter().map(|this| this.host.id).max().unwrap_or(0).saturating_add(1);
     for this in hosts {
         let host = this.host;
         if let Some(first) = names.insert(&host.name, this) {
             let message = format!("two hosts have the name {}", host.name);
-            let problem = Problem::error(this.place("name"), message)
+            let problem = Problem::error(this.span("name"), message)
                 .label("used again here")
-                .conflict(first.place("name"), "already used here");
+                .conflict(first.span("name"), "already used here");
             findings.add(problem);
         }
         if host.is_node()
             && let Some(first) = ids.insert(host.id, this)
         {
             let message = format!("two hosts have the id {}", host.id);
-            let problem = Problem::error(this.place("id"), message)
+            let problem = Problem::error(this.span("id"), message)
                 .label(format!("used again by {}", host.name))
-                .conflict(first.place("id"), format!("already used by {}", first.host.name))
+                .conflict(first.span("id"), format!("already used by {}", first.host.name))
                 .hint(format!("id {free_id} is free; never reuse the id of a removed host"));
             findings.add(problem);
         }
     }
 }
 
-fn check_sockets(hosts: &[PlacedHost<'_>], findings: &Findings) {
+fn check_sockets(hosts: &[HostWithSpans<'_>], findings: &Findings) {
     for this in hosts {
         let Some(path) = this.host.socket() else { continue };
         let bytes = path.as_os_str().len();
         if bytes > SOCKET_PATH_BYTES_MAX {
             let message = format!("the socket path {} is too long", path.display());
-            let problem = Problem::error(this.place("socket"), message)
+            let problem = Problem::error(this.span("socket"), message)
                 .label(format!(
                     "it is {bytes} bytes long, but Linux allows at most {SOCKET_PATH_BYTES_MAX}"
                 ))
@@ -117,15 +117,15 @@ fn check_sockets(hosts: &[PlacedHost<'_>], findings: &Findings) {
 }
 
 /// Reports ports that one host uses twice, or that two hosts share.
-fn check_ports(hosts: &[PlacedHost<'_>], findings: &Findings) {
+fn check_ports(hosts: &[HostWithSpans<'_>], findings: &Findings) {
     for (position, this) in hosts.iter().enumerate() {
         let own_ports = this.host.ports();
         for (index, (key, port)) in own_ports.iter().enumerate() {
             if let Some((other, _)) = own_ports[..index].iter().find(|(_, other)| other == port) {
                 let message = format!("host {} uses port {port} twice", this.host.name);
-                let problem = Problem::error(this.place(key), message)
+                let problem = Problem::error(this.span(key), message)
                     .label(format!("as {key}"))
-                    .conflict(this.place(other), format!("as {other}"));
+                    .conflict(this.span(other), format!("as {other}"));
                 findings.add(problem);
             }
         }
@@ -136,9 +136,9 @@ fn check_ports(hosts: &[PlacedHost<'_>], findings: &Findings) {
 }
 
 /// Reports ports that two hosts would both use at the same address.
-fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findings) {
+fn port_conflict(this: &HostWithSpans<'_>, other: &HostWithSpans<'_>, findings: &Findings) {
     let (host, earlier) = (this.host, other.host);
-    let is_one_machine = host.shares_machine_with(earlier) && host.listens_clash(earlier);
+    let is_one_machine = host.shares_machine_with(earlier) && host.listen_overlaps(earlier);
     if !is_same_address(&host.advertise, &earlier.advertise) && !is_one_machine {
         return;
     }
@@ -146,9 +146,9 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
     let Some((key, other_key, port)) = clashing.first() else { return };
     // The message points to the lines of both ports. If both come from the same line in
     // `[defaults]`, it points to the addresses instead.
-    let mut places = [this.port_place(key, *port), other.port_place(other_key, *port)];
-    if places[0] == places[1] {
-        places = [this.place("address"), other.place("address")];
+    let mut spans = [this.port_span(key, *port), other.port_span(other_key, *port)];
+    if spans[0] == spans[1] {
+        spans = [this.span("address"), other.span("address")];
     }
     let numbers: Vec<String> = clashing.iter().map(|(.., port)| port.to_string()).collect();
     let message = format!(
@@ -164,9 +164,9 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
     } else {
         Vec::from_iter(clashing.iter().map(|(key, ..)| *key)).join(" and ")
     };
-    let problem = Problem::error(places[0], message)
+    let problem = Problem::error(spans[0], message)
         .label(host.name.clone())
-        .conflict(places[1], earlier.name.clone())
+        .conflict(spans[1], earlier.name.clone())
         .hint(format!(
             "use different ports for {} ({keys} above {highest_port}), or another address",
             host.name
@@ -175,16 +175,16 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
 }
 
 /// Reports overlapping directories, within a host or between hosts on the same machine.
-fn check_dirs(hosts: &[PlacedHost<'_>], findings: &Findings) {
+fn check_dirs(hosts: &[HostWithSpans<'_>], findings: &Findings) {
     for (position, this) in hosts.iter().enumerate() {
         let host = this.host;
         // `deploy_dir` must not be inside the data directory, because `destroy` deletes that
         // directory entirely.
         if host.deploy_dir.starts_with(&host.data_dir) {
             let message = format!("host {}: deploy_dir is inside data_dir", host.name);
-            let problem = Problem::error(this.place("deploy_dir"), message)
+            let problem = Problem::error(this.span("deploy_dir"), message)
                 .label(host.deploy_dir.display().to_string())
-                .conflict(this.place("data_dir"), host.data_dir.display().to_string())
+                .conflict(this.span("data_dir"), host.data_dir.display().to_string())
                 .hint(
                     "use separate directories, or removing the data would also remove the binaries",
                 );
@@ -199,7 +199,7 @@ fn check_dirs(hosts: &[PlacedHost<'_>], findings: &Findings) {
 }
 
 /// Reports identical or nested directories of two hosts on the same machine.
-fn dir_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findings) {
+fn dir_conflict(this: &HostWithSpans<'_>, other: &HostWithSpans<'_>, findings: &Findings) {
     for (key, own) in named_dirs(this.host) {
         for (other_key, theirs) in named_dirs(other.host) {
             let relation = match (own.starts_with(theirs), theirs.starts_with(own)) {
@@ -212,13 +212,13 @@ fn dir_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findin
                 "on the same machine, {key} of {} {relation} {other_key} of {}",
                 this.host.name, other.host.name
             );
-            let mut places = [this.place(key), other.place(other_key)];
-            if places[0] == places[1] {
-                places = [&this.table.span, &other.table.span];
+            let mut spans = [this.span(key), other.span(other_key)];
+            if spans[0] == spans[1] {
+                spans = [&this.table.span, &other.table.span];
             }
-            let problem = Problem::error(places[0], message)
+            let problem = Problem::error(spans[0], message)
                 .label(own.display().to_string())
-                .conflict(places[1], theirs.display().to_string())
+                .conflict(spans[1], theirs.display().to_string())
                 .hint(format!("use different directories for {}", this.host.name));
             findings.add(problem);
         }
@@ -230,10 +230,10 @@ fn named_dirs(host: &Host) -> [(&'static str, &Path); 2] {
 }
 
 /// If any node is on another machine, rejects loopback addresses and peer connections without TLS.
-fn check_loopback(draft: &Draft<'_>, hosts: &[PlacedHost<'_>], findings: &Findings) {
+fn check_loopback(draft: &Draft<'_>, hosts: &[HostWithSpans<'_>], findings: &Findings) {
     let local = hosts.iter().find(|this| this.host.is_loopback());
     let Some(remote) = hosts.iter().find(|this| !this.host.is_loopback()) else { return };
-    let remote = remote.advertise_place();
+    let remote = remote.advertise_span();
     if let Some(local) = local {
         let name = &local.host.name;
         let message = format!(
@@ -241,7 +241,7 @@ fn check_loopback(draft: &Draft<'_>, hosts: &[PlacedHost<'_>], findings: &Findin
              each host",
             local.host.advertise
         );
-        let problem = Problem::error(local.advertise_place(), message)
+        let problem = Problem::error(local.advertise_span(), message)
             .label("only this machine can reach this address")
             .conflict(remote, "this host is on another machine")
             .hint(format!(
@@ -252,7 +252,7 @@ fn check_loopback(draft: &Draft<'_>, hosts: &[PlacedHost<'_>], findings: &Findin
     }
     if draft.inventory.security.peers == PeerSecurity::Plain {
         let message = "peers = \"plain\" is allowed only if all hosts have loopback addresses";
-        let problem = Problem::error(draft.root.place("security.peers"), message)
+        let problem = Problem::error(draft.root.span_of("security.peers"), message)
             .label("anyone who can reach a peer port could join the cluster")
             .conflict(remote, "this host is on another machine")
             .hint("write peers = \"tls\"; the nodes create their own keys, so no certificates are needed");
@@ -262,24 +262,23 @@ fn check_loopback(draft: &Draft<'_>, hosts: &[PlacedHost<'_>], findings: &Findin
 
 /// Reports ssh keys that are missing or accessible to other users. A key in `[defaults]` is
 /// reported only once.
-fn check_identity_files(hosts: &[PlacedHost<'_>], findings: &Findings) {
+fn check_identity_files(hosts: &[HostWithSpans<'_>], findings: &Findings) {
     let mut seen: BTreeSet<(&Path, usize)> = BTreeSet::new();
     for this in hosts {
         let Some(path) = this.host.ssh.identity_file.as_deref() else { continue };
-        let place = this.place("ssh.identity_file");
-        if !seen.insert((path, place.start)) {
+        let span = this.span("ssh.identity_file");
+        if !seen.insert((path, span.start)) {
             continue;
         }
         let shown = path.display();
         let problem = match std::fs::metadata(path) {
-            Err(error) => {
-                Problem::error(place, format!("cannot read the ssh key {shown}: {error}")).hint(
+            Err(error) => Problem::error(span, format!("cannot read the ssh key {shown}: {error}"))
+                .hint(
                     "remove `identity_file` from the inventory to use your ssh-agent and \
                      ~/.ssh/config",
-                )
-            }
+                ),
             Ok(file) if file.permissions().mode() & 0o077 != 0 => Problem::error(
-                place,
+                span,
                 format!("ssh will reject the key {shown}, because other users can read it"),
             )
             .label(format!("mode {:04o}", file.permissions().mode() & 0o7777))
@@ -292,13 +291,13 @@ fn check_identity_files(hosts: &[PlacedHost<'_>], findings: &Findings) {
 
 /// Reports a `cluster.config` that names an unknown preset or a missing file.
 fn check_config(draft: &Draft<'_>, findings: &Findings) {
-    let place = draft.root.place("cluster.config");
+    let span = draft.root.span_of("cluster.config");
     match &draft.inventory.cluster.config {
         ConfigChoice::Preset(name) if !config::preset_names().contains(&name.as_str()) => {
-            findings.add(config::unknown_preset(name, place));
+            findings.add(config::unknown_preset(name, span));
         }
         ConfigChoice::File(path) if !path.is_file() => {
-            let problem = Problem::error(place, format!("there is no file {}", path.display()));
+            let problem = Problem::error(span, format!("there is no file {}", path.display()));
             let hint = "write an absolute path, or a path relative to the inventory's directory";
             findings.add(problem.hint(hint));
         }
@@ -310,15 +309,15 @@ fn check_config(draft: &Draft<'_>, findings: &Findings) {
 /// two samples per minute.
 fn check_scrape_interval(draft: &Draft<'_>, findings: &Findings) {
     if draft.inventory.monitoring.scrape_interval > Duration::from_secs(30) {
-        let place = draft.root.place("monitoring.scrape_interval");
+        let span = draft.root.span_of("monitoring.scrape_interval");
         let message = "scrape_interval is longer than 30 s, so some alerts never fire";
-        findings.add(Problem::warning(place, message).hint("write at most `30s`"));
+        findings.add(Problem::warning(span, message).hint("write at most `30s`"));
     }
 }
 
 /// Rejects a cluster with no voters or too many. Warns about a single voter or an even number of
 /// voters.
-fn check_voters(hosts: &[PlacedHost<'_>], findings: &Findings) {
+fn check_voters(hosts: &[HostWithSpans<'_>], findings: &Findings) {
     let count = hosts.iter().filter(|this| this.is_voter()).count();
     let Some(last_voter) = hosts.iter().rfind(|this| this.is_voter()) else {
         if let Some(first) = hosts.first() {
@@ -328,15 +327,15 @@ fn check_voters(hosts: &[PlacedHost<'_>], findings: &Findings) {
         }
         return;
     };
-    let place = last_voter.place("name");
+    let span = last_voter.span("name");
     if count > VOTERS_MAX {
         let message = format!("there are {count} voters, but at most {VOTERS_MAX} are supported");
         let hint = "write role = \"learner\" for some hosts; learners replicate all data but do not slow \
              down writes";
-        findings.add(Problem::error(place, message).hint(hint));
+        findings.add(Problem::error(span, message).hint(hint));
     } else if count == 1 {
         let message = "there is only one voter, so the cluster stops when this host fails";
-        let problem = Problem::warning(place, message);
+        let problem = Problem::warning(span, message);
         findings
             .add(problem.hint("use three voters, so that the cluster survives the loss of one"));
     } else if count.is_multiple_of(2) {
@@ -347,24 +346,22 @@ fn check_voters(hosts: &[PlacedHost<'_>], findings: &Findings) {
             fewer / 2
         );
         let hint = format!("use {fewer} or {more} voters, or make one a learner");
-        findings.add(Problem::warning(place, message).hint(hint));
+        findings.add(Problem::warning(span, message).hint(hint));
     }
 }
 
 /// Warns if the failure of one zone or rack (`guard.spread`) would cause a loss of quorum.
 fn check_spread(draft: &Draft<'_>, findings: &Findings) {
     let Some(label) = &draft.inventory.guard.spread else { return };
-    let place = draft.root.place("guard");
+    let span = draft.root.span_of("guard");
     let voters: Vec<&Host> = draft.inventory.voters().collect();
-    let unlabelled = voters.iter().filter(|host| !host.labels.contains_key(label));
-    let unlabelled: Vec<&str> = unlabelled.map(|host| host.name.as_str()).collect();
-    if !unlabelled.is_empty() {
-        let message = format!(
-            "spread = \"{label}\", but this label is missing for {}",
-            unlabelled.join(", ")
-        );
+    let unlabeled = voters.iter().filter(|host| !host.labels.contains_key(label));
+    let unlabeled: Vec<&str> = unlabeled.map(|host| host.name.as_str()).collect();
+    if !unlabeled.is_empty() {
+        let message =
+            format!("spread = \"{label}\", but this label is missing for {}", unlabeled.join(", "));
         let hint = format!("write labels = {{ {label} = \"…\" }} for every voter");
-        findings.add(Problem::warning(place, message).hint(hint));
+        findings.add(Problem::warning(span, message).hint(hint));
         return;
     }
     let mut voters_by_value: BTreeMap<&str, usize> = BTreeMap::new();
@@ -380,7 +377,7 @@ fn check_spread(draft: &Draft<'_>, findings: &Findings) {
             format!("{size} of {} voters have {label} = \"{value}\"", voters.len())
         };
         let size_max = voters.len() - quorum;
-        let problem = Problem::warning(place, message)
+        let problem = Problem::warning(span, message)
             .label(format!("if this {label} fails, the cluster loses quorum"))
             .hint(format!("place the voters so that no {label} has more than {size_max} of them"));
         findings.add(problem);

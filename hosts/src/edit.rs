@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn host_is_removed_in_every_spelling() {
+    fn host_is_removed_in_any_toml_syntax() {
         for text in [
             "[['host']]\nname = 'a'\n['host'.labels]\nzone = 'z'",
             "[[\t\"ho\\u0073t\" ]]\r\nname = 'a'\r\nssh.port = 22\r\n",
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn removal_of_a_host_keeps_the_tables_between_its_parts() {
+    fn removing_a_host_keeps_the_tables_between_its_parts() {
         let text =
             "[[host]]\nname = \"n1\"\n[cluster]\nname = \"app\"\n[host.labels]\nzone = \"a\"\n";
         let kept = remove_host(text, "n1").unwrap();

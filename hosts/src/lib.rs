@@ -71,7 +71,7 @@ pub fn parse(text: &str, origin: &str, directory: &Path) -> Result<Inventory, Pr
 /// Returns the hosts listed in the copy of the inventory that `up` saved on a host. Use only their
 /// names, ids and addresses, because that host may be compromised. The copy is not validated,
 /// because it may describe an earlier state of the cluster.
-pub fn hosts_of_copy(text: &str) -> Vec<Host> {
+pub fn hosts_from_saved_copy(text: &str) -> Vec<Host> {
     let Ok(root) = tree(text) else { return Vec::new() };
     let findings = Findings::default();
     let read = |root: &Section<'_>| read::read(root, Path::new("/")).inventory.hosts;

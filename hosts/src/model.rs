@@ -373,7 +373,7 @@ impl Host {
     }
 
     /// Returns `pattern` with `{name}` replaced by this host's name.
-    pub fn own_file(&self, pattern: &Path) -> PathBuf {
+    pub fn expand_path(&self, pattern: &Path) -> PathBuf {
         pattern.to_string_lossy().replace("{name}", &self.name).into()
     }
 
@@ -383,7 +383,7 @@ impl Host {
 
     /// Returns true if the listen addresses of the two nodes overlap, so that they could not use
     /// the same port on one machine.
-    pub fn listens_clash(&self, other: &Host) -> bool {
+    pub fn listen_overlaps(&self, other: &Host) -> bool {
         self.listen == other.listen || self.listen.is_unspecified() || other.listen.is_unspecified()
     }
 

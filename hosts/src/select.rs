@@ -25,7 +25,7 @@ pub struct SelectionError {
 impl Selection {
     /// Returns whether the selection matches the host. The label `kind` also matches the host's
     /// role.
-    fn admits(&self, host: &Host) -> bool {
+    fn matches(&self, host: &Host) -> bool {
         let has_name = self.names.is_empty() || self.names.contains(&host.name);
         let has_label = |(key, value): &(String, String)| {
             host.labels.get(key) == Some(value)
@@ -70,7 +70,7 @@ impl Inventory {
                 });
             }
         }
-        let hosts: Vec<&Host> = self.all_hosts().filter(|host| selection.admits(host)).collect();
+        let hosts: Vec<&Host> = self.all_hosts().filter(|host| selection.matches(host)).collect();
         if hosts.is_empty() {
             return Err(self.nothing_selected(selection));
         }

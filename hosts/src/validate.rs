@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_that_ssh_reads_as_an_option_is_admitted() {
+    fn strings_that_ssh_could_misinterpret_are_rejected() {
         for text in [
             "-oProxyCommand=touch x",
             "-l",
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinary_words_are_admitted() {
+    fn ordinary_addresses_are_accepted() {
         for text in ["10.0.0.11", "::1", "fd00::2", "n1", "1.db", "db-1.example.org", "my_alias"] {
             assert_eq!(address(text).as_deref(), Ok(text));
         }

@@ -48,9 +48,9 @@ const PIECES: &[&str] = &[
 ];
 
 /// A small random number generator. The same seed produces the same input on every machine.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, bound: usize) -> usize {
         self.0 =
             self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -58,20 +58,20 @@ impl Dice {
     }
 }
 
-fn corrupt(text: &str, dice: &mut Dice) -> String {
+fn corrupt(text: &str, rng: &mut Rng) -> String {
     let mut text: Vec<char> = text.chars().collect();
-    for _ in 0..=dice.below(4) {
-        let from = dice.below(text.len().max(1)).min(text.len());
-        let to = (from + dice.below(30)).min(text.len());
-        match dice.below(4) {
+    for _ in 0..=rng.below(4) {
+        let from = rng.below(text.len().max(1)).min(text.len());
+        let to = (from + rng.below(30)).min(text.len());
+        match rng.below(4) {
             0 => drop(text.drain(from..to)),
             1 => {
                 let copy: Vec<char> = text[from..to].to_vec();
-                let at = dice.below(text.len() + 1);
+                let at = rng.below(text.len() + 1);
                 text.splice(at..at, copy);
             }
             _ => {
-                let piece = PIECES[dice.below(PIECES.len())];
+                let piece = PIECES[rng.below(PIECES.len())];
                 text.splice(from..from, piece.chars());
             }
         }
@@ -79,10 +79,10 @@ fn corrupt(text: &str, dice: &mut Dice) -> String {
     text.into_iter().collect()
 }
 
-fn survives(original: &str) {
+fn fuzz_parser(original: &str) {
     let mut outcomes = [0u64; 2];
     for seed in 0..ROUNDS {
-        let text = corrupt(original, &mut Dice(seed));
+        let text = corrupt(original, &mut Rng(seed));
         let problems = match read(&text) {
             Ok(inventory) => {
                 outcomes[0] += 1;
@@ -110,14 +110,14 @@ fn survives(original: &str) {
 #[test]
 #[ignore = "slow"]
 fn corrupt_toml_is_handled_safely() {
-    survives(include_str!("../inventories/example.toml"));
+    fuzz_parser(include_str!("../inventories/example.toml"));
 }
 
 #[test]
 #[ignore = "slow"]
 fn corrupt_json_is_handled_safely() {
     let toml: toml::Table = include_str!("../inventories/example.toml").parse().unwrap();
-    survives(&serde_json::to_string_pretty(&toml).unwrap());
+    fuzz_parser(&serde_json::to_string_pretty(&toml).unwrap());
 }
 
 /// Tests the memory check itself: it must detect a parser that allocates as many bytes as a number
@@ -133,7 +133,7 @@ fn excessive_memory_use_is_detected() {
 }
 
 #[test]
-fn numbers_are_read_as_toml_writes_them() {
+fn underscores_and_hex_numbers_are_parsed() {
     let text = include_str!("../inventories/example.toml")
         .replace("nofile = 1000000", "nofile = 1_000_000")
         .replace("client_port = 6379", "client_port = 0x18eb");
@@ -142,7 +142,7 @@ fn numbers_are_read_as_toml_writes_them() {
 }
 
 #[test]
-fn windows_line_ends_change_nothing() {
+fn crlf_line_endings_are_accepted() {
     let unix = include_str!("../inventories/loopback.toml");
     let windows = unix.replace('\n', "\r\n");
     assert_eq!(read(&windows).unwrap().hosts, read(unix).unwrap().hosts);

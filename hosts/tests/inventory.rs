@@ -34,7 +34,7 @@ fn read(text: &str) -> Result<Inventory, Problems> {
 
 /// Returns the errors of an invalid inventory, or the warnings of a valid one, exactly as the user
 /// sees them.
-fn complaints(text: &str) -> String {
+fn diagnostics(text: &str) -> String {
     match read(text) {
         Ok(inventory) => inventory.warnings.to_string(),
         Err(problems) => problems.to_string(),
@@ -63,8 +63,8 @@ fn gateway_socket_is_in_the_data_directory_and_its_path_length_is_limited() {
     assert_eq!(socket("socket = true"), Some("/var/lib/paxos-demo-gateway/redis.sock".into()));
     let long = |bytes: usize| format!("socket = true\ndata_dir = '/srv/{}'", "a".repeat(bytes));
     assert_eq!(socket(&long(91)).unwrap().as_os_str().len(), 107);
-    assert!(complaints(&with(&long(92))).contains("choose a shorter data_dir"));
-    assert!(complaints(&with("socket = '/run/redis.sock'")).contains("true or false"));
+    assert!(diagnostics(&with(&long(92))).contains("choose a shorter data_dir"));
+    assert!(diagnostics(&with("socket = '/run/redis.sock'")).contains("true or false"));
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn loopback_inventory_opens_no_port_to_the_network_and_starts_nothing_at_boot() 
 }
 
 #[test]
-fn everything_that_is_left_out_has_a_value() {
+fn omitted_keys_get_defaults() {
     let inventory = read(THREE_HOSTS).unwrap();
     let host = inventory.host("n2").unwrap();
     assert_eq!(
@@ -167,7 +167,7 @@ fn json_is_read_as_well() {
         assert_eq!(read(text).unwrap().hosts[0].labels["zone"], "a");
     }
     let wrong = json.replace("\"id\": 1", "\"id\": 0, \"prot\": 1");
-    insta::assert_snapshot!(complaints(&wrong));
+    insta::assert_snapshot!(diagnostics(&wrong));
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn two_spellings_of_one_address_are_one_machine() {
     let text = "schema = 1\n[cluster]\nname = \"demo\"\n".to_owned()
         + &host(1, "fd00::12")
         + &host(2, "fd00:0:0:0:0:0:0:12");
-    let output = complaints(&text);
+    let output = diagnostics(&text);
     assert!(output.contains("hosts n1 and n2 would both listen on port"), "{output}");
     assert!(output.contains("--> mine.toml:8:1"), "the error is not at the second host: {output}");
 }
@@ -212,35 +212,35 @@ role = "voteer"
 [security]
 peers = "off"
 "#;
-    insta::assert_snapshot!(complaints(text));
+    insta::assert_snapshot!(diagnostics(text));
 }
 
 #[test]
 fn a_syntax_error_is_shown_in_its_line() {
-    insta::assert_snapshot!(complaints("schema = 1\n[cluster\nname = \"demo\"\n"));
+    insta::assert_snapshot!(diagnostics("schema = 1\n[cluster\nname = \"demo\"\n"));
 }
 
 #[test]
 fn duplicates_name_both_places() {
     let text = change("name = \"n3\"\nid = 3", "name = \"n1\"\nid = 2");
-    insta::assert_snapshot!(complaints(&text));
+    insta::assert_snapshot!(diagnostics(&text));
 }
 
 #[test]
 fn hosts_on_one_machine_need_distinct_ports_and_directories() {
     let text = change("10.0.0.13", "10.0.0.12");
-    insta::assert_snapshot!(complaints(&text));
+    insta::assert_snapshot!(diagnostics(&text));
     let apart = text.replace(
         "address = \"10.0.0.12\"\n[security]",
         "address = \"10.0.0.12\"\nclient_port = 7389\npeer_port = 7390\nhttp_port = 7391\n\
          deploy_dir = \"/opt/paxos2\"\ndata_dir = \"/opt/paxos/data\"\n[security]",
     );
-    insta::assert_snapshot!(complaints(&apart));
+    insta::assert_snapshot!(diagnostics(&apart));
     assert_eq!(messages(&apart.replace("/opt/paxos/data", "/var/lib/paxos2")).len(), 0);
 }
 
 #[test]
-fn a_port_is_used_once_on_a_host() {
+fn port_used_twice_on_a_host_is_an_error() {
     let text = change("id = 2", "id = 2\nhttp_port = 6379");
     assert_eq!(messages(&text), ["error: host n2 uses port 6379 twice"]);
 }
@@ -248,7 +248,7 @@ fn a_port_is_used_once_on_a_host() {
 #[test]
 fn loopback_and_other_machines_do_not_mix() {
     let text = change("10.0.0.11", "127.0.0.1");
-    insta::assert_snapshot!(complaints(&text));
+    insta::assert_snapshot!(diagnostics(&text));
 }
 
 #[test]
@@ -292,7 +292,7 @@ fn even_voter_count_warns_and_ten_voters_are_rejected() {
 }
 
 #[test]
-fn voters_in_one_zone_are_doubtful() {
+fn voters_in_one_zone_cause_a_warning() {
     let zones = |zones: [&str; 3]| {
         let mut text = THREE_HOSTS.to_owned();
         for (id, zone) in (1..).zip(zones) {
@@ -312,7 +312,7 @@ fn voters_in_one_zone_are_doubtful() {
 }
 
 #[test]
-fn scrape_interval_that_is_too_long_for_some_alerts_is_doubtful() {
+fn long_scrape_interval_causes_a_warning() {
     let with = |interval: &str| {
         messages(&format!("{THREE_HOSTS}[monitoring]\nscrape_interval = \"{interval}\"\n"))
     };
@@ -345,13 +345,13 @@ fn unusable_ssh_key_is_reported_up_front() {
 #[test]
 fn an_unknown_preset_is_an_error() {
     let text = change("name = \"demo\"", "name = \"demo\"\nconfig = \"highestid\"");
-    insta::assert_snapshot!(complaints(&text));
+    insta::assert_snapshot!(diagnostics(&text));
     let text = change("name = \"demo\"", "name = \"demo\"\nconfig = \"./none.toml\"");
     assert_eq!(messages(&text), ["error: there is no file /git/./none.toml"]);
 }
 
 #[test]
-fn clients_must_log_in_by_default() {
+fn clients_must_authenticate_by_default() {
     let inventory = read(&change("clients = \"open\"", "")).unwrap();
     assert_eq!(inventory.security.clients, ClientSecurity::Auth);
     assert!(inventory.warnings.is_empty());
@@ -404,14 +404,14 @@ fn hosts_are_selected_by_name_and_label() {
 /// Each host gets a copy of the defaults, and each message searches the input for its line, so
 /// without limits a short crafted input could take gigabytes or hours.
 #[test]
-fn forged_copy_takes_little_memory_and_time() {
+fn crafted_inventory_uses_bounded_memory_and_time() {
     let copy = |jumps: usize, hosts: usize| {
         let (jumps, hosts) = ("'a',".repeat(jumps), "{name='a',id=1,address='a'},".repeat(hosts));
         format!("schema = 1\ncluster.name = 'a'\ndefaults.ssh.jump = [{jumps}]\nhost = [{hosts}]")
     };
     let problems = |text: &str| hosts::parse(text, "copy", "/".as_ref()).unwrap_err();
-    assert_eq!(hosts::hosts_of_copy(&copy(1, 100)).len(), 100);
-    assert_eq!(hosts::hosts_of_copy(&copy(1, 101)).len(), 0);
+    assert_eq!(hosts::hosts_from_saved_copy(&copy(1, 100)).len(), 100);
+    assert_eq!(hosts::hosts_from_saved_copy(&copy(1, 101)).len(), 0);
     assert!(problems(&copy(1_001, 1)).to_string().contains("at most 1000 values"));
     let long = format!("defaults.deploy_dir = '{}'", "/a".repeat(3_000));
     assert!(problems(&long).to_string().contains("at most 4096 bytes"));

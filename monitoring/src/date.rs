@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fractions_are_cut_off_and_huge_times_do_not_panic() {
+    fn fractions_are_truncated_and_huge_times_do_not_panic() {
         let at = |ms| rfc3339(UNIX_EPOCH + Duration::from_millis(ms));
         assert_eq!(at(1_704_067_199_999), "2023-12-31T23:59:59Z");
         assert_eq!(at(u64::MAX), "an invalid time");

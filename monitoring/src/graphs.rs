@@ -127,12 +127,13 @@ mod tests {
     }
 
     #[test]
-    fn peers_fill_the_time_of_a_cut_and_before_a_start() {
-        let cut_off = recorded([at(0, Some(1), 10, 0), at(5, None, 10, 0), at(10, None, 10, 0)]);
+    fn peers_fill_gaps_from_a_partition_and_before_startup() {
+        let partitioned =
+            recorded([at(0, Some(1), 10, 0), at(5, None, 10, 0), at(10, None, 10, 0)]);
         let restarted = recorded([at(0, Some(1), 20, 10), at(5, Some(1), 30, 20)]);
         let slots = |points: &[Point]| Vec::from_iter(points.iter().map(|it| it.chosen_slot));
-        assert_eq!(slots(&cut_off), [None, None, Some(10)]);
-        assert_eq!(slots(&merge(&[restarted, cut_off])), [Some(30), Some(20), Some(10)]);
+        assert_eq!(slots(&partitioned), [None, None, Some(10)]);
+        assert_eq!(slots(&merge(&[restarted, partitioned])), [Some(30), Some(20), Some(10)]);
     }
 
     #[test]
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_hour_is_kept_also_of_a_peer() {
+    fn local_and_peer_histories_are_limited_to_one_hour() {
         let points = recorded((0..10_000).map(|second| at(second, Some(1), second, 0)));
         assert_eq!(points.last().unwrap().chosen_slot, Some(6_404));
         assert_eq!(merge(&[vec![Point::default(); 9_999]]).len(), points.len());

@@ -161,8 +161,8 @@ pub enum State {
 
 impl ClusterStatus {
     /// Replaces the hint to start node `name` with `hint`, for a node that cannot start.
-    pub fn replace_advice_to_start(&mut self, name: &str, hint: Hint) {
-        if let Some(own) = self.hints.iter_mut().find(|it| it.is_to_start(name)) {
+    pub fn replace_start_hint(&mut self, name: &str, hint: Hint) {
+        if let Some(own) = self.hints.iter_mut().find(|it| it.suggests_starting(name)) {
             *own = hint;
         }
     }
@@ -196,17 +196,17 @@ impl fmt::Display for Health {
 }
 
 /// Evaluates the health of the cluster. The rows are in the order of `samples`.
-pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
+pub fn evaluate(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
     // Do this before dropping nodes of other clusters, so that a compromised host cannot hide a
     // modified binary.
     let changed_binaries = samples.iter().filter_map(findings::modified_binary);
-    let samples = without_foreigners(samples, expect);
+    let samples = reject_other_clusters(samples, expect);
     let view = View::new(&samples, expect);
     let rows: Vec<Row> = samples.iter().map(|sample| view.row(sample)).collect();
     let contradictions = hints::contradictions(&view.statuses);
     let leader = view.acknowledged_leader();
     // A learner that has not caught up does not degrade the cluster.
-    let is_fine =
+    let is_ok =
         |row: &Row| row.reason.is_none() || (row.via.is_some() && row.state == State::Learner);
     let voters = view.configuration.voters().count();
     let findings = view.findings();
@@ -218,7 +218,7 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
         Health::Unknown
     } else if leader.is_none() {
         Health::Unavailable
-    } else if view.healthy.len() < voters || !rows.iter().all(is_fine) || has_urgent_finding {
+    } else if view.healthy.len() < voters || !rows.iter().all(is_ok) || has_urgent_finding {
         Health::Degraded
     } else {
         Health::Healthy
@@ -261,7 +261,7 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
 }
 
 /// Replaces the status of each node that belongs to another cluster with an error.
-fn without_foreigners(samples: &[Sample], expect: &Expectations) -> Vec<Sample> {
+fn reject_other_clusters(samples: &[Sample], expect: &Expectations) -> Vec<Sample> {
     let readings = samples.iter().filter_map(|sample| sample.outcome.as_ref().ok());
     let our_uuid = most_common(readings.map(|reading| &reading.status.cluster_uuid));
     let mut samples = samples.to_vec();

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_target_decides() {
+    fn longest_matching_target_wins() {
         let filter = filter("info, node=debug,node::peers=off").unwrap();
         for (target, level, expect) in [
             ("journal", Level::INFO, true),

@@ -189,10 +189,10 @@ table! {
     // Event loop of the consensus thread
     LOOP_DURATION = histogram("paxos_loop_iteration_duration_seconds", SYNC_BUCKETS,
         "Duration of one iteration of the consensus thread. Messages from peers wait during this time.");
-    TICK_LATEST = gauge("paxos_loop_latest_tick_seconds",
+    TICK_DELAY_MAX = gauge("paxos_loop_latest_tick_seconds",
         "Longest timer delay on the consensus thread since the node started. No heartbeat was \
          later than this.");
-    LOOP_MOST_WORK = gauge("paxos_loop_most_processor_seconds",
+    LOOP_CPU_TIME_MAX = gauge("paxos_loop_most_processor_seconds",
         "Maximum CPU time of one iteration of the consensus thread since the node started. \
          Excludes time spent waiting for a CPU.");
     LOOP_WORKING = gauge("paxos_loop_working_ratio",
@@ -258,7 +258,7 @@ table! {
     PEER_REJECTED = gauge("paxos_peer_refused",
         "1 while the node and the peer reject each other's connections, because one of them is a \
          duplicate process or runs on a copied disk.").by(&["peer"]);
-    PEER_OLDER_COPY = gauge("paxos_peer_older_copy",
+    PEER_STALE_DISK = gauge("paxos_peer_older_copy",
         "1 while the node rejects the peer because the peer's disk is stale and is missing votes. \
          It stays 1 after the peer has stopped.").by(&["peer"]);
     PEER_ROUND_TRIP = histogram("paxos_peer_round_trip_seconds", SYNC_BUCKETS,
@@ -374,7 +374,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_unique_and_say_their_kind() {
+    fn names_are_unique_and_match_their_kind() {
         let mut names = BTreeSet::new();
         for metric in TABLE.iter().chain(gateway::TABLE).chain(monitor::TABLE) {
             assert!(names.insert(metric.name), "{} appears twice in the table", metric.name);
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_rise_and_cover_the_expected_times() {
+    fn buckets_increase_and_cover_the_expected_range() {
         for metric in TABLE {
             if let Kind::Histogram(buckets) = metric.kind {
                 assert!(

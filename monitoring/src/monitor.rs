@@ -41,7 +41,7 @@ pub struct CommandLine {
     /// The URL to open in the operator's browser.
     pub url: String,
     /// Tells the operator how to install the component.
-    pub get_it: &'static str,
+    pub install_hint: &'static str,
 }
 
 /// The state of a component that has been started.
@@ -49,7 +49,7 @@ pub struct CommandLine {
 pub enum State {
     NotReady,
     Ready,
-    Ended(ExitStatus),
+    Exited(ExitStatus),
 }
 
 impl CommandLine {
@@ -70,7 +70,7 @@ impl CommandLine {
 
     pub async fn state_of(&self, child: &mut Child) -> State {
         if let Ok(Some(status)) = child.try_wait() {
-            return State::Ended(status);
+            return State::Exited(status);
         }
         let address = local(self.listen).to_string();
         match crate::http::get(&address, self.ready_path, Duration::from_secs(2)).await {
@@ -189,10 +189,10 @@ pub fn monitor_file(cluster: &str, address: SocketAddr) -> File {
 }
 
 /// Formats `targets` for Prometheus' `file_sd_configs`. Each target's name goes into the label
-/// `label_of_name`.
-fn target_groups_json(cluster: &str, label_of_name: &str, targets: &[ScrapeTarget]) -> String {
+/// `name_label`.
+fn target_groups_json(cluster: &str, name_label: &str, targets: &[ScrapeTarget]) -> String {
     let group = |ScrapeTarget { node, host, zone, address }: &ScrapeTarget| {
-        let mut labels = json!({ "cluster": cluster, label_of_name: node, "host": host });
+        let mut labels = json!({ "cluster": cluster, name_label: node, "host": host });
         if !zone.is_empty() {
             labels["zone"] = json!(zone);
         }
@@ -275,7 +275,7 @@ pub fn prometheus_command(dir: &Path, settings: &ComponentSettings) -> CommandLi
         listen: settings.prometheus,
         ready_path: "/-/ready",
         url,
-        get_it: "Debian: apt install prometheus",
+        install_hint: "Debian: apt install prometheus",
     }
 }
 
@@ -296,7 +296,7 @@ pub fn alertmanager_command(dir: &Path, listen: SocketAddr, config: Option<&Path
         listen,
         ready_path: "/-/ready",
         url: format!("http://{listen}"),
-        get_it: "Debian: apt install prometheus-alertmanager",
+        install_hint: "Debian: apt install prometheus-alertmanager",
     }
 }
 
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_reach_the_files() {
+    fn settings_are_rendered_into_the_files() {
         let files = render(Path::new("/srv/watch"), &SETTINGS, "demo", &[target("n1", "a")]);
         let yml = text(&files, "prometheus/prometheus.yml");
         for key in ["scrape_interval", "evaluation_interval", "scrape_timeout"] {

@@ -32,7 +32,7 @@ pub struct Overview {
     /// The time between two values of a graph.
     pub graph_step_ms: u64,
     /// Newest first.
-    pub events: Vec<Happened>,
+    pub events: Vec<TimelineEvent>,
     /// The terms that the page explains in tooltips.
     pub terms: &'static [Term],
 }
@@ -72,7 +72,7 @@ pub struct Graph {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Happened {
+pub struct TimelineEvent {
     /// Wall clock of the node that observed the event, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     pub ago_ms: u64,
@@ -81,13 +81,13 @@ pub struct Happened {
     pub text: String,
 }
 
-/// A value that is compared across nodes. It is highlighted on a node if it is at least `least`,
-/// and at least `factor` times as high as on every other node.
+/// A value that is compared across nodes. It is highlighted on a node if it is at least
+/// `min_value`, and at least `factor` times as high as on every other node.
 struct Measure {
     name: &'static str,
     value: fn(&Row, &NodeStatus) -> Option<u64>,
     text: fn(u64) -> String,
-    least: u64,
+    min_value: u64,
     factor: u64,
 }
 
@@ -96,42 +96,42 @@ const MEASURES: [Measure; 6] = [
         name: "slots behind",
         value: |row, _| row.lag_slots,
         text: grouped,
-        least: 1_000,
+        min_value: 1_000,
         factor: 4,
     },
     Measure {
         name: "fsync",
         value: |row, _| row.sync_p99_us,
         text: millis,
-        least: 20_000,
+        min_value: 20_000,
         factor: 4,
     },
     Measure {
         name: "round trip",
         value: |row, _| row.rtt_us,
         text: millis,
-        least: 5_000,
+        min_value: 5_000,
         factor: 4,
     },
     Measure {
         name: "memory",
         value: |_, status| used_percent(status.memory_free_bytes, status.memory_total_bytes),
         text: |percent| format!("{percent}%"),
-        least: 50,
+        min_value: 50,
         factor: 2,
     },
     Measure {
         name: "disk",
         value: |row, _| row.disk_used_percent,
         text: |percent| format!("{percent}%"),
-        least: 50,
+        min_value: 50,
         factor: 2,
     },
     Measure {
         name: "restarts",
         value: |_, status| status.starts.checked_sub(1),
         text: grouped,
-        least: 4,
+        min_value: 4,
         factor: 4,
     },
 ];
@@ -147,44 +147,50 @@ pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Ov
         max_lag_slots: 0,
         voters: configuration.voters().map(|voter| voter.id).collect(),
     };
-    let judged = health::judge(samples, &expect);
-    let mut hints: Vec<String> = judged.hints.iter().map(ToString::to_string).collect();
-    let mut meaning = judged.verdict.meaning();
-    if let Some(isolation_hint) = seen_from.and_then(|status| status.alone.clone()) {
+    let cluster_status = health::evaluate(samples, &expect);
+    let mut hints: Vec<String> = cluster_status.hints.iter().map(ToString::to_string).collect();
+    let mut meaning = cluster_status.verdict.meaning();
+    if let Some(isolation_hint) = seen_from.and_then(|status| status.isolation.clone()) {
         meaning = "This node is isolated: it cannot reach any other node.";
         // If the other nodes are known to be down, the first step is to start them.
-        let is_most_urgent = judged.verdict == Health::Unknown;
+        let is_most_urgent = cluster_status.verdict == Health::Unknown;
         hints.insert(if is_most_urgent { 0 } else { hints.len() }, isolation_hint);
     }
-    let events = timeline::merge(&statuses, own_id).into_iter().map(Happened::from).collect();
+    let events = timeline::merge(&statuses, own_id).into_iter().map(TimelineEvent::from).collect();
     Overview {
         seen_from: configuration.name_of(own_id),
         meaning,
         // The first two facts are the cluster and the verdict, which have their own fields.
-        facts: judged.facts().split_off(2),
-        nodes: nodes(samples, &judged.rows),
-        graphs: graphs_of(&judged, &graphs::merge(histories)),
+        facts: cluster_status.facts().split_off(2),
+        nodes: nodes(samples, &cluster_status.rows),
+        graphs: graphs_of(&cluster_status, &graphs::merge(histories)),
         graph_step_ms: graphs::STEP_MS,
         events,
-        cluster: judged.cluster,
-        verdict: judged.verdict,
+        cluster: cluster_status.cluster,
+        verdict: cluster_status.verdict,
         hints,
         terms: terms::TERMS,
     }
 }
 
-/// Returns the page's three graphs, with current values from `judged` and history from `points`.
-fn graphs_of(judged: &ClusterStatus, points: &[Point]) -> Vec<Graph> {
+/// Returns the page's three graphs, with current values from `cluster_status` and history from
+/// `points`.
+fn graphs_of(cluster_status: &ClusterStatus, points: &[Point]) -> Vec<Graph> {
     let graph = |name, text, value: fn(&Point) -> Option<u64>| Graph {
         name,
         text,
         values: points.iter().map(value).collect(),
         begins_at_zero: false,
     };
-    let lags = judged.rows.iter().filter_map(|row| Some((row.lag_slots?, &row.node)));
+    let lags = cluster_status.rows.iter().filter_map(|row| Some((row.lag_slots?, &row.node)));
     let should_follow = |row: &&Row| !matches!(row.state, State::Leader | State::NonMember);
     let largest_lag_text = match lags.max() {
-        _ if judged.rows.iter().filter(should_follow).any(|row| row.lag_slots.is_none()) => {
+        _ if cluster_status
+            .rows
+            .iter()
+            .filter(should_follow)
+            .any(|row| row.lag_slots.is_none()) =>
+        {
             "unknown".to_owned()
         }
         None => "-".to_owned(),
@@ -192,8 +198,10 @@ fn graphs_of(judged: &ClusterStatus, points: &[Point]) -> Vec<Graph> {
         Some((slots, node)) => format!("{} ({node})", grouped(slots)),
     };
     vec![
-        graph("leader changes", grouped(judged.leader_changes), |point| point.leader_changes),
-        graph("chosen slots", grouped(judged.chosen_slot), |point| point.chosen_slot),
+        graph("leader changes", grouped(cluster_status.leader_changes), |point| {
+            point.leader_changes
+        }),
+        graph("chosen slots", grouped(cluster_status.chosen_slot), |point| point.chosen_slot),
         Graph {
             begins_at_zero: true,
             ..graph("replication lag", largest_lag_text, |point| point.lag_slots)
@@ -234,7 +242,7 @@ impl Measure {
         let others_max = others.filter_map(|(_, value)| *value).max();
         let is_far_exceeded = |others_max: &u64| {
             value.is_some_and(|value| {
-                value >= self.least.max(others_max.saturating_mul(self.factor))
+                value >= self.min_value.max(others_max.saturating_mul(self.factor))
             })
         };
         Stat {
@@ -245,8 +253,8 @@ impl Measure {
     }
 }
 
-impl From<PastEvent> for Happened {
-    fn from(PastEvent { ago_ms, event }: PastEvent) -> Happened {
+impl From<PastEvent> for TimelineEvent {
+    fn from(PastEvent { ago_ms, event }: PastEvent) -> TimelineEvent {
         let Event { time_ms, kind, node, detail } = event;
         let text = match kind {
             EventKind::Leads => format!("{node} became leader (ballot {detail})"),
@@ -258,7 +266,7 @@ impl From<PastEvent> for Happened {
             EventKind::Started => format!("{node} started"),
             EventKind::Other => detail,
         };
-        Happened { time_ms, ago_ms, kind, node, text }
+        TimelineEvent { time_ms, ago_ms, kind, node, text }
     }
 }
 

@@ -39,7 +39,7 @@ pub struct Reading {
 #[error("{}", api::format::sanitize_text(.0))]
 pub enum Failure {
     /// The request timed out or the connection was lost. The node may still be running.
-    Silent(String),
+    NoResponse(String),
     /// ssh shows that the node's process is running, but it does not return its status.
     Frozen(String),
     /// The host responds to neither HTTP nor ssh.
@@ -64,7 +64,7 @@ pub enum Failure {
 
 impl Failure {
     /// Combines the failures of both attempts: first over HTTP, then over ssh.
-    pub(crate) fn and_by_ssh(self, ssh: Failure) -> Failure {
+    pub(crate) fn combine_with_ssh(self, ssh: Failure) -> Failure {
         let text = format!("{self}; ssh: {ssh}");
         match (self, ssh) {
             (_, Failure::Loading(message)) => Failure::Loading(message),
@@ -75,7 +75,7 @@ impl Failure {
             (_, Failure::Unreachable(_)) => Failure::Unreachable(text),
             (_, Failure::LoginFailed(_)) => Failure::LoginFailed(text),
             (_, Failure::Stopped(_)) => Failure::Stopped(text),
-            _ => Failure::Silent(text),
+            _ => Failure::NoResponse(text),
         }
     }
 }

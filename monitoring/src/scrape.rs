@@ -76,9 +76,9 @@ async fn scrape(
         (Err(failure), Some(fallback)) => {
             let by_ssh = timeout_at(start + deadlines.total, fallback(target.clone())).await;
             let no_response = format!("no response within {} ms", deadlines.total.as_millis());
-            match by_ssh.unwrap_or(Err(Failure::Silent(no_response))) {
+            match by_ssh.unwrap_or(Err(Failure::NoResponse(no_response))) {
                 Ok(body) => Reading::from_json(&target, &body, Via::Ssh),
-                Err(by_ssh) => Err(failure.and_by_ssh(by_ssh)),
+                Err(by_ssh) => Err(failure.combine_with_ssh(by_ssh)),
             }
         }
     };
@@ -94,7 +94,7 @@ fn failure(address: &str, error: &io::Error) -> Failure {
         io::ErrorKind::ConnectionRefused => Failure::ConnectionRefused,
         io::ErrorKind::InvalidData => Failure::Unexpected,
         // The connection was lost, for example because the node has just stopped.
-        _ => Failure::Silent,
+        _ => Failure::NoResponse,
     };
     variant(format!("{address}: {reason}"))
 }

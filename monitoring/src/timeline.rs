@@ -99,7 +99,7 @@ pub struct PastEvent {
 pub fn merge(statuses: &[&NodeStatus], own_id: u32) -> Vec<PastEvent> {
     // Each node observes its own connections. Show only the leader's view, because its connections
     // determine whether a node counts toward the quorum.
-    let witness = leader(statuses.iter().copied()).map_or(own_id, |leader| leader.id);
+    let observer = leader(statuses.iter().copied()).map_or(own_id, |leader| leader.id);
     let mut election_by_ballot: BTreeMap<String, PastEvent> = BTreeMap::new();
     let mut merged = Vec::new();
     for status in statuses {
@@ -124,7 +124,7 @@ pub fn merge(statuses: &[&NodeStatus], own_id: u32) -> Vec<PastEvent> {
                     }
                 }
                 EventKind::NoLeader | EventKind::Disconnected | EventKind::Reconnected
-                    if status.id != witness => {}
+                    if status.id != observer => {}
                 EventKind::Other => {}
                 _ => merged.push(past),
             }
@@ -185,9 +185,9 @@ mod tests {
         NodeStatus { events: history.events(), ..last }
     }
 
-    fn told(merged: &[PastEvent]) -> Vec<(u64, EventKind, &str)> {
-        let told = |past: &PastEvent| past.ago_ms / 1_000;
-        merged.iter().map(|past| (told(past), past.event.kind, &*past.event.node)).collect()
+    fn summarize(merged: &[PastEvent]) -> Vec<(u64, EventKind, &str)> {
+        let summarize = |past: &PastEvent| past.ago_ms / 1_000;
+        merged.iter().map(|past| (summarize(past), past.event.kind, &*past.event.node)).collect()
     }
 
     #[test]
@@ -198,7 +198,10 @@ mod tests {
             seen_by([at(20, 3, 1, 1), without(at(50, 3, 2, 2), 1), without(at(60, 3, 2, 2), 1)]);
         let merged = merge(&[&n3, &n2], 3);
         use EventKind::{Disconnected, Leads};
-        assert_eq!(told(&merged), [(10, Disconnected, "n1"), (10, Leads, "n2"), (60, Leads, "n1")]);
+        assert_eq!(
+            summarize(&merged),
+            [(10, Disconnected, "n1"), (10, Leads, "n2"), (60, Leads, "n1")]
+        );
     }
 
     #[test]
@@ -208,7 +211,7 @@ mod tests {
             [2, 3].map(|id| seen_by([at(0, id, 1, 1), leaderless(20, id), at(30, id, 2, 2)]));
         let merged = merge(&[&n2, &n3], 3);
         use EventKind::{Leads, NoLeader};
-        assert_eq!(told(&merged), [(0, Leads, "n2"), (10, NoLeader, "n2"), (30, Leads, "n1")]);
+        assert_eq!(summarize(&merged), [(0, Leads, "n2"), (10, NoLeader, "n2"), (30, Leads, "n1")]);
     }
 
     #[test]
@@ -217,7 +220,7 @@ mod tests {
         let merged = merge(&[&n3], 3);
         use EventKind::{Disconnected, Leads, Reconnected};
         assert_eq!(
-            told(&merged),
+            summarize(&merged),
             [
                 (0, Reconnected, "n1"),
                 (0, Reconnected, "n2"),
@@ -229,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn history_is_bounded_and_remembers_who_leads() {
+    fn history_is_bounded_and_remembers_the_leader() {
         let full = |second| NodeStatus { can_accept: second % 2 == 0, ..at(second, 3, 1, 1) };
         let n3 = seen_by((0..1_000).map(full));
         assert!(n3.events.len() <= EVENTS_MAX + 1, "{}", n3.events.len());
@@ -237,7 +240,7 @@ mod tests {
         let n3 = seen_by((0..=1_000).map(full).chain(later));
         let merged = merge(&[&n3], 3);
         use EventKind::Leads;
-        assert_eq!(told(&merged), [(1_000, Leads, "n2"), (10_000, Leads, "n1")]);
+        assert_eq!(summarize(&merged), [(1_000, Leads, "n2"), (10_000, Leads, "n1")]);
     }
 
     /// A newer release may report events that this one does not know.

@@ -6,7 +6,7 @@ use api::status::{
     Ballot, Configuration, LoopLoad, Member, MemberRole, NodeStatus, Peer, RejectedPeer, Role,
     StateHash,
 };
-use monitoring::health::{ClusterStatus, Expectations, Health, State, judge};
+use monitoring::health::{ClusterStatus, Expectations, Health, State, evaluate};
 use monitoring::sample::{Failure, Reading, Sample, Target, Via};
 
 const LEADER: u32 = 2;
@@ -123,8 +123,8 @@ fn fill_disk(status: &mut NodeStatus) {
     status.can_accept_reason = Some("the disk is full".into());
 }
 
-fn judged(samples: &[Sample]) -> ClusterStatus {
-    judge(samples, &Expectations { cluster: "demo".into(), ..Expectations::default() })
+fn evaluate_demo(samples: &[Sample]) -> ClusterStatus {
+    evaluate(samples, &Expectations { cluster: "demo".into(), ..Expectations::default() })
 }
 
 fn hints_of(status: &ClusterStatus) -> Vec<String> {
@@ -153,34 +153,34 @@ macro_rules! golden {
                 let mut samples = cluster($count);
                 let change: fn(&mut Vec<Sample>) = $change;
                 change(&mut samples);
-                insta::assert_snapshot!(stringify!($name), text(&judged(&samples)));
+                insta::assert_snapshot!(stringify!($name), text(&evaluate_demo(&samples)));
             }
         )*
     };
 }
 
 golden! {
-    all_is_well: 3, |_| {};
+    healthy_cluster: 3, |_| {};
     five_nodes_can_lose_two: 5, |_| {};
-    a_dead_follower_takes_the_headroom: 3, |s| kill(s, 3);
+    dead_follower_uses_up_the_headroom: 3, |s| kill(s, 3);
     /// PITFALLS 51: a follower can appear to be ahead of the leader, because the leader was read
     /// earlier.
     a_follower_ahead_of_the_leaders_sample_has_no_lag: 3, |s| {
         status(s, 1).chosen_slot += 500;
         status(s, 1).applied_slot += 500;
     };
-    sampling_skew_is_no_lag_when_the_leader_has_the_acknowledgement: 3, |s| {
+    sampling_skew_is_not_lag_when_the_leader_has_the_acknowledgement: 3, |s| {
         status(s, 3).chosen_slot -= 300;
         peer(s, LEADER, 3).lag_slots = 2;
         peer(s, LEADER, 3).lag_ms = 1;
     };
-    a_follower_far_behind_is_no_redundancy: 3, |s| {
+    lagging_follower_adds_no_redundancy: 3, |s| {
         status(s, 3).chosen_slot -= 4_812;
         status(s, 3).applied_slot -= 4_900;
         peer(s, LEADER, 3).lag_slots = 4_812;
         peer(s, LEADER, 3).lag_ms = 61_000;
     };
-    writers_that_are_slowed_are_named_with_the_follower: 3, |s| {
+    write_throttling_is_reported_with_the_follower: 3, |s| {
         status(s, 3).chosen_slot -= 120_000;
         status(s, 3).applied_slot -= 120_000;
         peer(s, LEADER, 3).lag_slots = 120_000;
@@ -193,23 +193,23 @@ golden! {
         let rejected = |name: &str, why: &str| RejectedPeer {
             name: name.to_owned(),
             why: why.to_owned(),
-            older_copy: None,
+            stale_disk: None,
         };
         status(s, 1).rejected = vec![rejected("n3", "rejected: n3 is running twice")];
         status(s, 2).rejected = vec![rejected("n3", "rejected: n3 is running twice")];
         let why = "the peer rejected this node: n3 is running twice";
         status(s, 3).rejected = vec![rejected("n1", why)];
     };
-    an_older_copy_of_a_disk_is_named_once: 3, |s| {
+    stale_disk_is_reported_once: 3, |s| {
         for (id, peer) in [(1, "n3"), (2, "n3"), (3, "n1")] {
-            let older_copy = Some("n3".to_owned());
+            let stale_disk = Some("n3".to_owned());
             status(s, id).rejected =
-                vec![RejectedPeer { name: peer.to_owned(), why: "rejected".to_owned(), older_copy }];
+                vec![RejectedPeer { name: peer.to_owned(), why: "rejected".to_owned(), stale_disk }];
         }
     };
-    a_fenced_node_is_not_to_be_started: 3, |s| {
-        let older_copy = Some("n3".to_owned());
-        status(s, 1).rejected = vec![RejectedPeer { name: "n3".to_owned(), why: String::new(), older_copy }];
+    fenced_node_gets_no_start_hint: 3, |s| {
+        let stale_disk = Some("n3".to_owned());
+        status(s, 1).rejected = vec![RejectedPeer { name: "n3".to_owned(), why: String::new(), stale_disk }];
         s[2].outcome = Err(Failure::Stopped("no node is running on this host".to_owned()));
     };
     a_disk_that_is_nearly_full: 3, |s| status(s, 3).disk_free_bytes = 10;
@@ -221,7 +221,7 @@ golden! {
         }
     };
     /// A release's builds have the same name on all architectures.
-    another_architecture_is_no_drift: 3, |s| {
+    different_architecture_is_not_drift: 3, |s| {
         for (id, arch, build) in
             [(1, "x86_64", "eb9f2c31aabb"), (2, "x86_64", "eb9f2c31aabb"), (3, "aarch64", "eb9f2c31aabb")]
         {
@@ -236,7 +236,7 @@ golden! {
         status(s, 3).listens_elsewhere = vec![ports.to_owned()];
     };
     /// No host is reachable. The cause may be this machine's network, so the hosts may all be up.
-    hosts_that_no_node_vouches_for_may_all_be_up: 3, |s| {
+    all_hosts_unreachable_is_unknown: 3, |s| {
         (1..=3).for_each(|id| failed(s, id, Failure::Unreachable));
     };
     a_host_without_power: 3, |s| {
@@ -257,12 +257,12 @@ golden! {
         leaderless(s);
         for id in [2, 3] {
             kill(s, id);
-            failed(s, id, Failure::Silent);
+            failed(s, id, Failure::NoResponse);
         }
     };
     ssh_login_times_out: 3, |s| {
         kill(s, 3);
-        failed(s, 3, Failure::Silent);
+        failed(s, 3, Failure::NoResponse);
     };
     host_rejects_the_ssh_login: 3, |s| {
         kill(s, 3);
@@ -273,7 +273,7 @@ golden! {
     a_node_that_has_just_stopped: 3, |s| failed(s, 3, Failure::Stopped);
     /// A deposed leader may still report that it throttles its writers. `status` must ignore this
     /// report.
-    nobody_is_slowed_by_a_leader_of_before: 3, |s| {
+    throttling_by_a_deposed_leader_is_ignored: 3, |s| {
         status(s, 1).role = Role::Leader;
         status(s, 1).leader = Some(1);
         status(s, 1).ballot = Ballot { configuration: 0, round: 6, node: 1 };
@@ -292,7 +292,7 @@ golden! {
         status(s, LEADER).stalled_ms = 4_000;
         status(s, LEADER).proposals_pending = 9;
     };
-    only_the_leader_can_be_read_and_vouches_for_the_others: 3, |s| {
+    only_the_leader_is_readable_and_reports_the_others_as_connected: 3, |s| {
         unreadable(s, 1);
         unreadable(s, 3);
     };
@@ -308,7 +308,7 @@ golden! {
             status(s, id).leader_contact_ms = Some(1_400);
         }
     };
-    two_leaders_of_different_ballots_are_a_nuisance: 3, |s| {
+    two_leaders_of_different_ballots_are_not_a_violation: 3, |s| {
         status(s, 1).role = Role::Leader;
         status(s, 1).leader = Some(1);
         status(s, 1).ballot = Ballot { configuration: 0, round: 6, node: 1 };
@@ -317,14 +317,14 @@ golden! {
     unequal_state_at_one_slot_is_divergence: 3, |s| {
         status(s, 3).state_hashes[0].hash = "bb".repeat(16);
     };
-    unequal_state_at_different_slots_says_nothing: 3, |s| {
+    unequal_state_at_different_slots_is_not_divergence: 3, |s| {
         status(s, 3).state_hashes[0] = StateHash { slot: 1_190_000, hash: "bb".repeat(16) };
     };
     one_common_slot_among_several_is_enough: 3, |s| {
         let hash = |slot, hash: &str| StateHash { slot, hash: hash.repeat(16) };
         status(s, 3).state_hashes = vec![hash(1_200_000, "bb"), hash(1_210_000, "cc")];
     };
-    a_full_disk_is_no_redundancy: 3, |s| {
+    node_with_a_full_disk_adds_no_redundancy: 3, |s| {
         fill_disk(status(s, 1));
     };
     full_disks_on_all_nodes_are_read_only: 3, |s| {
@@ -338,7 +338,7 @@ golden! {
             (status.journal_is_blocked, status.leader, status.role) = (true, None, Role::Follower);
         }
     };
-    disks_with_few_and_without_inodes: 3, |s| {
+    disks_low_on_or_out_of_inodes: 3, |s| {
         for (id, free) in [(1, 50), (3, 0)] {
             (status(s, id).disk_free_inodes, status(s, id).disk_total_inodes) = (free, 1_000);
         }
@@ -357,7 +357,7 @@ golden! {
     a_node_that_crashes_every_nine_seconds: 3, |s| {
         status(s, 3).restarts_ago_ms = (0..11).map(|crash| 8_000 + crash * 9_000).collect();
     };
-    crashes_that_are_few_or_over_are_no_degradation: 3, |s| {
+    few_or_past_crashes_do_not_degrade: 3, |s| {
         status(s, 1).restarts_ago_ms = vec![2_000, 1_000];
         status(s, 3).restarts_ago_ms = vec![48_000, 39_000, 30_000];
     };
@@ -368,16 +368,16 @@ golden! {
         status(s, LEADER).is_read_only = true;
     };
     a_leader_without_its_data_directory: 3, |s| status(s, LEADER).has_lost_data = true;
-    a_saved_state_is_reported_but_is_no_degradation: 3, |s| {
+    saved_state_is_reported_but_does_not_degrade: 3, |s| {
         status(s, 3).last_copy_file = Some("/var/lib/paxos/snapshots/last-copy-104.paxos".into());
     };
-    a_node_without_space_to_save_its_state_is_no_redundancy: 3, |s| {
+    node_without_space_to_save_its_state_adds_no_redundancy: 3, |s| {
         status(s, 3).install_blocker = Some(InstallBlocker::NoSpace);
         status(s, 3).store_bytes = 300 << 20;
     };
     a_frozen_node: 3, |s| failed(s, 3, Failure::Frozen);
     another_version_is_drift: 3, |s| status(s, 3).version = "0.4.0".into();
-    a_learner_that_catches_up_is_no_degradation: 4, |s| {
+    learner_that_is_catching_up_does_not_degrade: 4, |s| {
         for id in 1..=4 {
             status(s, id).configuration.members[3].role = MemberRole::Learner;
         }
@@ -393,7 +393,7 @@ golden! {
         }
     };
     /// A host that is only in the inventory does not reduce the redundancy of the members.
-    a_host_that_is_no_member_yet: 4, |s| {
+    host_that_is_not_a_member_yet: 4, |s| {
         for id in 1..=4 {
             status(s, id).configuration.members.pop();
         }
@@ -418,7 +418,7 @@ golden! {
     };
     member_missing_from_the_inventory: 3, |s| { s.remove(0); };
     /// PITFALLS 87: the process still runs, but its event loop is stuck.
-    a_leader_whose_core_does_not_turn: 3, |s| status(s, LEADER).age_ms = 5_000;
+    leader_with_a_stuck_event_loop: 3, |s| status(s, LEADER).age_ms = 5_000;
     a_loading_node: 3, |s| {
         kill(s, 3);
         s[2].outcome =
@@ -436,8 +436,8 @@ fn isolated_member_gets_a_next_step() {
     let mut samples = cluster(3);
     let id = (1..=3).find(|id| status(&mut samples, *id).leader != Some(*id)).unwrap();
     let isolated = status(&mut samples, id);
-    (isolated.leader, isolated.alone) = (None, Some("this node is isolated".to_owned()));
-    let hint = &hints_of(&judged(&samples))[0];
+    (isolated.leader, isolated.isolation) = (None, Some("this node is isolated".to_owned()));
+    let hint = &hints_of(&evaluate_demo(&samples))[0];
     assert!(
         hint.starts_with(&format!("n{id} is running, but cannot reach any other node: check")),
         "{hint}"
@@ -454,7 +454,7 @@ fn upgrade_is_unfinished_until_no_node_needs_the_previous_version() {
             status.configuration.store_version = in_effect;
             status.store_version_on_disk = if id == 3 { on_disk_of_n3 } else { in_effect };
         }
-        hints_of(&judged(&samples)).concat()
+        hints_of(&evaluate_demo(&samples)).concat()
     };
     assert!(hints(1, 1).contains("store version 2 is not enabled yet: `paxosctl up --finish`"));
     assert!(hints(2, 1).contains("n3 has old snapshots"));
@@ -469,7 +469,7 @@ fn member_without_support_for_a_store_version_is_named() {
         status(&mut samples, id).store_version_newest = 1;
         status(&mut samples, id).store_version_on_disk = 1;
     }
-    assert_eq!(hints_of(&judged(&samples)), Vec::<String>::new());
+    assert_eq!(hints_of(&evaluate_demo(&samples)), Vec::<String>::new());
     for id in 1..=2 {
         status(&mut samples, id).store_version_newest = 2;
     }
@@ -477,7 +477,7 @@ fn member_without_support_for_a_store_version_is_named() {
     // node supports only version 1.
     for newest in [1, 0] {
         status(&mut samples, 3).store_version_newest = newest;
-        let judged = judged(&samples);
+        let judged = evaluate_demo(&samples);
         let hint = "n3 supports store versions up to 1, others up to 2: the store version cannot be raised";
         assert!(
             judged.hints.len() == 1 && hints_of(&judged)[0].starts_with(hint),
@@ -488,7 +488,7 @@ fn member_without_support_for_a_store_version_is_named() {
     }
     status(&mut samples, 1).configuration.number = 1;
     status(&mut samples, 1).configuration.store_version = 2;
-    let hints = hints_of(&judged(&samples));
+    let hints = hints_of(&evaluate_demo(&samples));
     let hint =
         "n3 supports store versions up to 1, but 2 is in effect, so n3 no longer applies commands";
     assert!(hints.len() == 1 && hints[0].starts_with(hint), "{hints:?}");
@@ -497,7 +497,7 @@ fn member_without_support_for_a_store_version_is_named() {
         let configuration = &mut status(&mut samples, id).configuration;
         configuration.members.retain(|member| member.id != 3);
     }
-    let hints = hints_of(&judged(&samples));
+    let hints = hints_of(&evaluate_demo(&samples));
     assert!(hints.iter().all(|hint| !hint.contains("store versions")), "{hints:?}");
 }
 
@@ -508,7 +508,7 @@ fn leader_is_slow_only_if_it_has_work_and_a_follower_has_a_free_cpu() {
         for (id, (working, waiting)) in [LEADER, 1, 3].into_iter().zip(loads) {
             status(&mut samples, id).loop_load = Some(LoopLoad { working, waiting });
         }
-        let judged = judged(&samples);
+        let judged = evaluate_demo(&samples);
         assert_eq!(judged.verdict == Health::Healthy, judged.hints.is_empty());
         hints_of(&judged).concat()
     };
@@ -530,7 +530,7 @@ fn slow_previous_leader_is_reported_with_the_cause_and_is_not_recommended() {
         status(&mut samples, 1).sync_p99_us = Some(1);
         status(&mut samples, 1).resignation =
             Some(api::status::Resignation { waiting, ..Default::default() });
-        let judged = judged(&samples);
+        let judged = evaluate_demo(&samples);
         let hints = hints_of(&judged).concat();
         assert_eq!(judged.verdict, Health::Healthy);
         assert!(hints.contains("n1 stepped down as leader") && hints.contains(cause), "{hints}");
@@ -545,17 +545,19 @@ fn forged_status_cannot_hide_a_modified_binary_on_another_node() {
     let forged = &mut status(&mut samples, 3).configuration;
     forged.number += 9;
     forged.members.retain(|member| member.id != 2);
-    assert!(hints_of(&judged(&samples)).concat().contains("the node binary on n2 was modified"));
+    assert!(
+        hints_of(&evaluate_demo(&samples)).concat().contains("the node binary on n2 was modified")
+    );
 
     // Only two statuses are read, and n2 appears to belong to another cluster.
     status(&mut samples, 3).cluster_uuid = "z".to_owned();
-    let judged = judged(&samples[1..]);
+    let judged = evaluate_demo(&samples[1..]);
     assert_eq!(judged.rows[0].state, State::Unexpected);
     assert!(hints_of(&judged).concat().contains("the node binary on n2 was modified"));
 }
 
 #[test]
-fn exit_codes_are_those_of_the_contract() {
+fn exit_codes_match_the_contract() {
     use Health::{Degraded, Divergent, Healthy, Unavailable, Unknown};
     let codes = [Healthy, Degraded, Unavailable, Divergent, Unknown].map(Health::exit_code);
     assert_eq!(codes, [0, 12, 5, 6, 11]);
@@ -563,7 +565,7 @@ fn exit_codes_are_those_of_the_contract() {
 
 #[test]
 fn json_keeps_large_numbers_and_reads_back() {
-    let status = judged(&cluster(3));
+    let status = evaluate_demo(&cluster(3));
     let json = serde_json::to_string(&status).unwrap();
     assert!(json.contains("\"verdict\":\"healthy\"") && json.contains("\"1203918\""), "{json}");
     let read: ClusterStatus = serde_json::from_str(&json).unwrap();

@@ -313,7 +313,7 @@ fn both_dashboards_open_with_graphs_of_leader_changes_slots_and_lag() {
 #[test]
 fn only_panels_with_a_time_axis_use_range_queries() {
     for panel in [OVERVIEW, DETAILS].into_iter().flat_map(panels::of) {
-        let is_present = match panel["type"].as_str().unwrap() {
+        let shows_current_state = match panel["type"].as_str().unwrap() {
             "stat" | "table" => true,
             "timeseries" | "state-timeline" | "row" => false,
             other => {
@@ -322,21 +322,21 @@ fn only_panels_with_a_time_axis_use_range_queries() {
         };
         for target in panels::list(&panel, "targets") {
             let is_instant = target["instant"] == true && target["range"] == false;
-            assert_eq!(is_instant, is_present, "{}", panel["title"]);
+            assert_eq!(is_instant, shows_current_state, "{}", panel["title"]);
         }
     }
 }
 
 /// With threshold-based colors, Grafana merges a timeline's values and ignores its mappings.
 #[test]
-fn timelines_give_each_state_its_own_colour() {
+fn timelines_give_each_state_its_own_color() {
     for panel in [OVERVIEW, DETAILS].into_iter().flat_map(panels::of) {
         if panel["type"] == "state-timeline" {
             let defaults = &panel["fieldConfig"]["defaults"];
             assert_eq!(defaults["color"]["mode"], "fixed", "{}", panel["title"]);
             let states = defaults["mappings"][0]["options"].as_object().unwrap();
-            let colours: BTreeSet<_> = states.values().map(|it| it["color"].as_str()).collect();
-            assert_eq!(colours.len(), states.len(), "{}", panel["title"]);
+            let colors: BTreeSet<_> = states.values().map(|it| it["color"].as_str()).collect();
+            assert_eq!(colors.len(), states.len(), "{}", panel["title"]);
         }
     }
 }

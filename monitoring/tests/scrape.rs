@@ -107,14 +107,14 @@ async fn dead_and_hung_nodes_do_not_delay_the_others() {
     assert_eq!((reading.via, reading.status.chosen_slot), (Via::Http, 10));
     assert_eq!(outcome(9).unwrap().status.id, 9);
     let expect = format!("{silent}: no response within 8000 ms");
-    assert_eq!(outcome(2).unwrap_err(), Failure::Silent(expect));
+    assert_eq!(outcome(2).unwrap_err(), Failure::NoResponse(expect));
     assert!(matches!(outcome(3), Err(Failure::ConnectionRefused(_))), "{:?}", outcome(3));
     assert!(outcome(4).unwrap_err().to_string().ends_with("(id 9), not as id 4"));
     let Err(Failure::Forbidden(forbidden)) = outcome(5) else { panic!("{:?}", outcome(5)) };
     assert!(forbidden.ends_with("/status: 403: you may not read this endpoint"), "{forbidden}");
     assert!(matches!(outcome(6), Err(Failure::Loading(_))), "{:?}", outcome(6));
     assert!(matches!(outcome(7), Err(Failure::Unexpected(_))), "{:?}", outcome(7));
-    assert!(matches!(outcome(8), Err(Failure::Silent(_))), "{:?}", outcome(8));
+    assert!(matches!(outcome(8), Err(Failure::NoResponse(_))), "{:?}", outcome(8));
 }
 
 #[tokio::test]
@@ -146,14 +146,14 @@ async fn only_nodes_without_an_http_response_are_read_through_ssh() {
 }
 
 #[tokio::test]
-async fn a_node_that_stops_while_it_is_read_is_not_other_software() {
+async fn node_that_stops_mid_request_is_not_mistaken_for_other_software() {
     let (listener, address) = silent();
     std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
         assert!(stream.read(&mut [0; 1024]).unwrap() > 0);
     });
     let samples = scrape_all(&[target(1, address)], LONG_DEADLINES, None).await;
-    assert!(matches!(samples[0].outcome, Err(Failure::Silent(_))), "{:?}", samples[0].outcome);
+    assert!(matches!(samples[0].outcome, Err(Failure::NoResponse(_))), "{:?}", samples[0].outcome);
 }
 
 #[tokio::test]
@@ -170,7 +170,7 @@ async fn oversized_response_is_rejected() {
 /// server responds only after both servers have received a request, so a client that reads them
 /// sequentially would wait forever.
 #[tokio::test]
-async fn all_nodes_are_asked_at_once() {
+async fn all_nodes_are_queried_concurrently() {
     let asked = Arc::new(Barrier::new(2));
     let barrier_server = |id: u32| {
         let asked = Arc::clone(&asked);
@@ -185,7 +185,7 @@ async fn all_nodes_are_asked_at_once() {
 }
 
 #[tokio::test]
-async fn nothing_to_read_is_no_sample() {
+async fn no_targets_yield_no_samples() {
     assert!(scrape_all(&[], LONG_DEADLINES, None).await.is_empty());
 }
 

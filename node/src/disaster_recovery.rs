@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
-use api::backup::{Merged, Survey};
+use api::backup::{MergeReport, Survey};
 use api::crash::Position;
 use config::{Behaviour, NodeConfig};
 use journal::{Disk, Entry, RealDisk};
@@ -101,8 +101,9 @@ impl Log {
     /// Decides the value of each slot from `from` onward. Configuration `number` is in effect at
     /// `from`. Returns only slots that have a value, because billions of slots may have none. Skips
     /// entries from an unknown configuration, which cannot be applied without its store version.
-    fn decide(mut self, from: Slot, mut number: u32) -> (Vec<(Slot, Value)>, Merged) {
-        let mut merged = Merged { below: self.trimmed_below.max(from).0, ..Merged::default() };
+    fn decide(mut self, from: Slot, mut number: u32) -> (Vec<(Slot, Value)>, MergeReport) {
+        let mut merged =
+            MergeReport { below: self.trimmed_below.max(from).0, ..MergeReport::default() };
         let mut decided = Vec::new();
         // The first slot after the last decided one.
         let mut end = from;
@@ -373,7 +374,12 @@ fn encode_log(
 
 /// Merges this disk with the log entries in `logs`, and writes a snapshot to the new directory
 /// `into`.
-pub fn merge(config: &NodeConfig, path: &Path, logs: &[PathBuf], into: &Path) -> Result<Merged> {
+pub fn merge(
+    config: &NodeConfig,
+    path: &Path,
+    logs: &[PathBuf],
+    into: &Path,
+) -> Result<MergeReport> {
     let journal = open_journal(config)?;
     let (mut loaded, _) = load_snapshot(config, path)?;
     let node = (NodeId(config.id), &config.behaviour);

@@ -162,7 +162,7 @@ fn cluster_endpoint_shows_an_isolated_node() {
         configuration: Configuration { members, ..Configuration::default() },
         leader: None,
         peers: Vec::new(),
-        alone: Some("this node is isolated".into()),
+        isolation: Some("this node is isolated".into()),
         ..status()
     };
     let mut overview = Value::Null;

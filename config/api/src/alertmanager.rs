@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn url_gets_its_default_port_and_has_no_password() {
+    fn url_gets_a_default_port_and_rejects_passwords() {
         let urls = ["alerts", "http://[::1]:7/", "https://[::1]/behind/proxy/"];
         let json = to_json(&urls.map(|url| url.parse().unwrap()));
         assert_eq!(addresses_in(&json), ["alerts:9093", "[::1]:7", "[::1]:443"]);

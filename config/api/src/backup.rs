@@ -74,7 +74,7 @@ pub struct SurveyedMember {
 /// Describes a log merged from several disks: its length, and how many slots are unconfirmed or
 /// missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Merged {
+pub struct MergeReport {
     /// The first slot after the merged log.
     pub below: u64,
     /// Number of slots that have a value on some disk but are not known to be chosen. Clients may

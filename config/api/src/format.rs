@@ -99,7 +99,7 @@ pub fn parse_sanitized<T: DeserializeOwned>(json: &str) -> serde_json::Result<T>
 }
 
 /// Returns the first few of `count` names, such as `a, b, c and 7 more`.
-pub fn some_names(names: impl IntoIterator<Item = impl ToString>, count: usize) -> String {
+pub fn summarize_names(names: impl IntoIterator<Item = impl ToString>, count: usize) -> String {
     let shown = Vec::from_iter(names.into_iter().take(3).map(|name| name.to_string()));
     match count.saturating_sub(shown.len()) {
         0 => shown.join(", "),
@@ -122,12 +122,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_of_a_host_has_nothing_that_looks_like_a_backquote() {
+    fn sanitized_text_has_no_backtick_lookalikes() {
         assert_eq!(sanitize_text("`\u{1fef}\u{2cb}\u{ff40}\u{300}\nrenée"), "'???? renée");
     }
 
     #[test]
-    fn numbers_and_times_as_people_read_them() {
+    fn numbers_and_durations_are_human_readable() {
         let groups = [0, 7, 999, 1_000, 1_203_918].map(grouped);
         assert_eq!(groups, ["0", "7", "999", "1 000", "1 203 918"]);
         let times = [0, 320, 1_000, 1_540, 41_000, 61_000, 15_120_000, 180_000_000].map(duration);

@@ -63,7 +63,7 @@ pub enum SecretError {
     #[error("the variable {0} is not set")]
     Missing(String),
     #[error("the variable {0} is not a URL that starts with https:// or http://")]
-    NoUrl(String),
+    InvalidUrl(String),
 }
 
 pub fn is_url(text: &str) -> bool {
@@ -85,7 +85,9 @@ impl Setting {
 
     fn url<'a>(&'a self, secrets: &'a Secrets) -> Result<&'a str, SecretError> {
         match (self, self.value(secrets)?) {
-            (Setting::Variable(name), url) if !is_url(url) => Err(SecretError::NoUrl(name.clone())),
+            (Setting::Variable(name), url) if !is_url(url) => {
+                Err(SecretError::InvalidUrl(name.clone()))
+            }
             (_, url) => Ok(url),
         }
     }
@@ -179,7 +181,7 @@ impl Receivers {
 
 /// Strips everything but the scheme and host from each URL in `text`. The rest of a webhook URL is
 /// effectively its password.
-pub fn hide_secrets_of_urls(mut text: &str) -> String {
+pub fn redact_urls(mut text: &str) -> String {
     let (mut shown, mut paths) = (String::new(), Vec::new());
     while let Some((before, after)) = text.split_once("://") {
         let (url, rest) = after.split_at(after.find([' ', '"', '\\']).unwrap_or(after.len()));
@@ -206,8 +208,8 @@ mod tests {
     #[test]
     fn redaction_strips_credentials_path_and_query() {
         let line = r#"err="Post \"https://ann:pw@a:1/T0/x?y=z\": no" http://b?key=1"#;
-        assert_eq!(hide_secrets_of_urls(line), r#"err="Post \"https://a:1\": no" http://b"#);
-        assert_eq!(hide_secrets_of_urls("http://a/key: no POST /key"), "http://a no POST /...");
+        assert_eq!(redact_urls(line), r#"err="Post \"https://a:1\": no" http://b"#);
+        assert_eq!(redact_urls("http://a/key: no POST /key"), "http://a no POST /...");
     }
 
     #[test]
@@ -220,7 +222,7 @@ mod tests {
         assert_eq!(error("A", "https://[::1]/x"), None);
         assert_eq!(error("B", "https://a"), Some(SecretError::Missing("A".to_owned())));
         for wrong in ["", "hooks.slack.com/x", "ftp://a", "https://a b", "http://a:port/"] {
-            assert_eq!(error("A", wrong), Some(SecretError::NoUrl("A".to_owned())), "{wrong}");
+            assert_eq!(error("A", wrong), Some(SecretError::InvalidUrl("A".to_owned())), "{wrong}");
         }
     }
 }

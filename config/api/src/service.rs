@@ -121,9 +121,11 @@ pub struct Status {
     #[serde(rename = "missing_programs")]
     pub missing_components: Vec<String>,
     pub target_count: usize,
-    pub unread_count: usize,
+    #[serde(rename = "unread_count")]
+    pub down_target_count: usize,
     /// The names of the first few targets that Prometheus cannot scrape.
-    pub unread: Vec<String>,
+    #[serde(rename = "unread")]
+    pub down_targets: Vec<String>,
     /// Why Grafana would show no graphs even though it is running.
     pub dashboard_problem: Option<String>,
     /// `None` for a gateway or a release 0.2 monitor.
@@ -151,7 +153,8 @@ pub enum SiblingState {
     /// Not responding, so the other fields are stale or empty.
     #[default]
     #[serde(other)]
-    Silent,
+    #[serde(rename = "silent")]
+    Unresponsive,
 }
 
 /// The alerting status of a monitor.
@@ -186,7 +189,8 @@ pub enum DeliveryOutcome {
     Delivered,
     /// A mail server or the operator's own Alertmanager accepted the alert. Whether it was
     /// delivered from there is unknown.
-    HandedOver,
+    #[serde(rename = "handed_over")]
+    Forwarded,
     Failed {
         reason: String,
     },

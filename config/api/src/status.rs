@@ -142,7 +142,8 @@ pub struct NodeStatus {
     pub writers_slowed: Option<String>,
     /// If this node is isolated, explains why and what to do.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub alone: Option<String>,
+    #[serde(rename = "alone")]
+    pub isolation: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "refused")]
     pub rejected: Vec<RejectedPeer>,
@@ -185,7 +186,7 @@ pub struct NodeStatus {
     pub uptime_ms: u64,
     /// Number of times the node has been started on this data directory.
     pub starts: u64,
-    /// Time since each restart that followed a crash, within the last [`RESTARTS_WITHIN_MS`]. A
+    /// Time since each restart that followed a crash, within the last [`RESTART_WINDOW_MS`]. A
     /// clean shutdown clears the list.
     pub restarts_ago_ms: Vec<u64>,
     /// `None` for the first few seconds after startup.
@@ -294,7 +295,8 @@ pub struct Configuration {
     pub removed: Vec<u32>,
     /// True on the leader while a membership or settings change is in progress, and on any node
     /// until it has persisted this configuration.
-    pub change_under_way: bool,
+    #[serde(rename = "change_under_way")]
+    pub change_in_progress: bool,
     /// The leader lease duration. `None` if each node uses the value from its own `node.toml`.
     pub lease_ms: Option<u64>,
     /// The assumed maximum drift between two clocks. `None` if each node uses the value from its
@@ -336,7 +338,8 @@ pub struct RejectedPeer {
     /// The node whose data directory is stale. `None` if the connection was rejected for another
     /// reason.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub older_copy: Option<String>,
+    #[serde(rename = "older_copy")]
+    pub stale_disk: Option<String>,
 }
 
 /// This node's view of its connection to a peer. Only the leader tracks lag; other nodes report 0.
@@ -455,7 +458,7 @@ const STALLED_MS_MAX: u64 = 2_000;
 pub const LAG_SLOTS_MAX: u64 = 1_000;
 
 /// The window within which a node reports restarts.
-pub const RESTARTS_WITHIN_MS: u64 = 300_000;
+pub const RESTART_WINDOW_MS: u64 = 300_000;
 /// Memory counts as full if a write of this size does not fit. The leader rejects any write that
 /// would exceed the limit, so usage never reaches the limit exactly.
 const SMALL_WRITE_BYTES: u64 = 4_096;
@@ -589,13 +592,13 @@ pub fn newest_configuration<'a>(
 
 /// Returns the ids of the members that another member rejects as stale. These nodes have lost
 /// votes, so they do not count toward a quorum even if they are running and look healthy.
-pub fn older_copies<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> BTreeSet<u32> {
+pub fn stale_members<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> BTreeSet<u32> {
     let statuses = Vec::from_iter(statuses);
     let newest = newest_configuration(statuses.iter().copied());
     let is_member = |id: u32| newest.is_some_and(|newest| newest.member(id).is_some());
     let mut copies = BTreeSet::new();
     for witness in statuses.iter().filter(|status| is_member(status.id)) {
-        for name in witness.rejected.iter().filter_map(|rejected| rejected.older_copy.as_ref()) {
+        for name in witness.rejected.iter().filter_map(|rejected| rejected.stale_disk.as_ref()) {
             // During a rebuild, the new node has the same name and a higher id.
             let named = witness.configuration.members.iter().filter(|member| member.name == *name);
             copies.extend(named.map(|member| member.id).min().filter(|id| is_member(*id)));

@@ -10,12 +10,12 @@ use crate::format::read_name;
 /// The ACL rules that grant all permissions.
 pub const ALL_PERMISSIONS: &str = "~* &* +@all";
 /// The hint for a cluster that has no users yet.
-pub const NONE_YET: &str = "no client can authenticate, because the cluster has no users: \
+pub const NO_USERS_HINT: &str = "no client can authenticate, because the cluster has no users: \
                             `paxosctl user add app` adds one and prints its password";
 
 /// One node's complete response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct UsersAtNode {
+pub struct NodeUsers {
     #[serde(flatten)]
     pub list: UserList,
     /// Number of connections to this node per password [`fingerprint`], omitting zeros. `None` from

@@ -8,8 +8,8 @@ const NOTHING_IN_COMMON: &str = "the two sides have no TLS version or cipher sui
 
 pub fn explain(error: &Error) -> String {
     let text = match error {
-        Error::InvalidCertificate(error) => return of_certificate(error),
-        Error::AlertReceived(alert) => return of_alert(*alert),
+        Error::InvalidCertificate(error) => return explain_certificate_error(error),
+        Error::AlertReceived(alert) => return explain_alert(*alert),
         Error::InvalidMessage(_) => "the other side does not speak TLS",
         Error::PeerIncompatible(_) => NOTHING_IN_COMMON,
         Error::NoCertificatesPresented => "the other side sent no certificate",
@@ -42,9 +42,9 @@ pub fn is_marked_as_ca(error: &CertificateError) -> bool {
     matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
 }
 
-fn of_certificate(error: &CertificateError) -> String {
+fn explain_certificate_error(error: &CertificateError) -> String {
     use CertificateError as Is;
-    let fault = match error {
+    let problem = match error {
         _ if is_marked_as_ca(error) => "is marked as a CA (CA:TRUE), so no server may use it",
         Is::NotValidForNameContext { expected, .. } => {
             &format!("is not valid for {}", expected.to_str())
@@ -70,10 +70,10 @@ fn of_certificate(error: &CertificateError) -> String {
         },
         _ => "is not valid",
     };
-    format!("the certificate {fault}")
+    format!("the certificate {problem}")
 }
 
-fn of_alert(alert: AlertDescription) -> String {
+fn explain_alert(alert: AlertDescription) -> String {
     use AlertDescription as Alert;
     let action = match alert {
         Alert::HandshakeFailure | Alert::ProtocolVersion => {

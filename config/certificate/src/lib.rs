@@ -26,9 +26,9 @@ pub enum Invalid {
     #[error("no private key in PEM format was found, or the key has a passphrase")]
     Key,
     #[error("the key must be ECDSA (P-256, P-384), Ed25519, or RSA with 2048 to 4096 bits")]
-    KindOfKey,
+    UnsupportedKey,
     #[error("the key does not match the certificate")]
-    OtherKey,
+    KeyMismatch,
 }
 
 /// A node's certificate, followed by any intermediate CA certificates.
@@ -50,7 +50,7 @@ impl Chain {
         Ok(Chain { certificates, expires_ms: expires.as_secs() * 1_000 })
     }
 
-    pub fn own(&self) -> &CertificateDer<'static> {
+    pub fn leaf(&self) -> &CertificateDer<'static> {
         &self.certificates[0]
     }
 
@@ -68,8 +68,8 @@ impl Chain {
         let certificates = self.certificates.clone();
         match CertifiedKey::from_der(certificates, key.0.clone_key(), &default_provider()) {
             Ok(both) => Ok(both),
-            Err(rustls::Error::InconsistentKeys(_)) => Err(Invalid::OtherKey),
-            Err(_) => Err(Invalid::KindOfKey),
+            Err(rustls::Error::InconsistentKeys(_)) => Err(Invalid::KeyMismatch),
+            Err(_) => Err(Invalid::UnsupportedKey),
         }
     }
 

@@ -13,41 +13,42 @@ pub fn wait_timeout() -> Duration {
     Duration::from_secs(seconds)
 }
 
-const PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Waits until `is_done` returns true. Panics with `what` after [`timeout`].
 pub async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
     let (began, timeout) = (Instant::now(), wait_timeout());
     while !is_done().await {
         assert!(began.elapsed() < timeout, "timed out after {timeout:?}: {what}");
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Blocking variants.
 pub mod blocking {
-    use super::{Duration, Instant, PAUSE, wait_timeout};
+    use super::{Duration, Instant, POLL_INTERVAL, wait_timeout};
 
-    /// Calls `ask` until it returns a value. Returns `None` after `wait_timeout`.
-    pub fn within<T>(wait_timeout: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
+    /// Calls `poll` until it returns a value. Returns `None` after `wait_timeout`.
+    pub fn within<T>(wait_timeout: Duration, mut poll: impl FnMut() -> Option<T>) -> Option<T> {
         let began = Instant::now();
         loop {
-            let asked = Instant::now();
-            let value = ask();
+            let poll_started = Instant::now();
+            let value = poll();
             if value.is_some() || began.elapsed() >= wait_timeout {
                 return value;
             }
             // Back off as the wait goes on. Back off further if the check is expensive, such as
             // running `paxosctl`, because it takes CPU time from the servers it is waiting for.
-            let pause_max = (4 * asked.elapsed()).clamp(10 * PAUSE, 100 * PAUSE);
-            std::thread::sleep((began.elapsed() / 5).clamp(PAUSE, pause_max));
+            let pause_max =
+                (4 * poll_started.elapsed()).clamp(10 * POLL_INTERVAL, 100 * POLL_INTERVAL);
+            std::thread::sleep((began.elapsed() / 5).clamp(POLL_INTERVAL, pause_max));
         }
     }
 
-    /// Calls `ask` until it returns a value. Panics with `what` after [`wait_timeout`].
+    /// Calls `poll` until it returns a value. Panics with `what` after [`wait_timeout`].
     #[track_caller]
-    pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
-        match within(wait_timeout(), ask) {
+    pub fn eventually<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
+        match within(wait_timeout(), poll) {
             Some(value) => value,
             None => panic!("timed out after {:?}: {what}", wait_timeout()),
         }

@@ -40,7 +40,7 @@ async fn round(server: &Server, size: usize) -> Result<Vec<Measured>> {
     let mut observer = server.connect(0).await?;
     let mut client = Client::connect(&server.target.nodes[0]).await?;
     if let Some((user, password)) = &server.target.credentials {
-        client.ask(&complete(command(&["AUTH", user, password]))).await?;
+        client.round_trip(&complete(command(&["AUTH", user, password]))).await?;
     }
     let scattered = |count: usize| (1..=count).map(|number| number * STRIDE % size).collect();
     let mut all = Vec::new();
@@ -60,7 +60,7 @@ async fn round(server: &Server, size: usize) -> Result<Vec<Measured>> {
             Vec::from_iter(numbers.iter().map(|number| request(line, *number)))
         };
         let before = totals(&mut observer, line).await?;
-        client.ask(&complete(requests.concat())).await?;
+        client.round_trip(&complete(requests.concat())).await?;
         let after = totals(&mut observer, line).await?;
         if after.calls - before.calls != numbers.len() || after.failed > before.failed {
             return Err(format!("the server rejected `{line}`").into());

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn measurement_takes_time_and_keeps_existing_files() {
+    fn latencies_are_nonzero_and_existing_files_are_untouched() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let file = dir.path().join("floor");
         std::fs::write(&file, "user data").expect("write");

@@ -20,7 +20,7 @@ pub struct Greedy {
     connections: usize,
     /// Memory limit of each node in MiB. `None` means all the memory of this machine.
     pub node_mib: Option<u64>,
-    manner: Manner,
+    behavior: Behavior,
     /// Whether the greedy clients connect to a follower instead of the leader.
     pub at_follower: bool,
     /// Number of keys that expire simultaneously at the start of the measurement.
@@ -29,7 +29,7 @@ pub struct Greedy {
 
 /// How each greedy connection behaves. The function builds the requests to send.
 #[derive(Clone, Copy, Debug)]
-enum Manner {
+enum Behavior {
     /// Sends the request in a loop, reading all replies each time.
     Reads(fn() -> Vec<u8>),
     /// Sends the request once and never reads.
@@ -38,13 +38,13 @@ enum Manner {
     Reconnects(fn() -> Vec<Vec<u8>>),
 }
 
-impl Manner {
+impl Behavior {
     fn requests(self) -> Vec<Bytes> {
         match self {
-            Manner::Reads(request) | Manner::ReadsNothing(request) => {
+            Behavior::Reads(request) | Behavior::ReadsNothing(request) => {
                 vec![complete(request()).into()]
             }
-            Manner::Reconnects(requests) => requests().into_iter().map(Bytes::from).collect(),
+            Behavior::Reconnects(requests) => requests().into_iter().map(Bytes::from).collect(),
         }
     }
 }
@@ -114,7 +114,7 @@ pub const KINDS: [Greedy; 28] = [
         name: "256 MiB: 120 clients reconnect; unread, unfinished, SET of 5 MB",
         connections: 120,
         node_mib: Some(256),
-        manner: Manner::Reconnects(|| {
+        behavior: Behavior::Reconnects(|| {
             let set = command(&["SET", "large", &"v".repeat(5 << 20)]);
             vec![
                 pipeline(200, |_| command(&["GET", "long"])),
@@ -138,7 +138,7 @@ const fn reading(name: &'static str, connections: usize, request: fn() -> Vec<u8
         name,
         connections,
         node_mib: None,
-        manner: Manner::Reads(request),
+        behavior: Behavior::Reads(request),
         at_follower: false,
         expiring: 0,
     }
@@ -150,7 +150,7 @@ const fn unread(name: &'static str, connections: usize) -> Greedy {
         name,
         connections,
         node_mib: None,
-        manner: Manner::ReadsNothing(request),
+        behavior: Behavior::ReadsNothing(request),
         at_follower: false,
         expiring: 0,
     }
@@ -198,8 +198,8 @@ pub struct Measurement {
 /// Delay between requests of the normal client.
 const PAUSE: Duration = Duration::from_millis(1);
 /// How long a reconnecting client keeps each connection open.
-const STAYS: Duration = Duration::from_secs(2);
-const REPLY_WITHIN: Duration = Duration::from_secs(60);
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The final reply to every request, produced by the `ECHO` that [`complete`] appends.
 const END: &str = "end-of-greed\r\n";
 
@@ -209,7 +209,7 @@ pub fn measure(
     greedy: Greedy,
     leader: &str,
     follower: &str,
-    lasts: Duration,
+    duration: Duration,
 ) -> Result<Measurement> {
     let address = if greedy.at_follower { follower } else { leader };
     // All greedy clients share one background thread. With one thread each, the normal client would
@@ -217,8 +217,8 @@ pub fn measure(
     let greedy_thread = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let this_thread = Builder::new_current_thread().enable_all().build()?;
     let mut normal = this_thread.block_on(Client::connect(leader))?;
-    this_thread.block_on(normal.ask(&preparation()))?;
-    let sent = greedy.manner.requests();
+    this_thread.block_on(normal.round_trip(&preparation()))?;
+    let sent = greedy.behavior.requests();
     let mut writer = this_thread.block_on(Client::connect(leader))?;
     this_thread.block_on(let_keys_expire(&mut normal, greedy.expiring))?;
     let requests = Arc::new(AtomicU64::new(0));
@@ -226,12 +226,12 @@ pub fn measure(
     let clients = (0..greedy.connections).map(connect).collect::<Result<Vec<_>>>()?;
     for (client, request) in clients.into_iter().zip(sent.into_iter().cycle()) {
         // The node may disconnect a greedy client. That does not abort the measurement.
-        greedy_thread.spawn(client.be_greedy(request, greedy.manner, Arc::clone(&requests)));
+        greedy_thread.spawn(client.run_greedy(request, greedy.behavior, Arc::clone(&requests)));
     }
     let (latencies, writes) = this_thread.block_on(async {
         tokio::try_join!(
-            normal.repeat(&["GET", "innocent"], lasts),
-            writer.repeat(&["SET", "innocent", "v"], lasts)
+            normal.repeat(&["GET", "innocent"], duration),
+            writer.repeat(&["SET", "innocent", "v"], duration)
         )
     })?;
     Ok(Measurement {
@@ -248,10 +248,10 @@ async fn let_keys_expire(client: &mut Client, count: usize) -> Result<()> {
     };
     // Time the first pass to estimate how long the second will take.
     let began = Instant::now();
-    client.ask(&for_all("SET", "v")).await?;
+    client.round_trip(&for_all("SET", "v")).await?;
     let deadline = SystemTime::now() + 3 * began.elapsed();
     let deadline_ms = deadline.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    client.ask(&for_all("PEXPIREAT", &deadline_ms.to_string())).await?;
+    client.round_trip(&for_all("PEXPIREAT", &deadline_ms.to_string())).await?;
     tokio::time::sleep(deadline.duration_since(SystemTime::now()).unwrap_or_default()).await;
     Ok(())
 }
@@ -290,27 +290,28 @@ impl Client {
 
     /// Runs a greedy client, counting completed requests in `completed`. Returns only if the
     /// connection fails.
-    async fn be_greedy(
+    async fn run_greedy(
         mut self,
         request: Bytes,
-        manner: Manner,
+        behavior: Behavior,
         completed: Arc<AtomicU64>,
     ) -> Result<()> {
         let address = self.stream.peer_addr()?;
         loop {
-            match manner {
-                Manner::Reads(_) => {
-                    self.ask(&request).await?;
+            match behavior {
+                Behavior::Reads(_) => {
+                    self.round_trip(&request).await?;
                     completed.fetch_add(1, Relaxed);
                 }
-                Manner::ReadsNothing(_) => {
+                Behavior::ReadsNothing(_) => {
                     self.stream.write_all(&request).await?;
                     return std::future::pending().await;
                 }
-                Manner::Reconnects(_) => {
+                Behavior::Reconnects(_) => {
                     // The node may stop reading, or close the connection.
-                    let send = tokio::time::timeout(STAYS, self.stream.write_all(&request));
-                    let _ = tokio::join!(send, tokio::time::sleep(STAYS));
+                    let send =
+                        tokio::time::timeout(RECONNECT_INTERVAL, self.stream.write_all(&request));
+                    let _ = tokio::join!(send, tokio::time::sleep(RECONNECT_INTERVAL));
                     self.stream = TcpStream::connect(address).await?;
                 }
             }
@@ -318,12 +319,12 @@ impl Client {
     }
 
     /// Sends the command repeatedly, as a normal client, and records the latencies.
-    async fn repeat(&mut self, words: &[&str], lasts: Duration) -> Result<Latencies> {
+    async fn repeat(&mut self, words: &[&str], duration: Duration) -> Result<Latencies> {
         let request = complete(command(words));
         let (mut latencies, began) = (Latencies::default(), Instant::now());
-        while began.elapsed() < lasts {
+        while began.elapsed() < duration {
             let asked = Instant::now();
-            self.ask(&request).await?;
+            self.round_trip(&request).await?;
             latencies.record(asked.elapsed(), 1);
             tokio::time::sleep(PAUSE).await;
         }
@@ -331,13 +332,13 @@ impl Client {
     }
 
     /// Sends a request, and reads until all its replies have arrived.
-    pub(crate) async fn ask(&mut self, request: &[u8]) -> Result<()> {
+    pub(crate) async fn round_trip(&mut self, request: &[u8]) -> Result<()> {
         let (mut reader, mut writer) = self.stream.split();
         let read_replies = async {
             let mut tail = Vec::new();
             while tail != END.as_bytes() {
                 let count =
-                    tokio::time::timeout(REPLY_WITHIN, reader.read(&mut self.input)).await??;
+                    tokio::time::timeout(REPLY_TIMEOUT, reader.read(&mut self.input)).await??;
                 if count == 0 {
                     return Err(ErrorKind::UnexpectedEof.into());
                 }
@@ -358,13 +359,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_has_its_name_and_asks_for_something() {
+    fn each_kind_has_a_unique_name_and_sends_a_request() {
         let mut names: Vec<&str> = KINDS.iter().map(|kind| kind.name).collect();
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), KINDS.len());
         for kind in KINDS.iter().filter(|kind| kind.connections > 0) {
-            assert_eq!(kind.manner.requests()[0].first(), Some(&b'*'), "{}", kind.name);
+            assert_eq!(kind.behavior.requests()[0].first(), Some(&b'*'), "{}", kind.name);
         }
     }
 }

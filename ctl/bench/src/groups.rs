@@ -20,7 +20,7 @@ enum Version {
 
 /// A wrapper script that joins its node's control group and then executes `paxos-node`. It locates
 /// the group from the path of `node.toml`.
-const IN_ITS_GROUP: &str = r#"#!/bin/sh
+const WRAPPER_SCRIPT: &str = r#"#!/bin/sh
 for word in "$@"; do
     case "$word" in */node.toml) group="${word%/node.toml}/group" ;; esac
 done
@@ -46,7 +46,7 @@ pub fn confine(
             .map_err(failed)?;
         groups.push(group);
     }
-    let script = format!("{IN_ITS_GROUP}'{}' \"$@\"\n", binary.display());
+    let script = format!("{WRAPPER_SCRIPT}'{}' \"$@\"\n", binary.display());
     *binary = dir.join("node-in-its-group");
     fs::write(&binary, script).map_err(failed)?;
     fs::set_permissions(binary, fs::Permissions::from_mode(0o755)).map_err(failed)?;

@@ -59,7 +59,7 @@ pub fn measure(
     server: &Server,
     owner: &Server,
     scripts: &Path,
-    lasts: Duration,
+    duration: Duration,
 ) -> Result<Measured> {
     let data = format!(r#"{{"v":"{}"}}"#, "v".repeat(92));
     let (mut push, mut pop) = (BytesMut::new(), BytesMut::new());
@@ -101,7 +101,7 @@ pub fn measure(
         let run = |client: Client, _, stopwatch| {
             client.run(Rc::clone(&requests), workload.pipeline, stopwatch)
         };
-        Stopwatch::run(workload, lasts.into(), clients, run).await
+        Stopwatch::run(workload, duration.into(), clients, run).await
     })
 }
 

@@ -72,21 +72,26 @@ struct Receipt {
 }
 
 /// Runs all clients on this thread.
-pub fn measure(nodes: &Nodes, scenario: Scenario, lasts: Duration) -> Result<Measured> {
+pub fn measure(nodes: &Nodes, scenario: Scenario, duration: Duration) -> Result<Measured> {
     // Use a fresh key, so that workers and jobs from earlier measurements do not interfere.
     let key = &format!("queue:{}", SystemTime::UNIX_EPOCH.elapsed()?.as_nanos());
     block_on(async {
         match scenario {
-            Scenario::WakeUp { has_rivals } => wake_up(nodes, key, has_rivals, lasts).await,
-            Scenario::Shares { open_jobs } => shares(nodes, key, open_jobs, lasts).await,
-            Scenario::IdleWorkers => idle_workers(nodes, key, lasts).await,
-            Scenario::Message => message(nodes, key, lasts).await,
+            Scenario::WakeUp { has_rivals } => wake_up(nodes, key, has_rivals, duration).await,
+            Scenario::Shares { open_jobs } => shares(nodes, key, open_jobs, duration).await,
+            Scenario::IdleWorkers => idle_workers(nodes, key, duration).await,
+            Scenario::Message => message(nodes, key, duration).await,
         }
     })
 }
 
 /// Alternates between timing a `SET` and a job, so that both see the same machine load.
-async fn wake_up(nodes: &Nodes, key: &str, has_rivals: bool, lasts: Duration) -> Result<Measured> {
+async fn wake_up(
+    nodes: &Nodes,
+    key: &str,
+    has_rivals: bool,
+    duration: Duration,
+) -> Result<Measured> {
     let mut workers = Receivers::new();
     for node in (0..nodes.len()).filter(|node| has_rivals || *node == RECEIVER) {
         workers.add_worker(nodes, node, key).await?;
@@ -95,7 +100,7 @@ async fn wake_up(nodes: &Nodes, key: &str, has_rivals: bool, lasts: Duration) ->
     let mut setter = Connection::open(&nodes[RECEIVER], TIMEOUT).await?;
     let (mut latencies, mut set_latencies) = (Latencies::default(), Latencies::default());
     let began = Instant::now();
-    while began.elapsed() < lasts || latencies.count() < SAMPLES_MIN {
+    while began.elapsed() < duration || latencies.count() < SAMPLES_MIN {
         if set_latencies.count() > 100 * (latencies.count() + 1) {
             return Err("the worker on the follower receives almost no jobs".into());
         }
@@ -119,7 +124,12 @@ async fn wake_up(nodes: &Nodes, key: &str, has_rivals: bool, lasts: Duration) ->
     })
 }
 
-async fn shares(nodes: &Nodes, key: &str, open_jobs: usize, lasts: Duration) -> Result<Measured> {
+async fn shares(
+    nodes: &Nodes,
+    key: &str,
+    open_jobs: usize,
+    duration: Duration,
+) -> Result<Measured> {
     let mut workers = Receivers::new();
     for index in 0..WORKERS_PER_NODE * nodes.len() {
         workers.add_worker(nodes, index % nodes.len(), key).await?;
@@ -129,7 +139,7 @@ async fn shares(nodes: &Nodes, key: &str, open_jobs: usize, lasts: Duration) -> 
     resp::encode(&mut push, &["RPUSH".as_bytes(), key.as_bytes(), PAYLOAD]);
     let (mut counts, mut missing) = ([0_u32; 3], open_jobs);
     let began = Instant::now();
-    while began.elapsed() < lasts {
+    while began.elapsed() < duration {
         pusher.send(&push.repeat(missing)).await?;
         for _ in 0..missing {
             succeeded(pusher.receive().await?)?;
@@ -147,7 +157,7 @@ async fn shares(nodes: &Nodes, key: &str, open_jobs: usize, lasts: Duration) -> 
     })
 }
 
-async fn idle_workers(nodes: &Nodes, key: &str, lasts: Duration) -> Result<Measured> {
+async fn idle_workers(nodes: &Nodes, key: &str, duration: Duration) -> Result<Measured> {
     let mut leader = Connection::open(&nodes[0], TIMEOUT).await?;
     // The last pops of an earlier measurement may still be in flight.
     sleep(Duration::from_millis(500)).await;
@@ -156,7 +166,7 @@ async fn idle_workers(nodes: &Nodes, key: &str, lasts: Duration) -> Result<Measu
     for index in 0..CLIENT_COUNT {
         workers.add_worker(nodes, index % nodes.len(), key).await?;
     }
-    sleep(lasts).await;
+    sleep(duration).await;
     if let Some(ended) = workers.tasks.try_join_next() {
         ended??;
     }
@@ -164,7 +174,7 @@ async fn idle_workers(nodes: &Nodes, key: &str, lasts: Duration) -> Result<Measu
     Ok(Measured { log_entries: Some(log_entries), ..Measured::default() })
 }
 
-async fn message(nodes: &Nodes, channel: &str, lasts: Duration) -> Result<Measured> {
+async fn message(nodes: &Nodes, channel: &str, duration: Duration) -> Result<Measured> {
     let mut subscribers = Receivers::new();
     for index in 0..CLIENT_COUNT {
         subscribers.add_subscriber(nodes, index % nodes.len(), channel).await?;
@@ -173,7 +183,7 @@ async fn message(nodes: &Nodes, channel: &str, lasts: Duration) -> Result<Measur
     let mut publisher = Connection::open(&nodes[SENDER], TIMEOUT).await?;
     let (mut latencies, mut entry_counts) = (Latencies::default(), Vec::new());
     let began = Instant::now();
-    while began.elapsed() < lasts || latencies.count() < SAMPLES_MIN {
+    while began.elapsed() < duration || latencies.count() < SAMPLES_MIN {
         let before = log_length(&mut leader).await?;
         let sent = Instant::now();
         succeeded(publisher.call(&[b"PUBLISH", channel.as_bytes(), PAYLOAD]).await?)?;

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn bytes_arrive_in_order_and_not_before_their_delay() {
+    async fn bytes_arrive_in_order_after_the_delay() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let relay = Relay::start(listener.local_addr().unwrap()).await.unwrap();
         relay.set_delay(Duration::from_millis(50));

@@ -57,7 +57,7 @@ pub fn paxosctl_binary() -> &'static str {
 }
 
 /// Returns the path of a debug build of `paxos-node`, which has the test hooks.
-pub fn node_that_can_break_rules() -> PathBuf {
+pub fn node_with_test_hooks() -> PathBuf {
     debug_binary_dir().join("paxos-node")
 }
 

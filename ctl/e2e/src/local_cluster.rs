@@ -22,7 +22,7 @@ use test_support::wait::until;
 
 /// Timeout for any condition that a test waits for. It is generous because the tests share two
 /// cores with other processes.
-pub const SOON: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 /// Path of the node preset with long timeouts.
 pub const LONG_TIMEOUTS_PRESET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/patient.toml");
 
@@ -51,7 +51,7 @@ impl std::ops::DerefMut for TestCluster {
 impl TestCluster {
     /// Returns the client addresses of all nodes except the leader.
     pub async fn follower_addresses(&mut self) -> Vec<String> {
-        let leader = self.wait_for_leader(SOON, |_| true).await.unwrap();
+        let leader = self.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         let mut addresses = self.client_addresses();
         addresses.remove(leader as usize - 1);
         addresses
@@ -75,7 +75,7 @@ impl Drop for TestCluster {
 /// The timeouts are long, so the leader changes only if the test causes it.
 pub fn spec(servers: u32, dir: &TempDir) -> Spec {
     let mut spec = Spec::new(servers, dir.path(), node_binary().to_owned());
-    spec.address = own_address();
+    spec.address = unique_address();
     spec.behaviour = config::preset(LONG_TIMEOUTS_PRESET).unwrap();
     // A node zero-fills each new journal segment, so small segments speed up startup.
     spec.behaviour.command_bytes_max = 1 << 20;
@@ -90,7 +90,7 @@ pub fn is_strict() -> bool {
 }
 
 /// Panics if [`is_strict`] and the measured time exceeds its limit.
-pub fn within(what: &str, measured: Duration, promised: Duration) {
+pub fn assert_within(what: &str, measured: Duration, promised: Duration) {
     assert!(
         !is_strict() || measured <= promised,
         "{what}: {measured:?}, but at most {promised:?} are allowed"
@@ -99,7 +99,7 @@ pub fn within(what: &str, measured: Duration, promised: Duration) {
 
 /// Restores the default node timeouts, for tests that measure how quickly another node takes over
 /// as leader.
-pub fn as_by_default(spec: &mut Spec) {
+pub fn default_timeouts(spec: &mut Spec) {
     let Behaviour { silence_ms, stalled_ms, lease_ms, phase1_ms, .. } = Behaviour::default();
     spec.behaviour =
         Behaviour { silence_ms, stalled_ms, lease_ms, phase1_ms, ..spec.behaviour.clone() };
@@ -113,7 +113,7 @@ pub async fn start(servers: u32, change: impl FnOnce(&mut Spec)) -> TestCluster 
     change(&mut spec);
     let cluster = LocalCluster::start(spec).unwrap_or_else(|error| panic!("{error}"));
     let mut cluster = TestCluster { cluster, dir };
-    cluster.wait_until_caught_up(SOON).await.unwrap_or_else(|error| panic!("{error}"));
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap_or_else(|error| panic!("{error}"));
     cluster
 }
 
@@ -144,7 +144,7 @@ pub async fn start_with_users(servers: u32, users: &[User]) -> TestCluster {
         let output = ask(&["add", &revision.to_string(), name, &digest, rules]);
         assert!(output.status.success(), "{output:?}");
     }
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     cluster
 }
 
@@ -153,7 +153,7 @@ pub async fn start_with_users(servers: u32, users: &[User]) -> TestCluster {
 /// nodes use the default timeouts.
 pub async fn start_with_long_timeouts() -> TestCluster {
     if is_strict() {
-        return start(3, as_by_default).await;
+        return start(3, default_timeouts).await;
     }
     start(3, |spec| {
         (spec.behaviour.phase1_ms, spec.behaviour.phase1_max_ms) = (5_000, 5_000);
@@ -164,7 +164,7 @@ pub async fn start_with_long_timeouts() -> TestCluster {
 
 /// Returns an address in 127/8 for one cluster. Concurrent tests have different addresses, so their
 /// ports never conflict.
-pub fn own_address() -> IpAddr {
+pub fn unique_address() -> IpAddr {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     loop {
         let count = COUNT.fetch_add(1, Ordering::SeqCst);
@@ -182,7 +182,7 @@ pub fn own_address() -> IpAddr {
 /// Sends a command, retrying until it gets a reply. The command may be executed twice, so use this
 /// only where that is safe.
 pub async fn call(client: &mut Client, words: &[&[u8]]) -> Reply {
-    let deadline = tokio::time::Instant::now() + SOON;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         let why = match client.call(words).await {
             CommandResult::Done(reply) => return reply,
@@ -192,7 +192,7 @@ pub async fn call(client: &mut Client, words: &[&[u8]]) -> Reply {
         let name = words[0].escape_ascii();
         assert!(
             tokio::time::Instant::now() < deadline,
-            "no reply to {name} within {SOON:?}: {why}"
+            "no reply to {name} within {TIMEOUT:?}: {why}"
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -217,11 +217,11 @@ pub async fn status_of(cluster: &LocalCluster, id: u32) -> NodeStatus {
 
 /// Returns the total size in bytes of all files under `directory`, ignoring files that are deleted
 /// during the walk.
-pub fn bytes_below(directory: &Path) -> u64 {
+pub fn dir_size(directory: &Path) -> u64 {
     let mut sum = 0;
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let Ok(metadata) = entry.metadata() else { continue };
-        sum += if metadata.is_dir() { bytes_below(&entry.path()) } else { metadata.len() };
+        sum += if metadata.is_dir() { dir_size(&entry.path()) } else { metadata.len() };
     }
     sum
 }
@@ -238,14 +238,14 @@ pub fn memory_bytes(pid: u32, name: &str) -> u64 {
 }
 
 /// Returns a node's resident memory, journal size and snapshot size, in bytes.
-pub fn held_by(node: &LocalNode) -> [u64; 3] {
+pub fn resource_usage(node: &LocalNode) -> [u64; 3] {
     let dir = node.data_dir();
-    let below = |name| bytes_below(&dir.join(name));
+    let below = |name| dir_size(&dir.join(name));
     [resident_bytes(node.pid().unwrap()), below("journal"), below("snapshots")]
 }
 
 /// Returns the arguments of `paxos-node admin member` that describe the member `new`.
-pub fn description(verb: &str, new: &MemberConfig) -> Vec<String> {
+pub fn member_args(verb: &str, new: &MemberConfig) -> Vec<String> {
     let id = new.id.to_string();
     let words = [
         verb,
@@ -265,13 +265,13 @@ pub fn description(verb: &str, new: &MemberConfig) -> Vec<String> {
 /// Runs `paxos-node admin member …` on node `at`. Returns its output or its error message.
 pub fn member(cluster: &LocalCluster, at: u32, words: &[impl AsRef<str>]) -> Result<Value, String> {
     let words = ["admin", "member"].into_iter().chain(words.iter().map(AsRef::as_ref));
-    let response = ask_node(&cluster.nodes[at as usize - 1], words)?;
+    let response = run_node_command(&cluster.nodes[at as usize - 1], words)?;
     Ok(serde_json::from_str(&response).expect("JSON"))
 }
 
 /// Runs `paxos-node admin …` on node `at`. Returns its output or its error message.
 pub fn admin(cluster: &LocalCluster, at: u32, words: &str) -> Result<String, String> {
-    ask_node(&cluster.nodes[at as usize - 1], ["admin"].into_iter().chain(words.split(' ')))
+    run_node_command(&cluster.nodes[at as usize - 1], ["admin"].into_iter().chain(words.split(' ')))
 }
 
 /// Asks node `at` for a snapshot of all slots that it has applied.
@@ -314,7 +314,7 @@ pub async fn trim_logs(cluster: &TestCluster, nodes: &[u32]) {
 
 /// Runs `paxos-node` with the settings of this node and these arguments. Returns its output or
 /// its error message.
-pub fn ask_node<'a>(
+pub fn run_node_command<'a>(
     node: &LocalNode,
     words: impl IntoIterator<Item = &'a str>,
 ) -> Result<String, String> {
@@ -348,7 +348,7 @@ pub fn show_times(what: &str, mut times: Vec<Duration>) -> (Duration, Duration) 
 /// Checks that no acknowledged write of the finished test workload is lost, and that the results of
 /// its commands are linearizable.
 pub async fn assert_no_lost_writes(mut finished: Finished, target: &Target) {
-    let verification = finished.verify(target, SOON, Limits::default()).await;
+    let verification = finished.verify(target, TIMEOUT, Limits::default()).await;
     assert_eq!(verification.verdict, Verdict::Holds, "{:#?}", verification.audit.findings);
 }
 

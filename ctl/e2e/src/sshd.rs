@@ -8,8 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-use deploy::reach::fleet::Fleet;
-use deploy::reach::ssh::{Destination, HostKeys, Privileges, Ssh};
+use deploy::remote::fleet::Fleet;
+use deploy::remote::ssh::{Destination, HostKeys, Privileges, Ssh};
 use test_support::wait::{blocking, until};
 
 /// A private sshd with its own host key and one authorized key.
@@ -126,8 +126,8 @@ impl Sshd {
         inventory.cluster.binary = hosts::Binary::File(crate::binaries::host_binary());
         let all: Vec<&hosts::Host> = inventory.hosts.iter().collect();
         let fleet =
-            deploy::reach::fleet::connect(&all, 2, |host| Destination::of(&inventory, host)).await;
-        let errors = &fleet.unasked;
+            deploy::remote::fleet::connect(&all, 2, |host| Destination::of(&inventory, host)).await;
+        let errors = &fleet.unreachable;
         assert!(errors.is_empty(), "{errors:?}");
         (inventory, fleet)
     }

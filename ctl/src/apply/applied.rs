@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::format::some_names;
+use api::format::summarize_names;
 use api::messages::Command;
 use deploy::plan::{Group, Plan, Request, RiskKind};
 use hosts::Host;
@@ -47,9 +47,9 @@ impl<'a> Applied<'a> {
     }
 
     /// Records a plan before it is shown.
-    pub(super) fn note_planned(&mut self, planned: &Planned<'_>) {
+    pub(super) fn record_planned(&mut self, planned: &Planned<'_>) {
         match planned.group {
-            Group::Nodes => self.note_plan_of_nodes(planned),
+            Group::Nodes => self.record_node_plan(planned),
             Group::Service(_) if planned.plan.is_empty() => {}
             Group::Service(host) => {
                 self.service_plans.insert(host.name.clone(), planned.plan.clone());
@@ -59,16 +59,17 @@ impl<'a> Applied<'a> {
 
     /// Records the plan that was executed on the nodes. For a service, the report keeps the plan
     /// that was shown.
-    pub(super) fn note_executed(&mut self, planned: &Planned<'_>, audit_id: String) {
+    pub(super) fn record_executed(&mut self, planned: &Planned<'_>, audit_id: String) {
         if let Group::Nodes = planned.group {
-            self.note_plan_of_nodes(planned);
+            self.record_node_plan(planned);
             self.audit_id = Some(audit_id);
         }
     }
 
-    fn note_plan_of_nodes(&mut self, planned: &Planned<'_>) {
+    fn record_node_plan(&mut self, planned: &Planned<'_>) {
         self.plan = planned.plan.clone();
-        self.skipped_nodes = cluster::of_selected(&self.selected_nodes, planned.unasked.clone());
+        self.skipped_nodes =
+            cluster::errors_of_selected(&self.selected_nodes, planned.host_errors.clone());
     }
 
     /// Handles a failure of `group`. A node failure aborts the operation; a service failure is only
@@ -111,7 +112,7 @@ impl<'a> Applied<'a> {
         let postponed = Vec::from_iter(self.postponed.values().flatten());
         let what_was_done = match postponed.len() {
             0 => command.to_string(),
-            count => format!("{command}, except on {}", some_names(&postponed, count)),
+            count => format!("{command}, except on {}", summarize_names(&postponed, count)),
         };
         let should_say_next = context.report(
             &what_was_done,
@@ -159,6 +160,6 @@ impl<'a> Applied<'a> {
             // No host succeeded, so do not report a partial success.
             return Error::merge(self.errors());
         }
-        cluster::except_on(self.errors())
+        cluster::fail_if_skipped(self.errors())
     }
 }

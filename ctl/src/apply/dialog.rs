@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::format::{counted, some_names};
+use api::format::{counted, summarize_names};
 use deploy::plan::{Group, Line, Operation, Plan, Risk, RiskKind, Sign};
 use hosts::Role;
 
@@ -43,7 +43,7 @@ pub(super) fn show(context: &Context, plans: &[Planned<'_>], failed_count: usize
 }
 
 fn some_host_names(all: &[Planned<'_>]) -> String {
-    some_names(all.iter().flat_map(|it| &it.plan.hosts).map(|host| &host.name), all.len())
+    summarize_names(all.iter().flat_map(|it| &it.plan.hosts).map(|host| &host.name), all.len())
 }
 
 fn plan_with_summary(context: &Context, plan: &Plan) -> String {
@@ -93,7 +93,7 @@ pub(super) fn ask_about_risks<'a>(
     for planned in plans {
         let is_service = matches!(planned.group, Group::Service(_));
         let is_postponable =
-            |it: &Risk| is_service && !has_selection && it.kind.postponement().is_some();
+            |it: &Risk| is_service && !has_selection && it.kind.postponement_reason().is_some();
         let (postponable, unavoidable): (BTreeSet<_>, _) = planned
             .plan
             .risks

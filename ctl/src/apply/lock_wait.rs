@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use deploy::execute::under_lock;
 use deploy::progress::Progress;
-use deploy::reach::fleet::Fleet;
-use deploy::reach::lock::{self, Holder};
+use deploy::remote::fleet::Fleet;
+use deploy::remote::lock::{self, Holder};
 use hosts::Inventory;
 
 use crate::error::{Kind, Result};
 use crate::job::Context;
 
-const RETRY_LOCK_AFTER: Duration = Duration::from_secs(2);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The `--lock-wait` option, for commands that can wait for the operator lock.
 #[derive(Debug, clap::Args)]
@@ -24,7 +24,7 @@ pub struct LockWait {
 
 impl LockWait {
     pub(super) fn may_wait(&self, context: &Context) -> bool {
-        self.lock_wait.is_some_and(|limit| context.began.elapsed() < limit)
+        self.lock_wait.is_some_and(|limit| context.started_at.elapsed() < limit)
             && !context.interrupt.is_requested()
     }
 
@@ -33,13 +33,13 @@ impl LockWait {
     pub(super) async fn until_free(&self, context: &Context, fleet: &Fleet) -> bool {
         let mut has_waited = false;
         while self.may_wait(context)
-            && let Some(Holder { who, what, .. }) = lock::live(fleet).await
+            && let Some(Holder { who, what, .. }) = lock::active_holder(fleet).await
         {
             if !has_waited {
                 context.ui.say(format!("waiting for the operator lock: {who} is running {what:?}"));
             }
             has_waited = true;
-            tokio::time::sleep(RETRY_LOCK_AFTER).await;
+            tokio::time::sleep(LOCK_POLL_INTERVAL).await;
         }
         has_waited
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use api::format::sanitize_text;
 use deploy::artifacts::certificates::{Trust, explain_io};
-use deploy::reach::route::{Port, Routes};
-use deploy::reach::ssh::{quote, quote_path};
+use deploy::remote::route::{Port, Routes};
+use deploy::remote::ssh::{quote, quote_path};
 use hosts::{Host, Inventory};
 use redis_client::{Lost, Target, Tls};
 

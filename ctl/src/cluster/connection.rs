@@ -1,8 +1,8 @@
 //! Connects to hosts over ssh, and reports the hosts that a command had to skip.
 
-use deploy::reach::fleet::Fleet;
-use deploy::reach::lock;
-use deploy::reach::ssh::Destination;
+use deploy::remote::fleet::Fleet;
+use deploy::remote::lock;
+use deploy::remote::ssh::Destination;
 use hosts::{Host, Inventory};
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ pub fn parallel(context: &Context, inventory: &Inventory) -> usize {
 }
 
 pub async fn connect(context: &Context, inventory: &Inventory, hosts: &[&Host]) -> Fleet {
-    deploy::reach::fleet::connect(hosts, parallel(context, inventory), |host| {
+    deploy::remote::fleet::connect(hosts, parallel(context, inventory), |host| {
         Destination::of(inventory, host)
     })
     .await
@@ -49,7 +49,10 @@ pub async fn connect_to_change(context: &Context, inventory: &Inventory) -> Flee
 }
 
 /// Keeps only the errors of the `selected` hosts.
-pub fn of_selected(selected: &[&Host], errors: impl IntoIterator<Item = Error>) -> Vec<Error> {
+pub fn errors_of_selected(
+    selected: &[&Host],
+    errors: impl IntoIterator<Item = Error>,
+) -> Vec<Error> {
     let is_selected =
         |error: &Error| selected.iter().any(|host| error.host.as_deref() == Some(&host.name));
     errors.into_iter().filter(is_selected).collect()
@@ -64,7 +67,7 @@ pub fn ensure_none_skipped(
     if may_skip {
         return Ok(());
     }
-    Error::merge(of_selected(selected, host_errors.to_vec())).map_err(|error| {
+    Error::merge(errors_of_selected(selected, host_errors.to_vec())).map_err(|error| {
         error.and_hint("use `--skip-unreachable` to skip this host and continue with the others")
     })
 }
@@ -82,7 +85,7 @@ pub fn skipped_json(skipped: &[Error]) -> Value {
 }
 
 /// Returns a partial-success error if any hosts were skipped. `errors` holds the reason for each.
-pub fn except_on(errors: Vec<Error>) -> Result<()> {
+pub fn fail_if_skipped(errors: Vec<Error>) -> Result<()> {
     let doing = format!("done, except on {}", host_names(&errors).join(", "));
     let hint = "fix the problems on these hosts and run the command again";
     Error::merge(errors).map_err(|error| Error::new(Kind::Partly, doing).hint(hint).and(error))

@@ -1,8 +1,8 @@
 //! Lets commands in another terminal discover and use a `paxosctl run` cluster.
 //!
 //! Such a cluster has no inventory and no sshd, so `-i` takes its directory instead. `run` holds a
-//! locked marker file in that directory (see [`marks`]), which other commands find through `/proc`.
-//! This avoids a registry of clusters, in which a killed `run` would leave stale entries.
+//! locked marker file in that directory (see [`markers`]), which other commands find through
+//! `/proc`. This avoids a registry of clusters, in which a killed `run` would leave stale entries.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use api::messages::Message;
 use config::Members;
-use deploy::reach::ssh::quote_path;
+use deploy::remote::ssh::quote_path;
 use hosts::Inventory;
 
 use crate::cli::{Global, Source};
@@ -20,11 +20,11 @@ use crate::error::{Error, Result};
 use crate::files;
 use crate::job::Context;
 use crate::local::loopback::{self, State};
-use crate::local::marks;
+use crate::local::markers;
 use crate::local::{LocalNode, SERVERS_MAX, Spec, highest_base_port};
 use crate::ui::Ui;
 
-const MARK: &str = "open-in-paxosctl-run";
+const MARKER: &str = "open-in-paxosctl-run";
 /// The argument `run` as it appears in `/proc/PID/cmdline`.
 const RUN_ARGUMENT: &str = "\0run\0";
 
@@ -35,19 +35,19 @@ pub struct RunCluster {
 
 /// Makes the cluster in `dir` discoverable until the returned file is closed.
 pub fn announce(dir: &Path) -> Result<File> {
-    let path = dir.join(MARK);
-    marks::hold(&path).map_err(file_error("write", &path))
+    let path = dir.join(MARKER);
+    markers::hold(&path).map_err(file_error("write", &path))
 }
 
 /// Selects the cluster of a running `paxosctl run` if the user specified no inventory. A running
 /// `make ssh_up` cluster takes precedence, so that `status` and `stop` refer to the same cluster.
-pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
+pub fn select_running_cluster(global: &mut Global, ui: &Ui) -> Result<()> {
     if global.source != Source::Default || loopback::state() == State::Running {
         return Ok(());
     }
     let here = std::env::current_dir().unwrap_or_default();
     let mut trusted_dirs = Vec::new();
-    for dir in marks::directories(MARK, RUN_ARGUMENT) {
+    for dir in markers::directories(MARKER, RUN_ARGUMENT) {
         match files::check_owner(&dir) {
             Ok(()) => trusted_dirs.push(dir),
             Err(error) if dir.starts_with(&here) => {
@@ -161,7 +161,7 @@ impl RunCluster {
     /// cannot write to its directory.
     pub fn check_running(&self) -> Result<()> {
         let Spec { dir, servers, base_port, .. } = &self.spec;
-        if marks::open_held(&dir.join(MARK)).is_some() {
+        if markers::open_held(&dir.join(MARKER)).is_some() {
             return rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).map_err(|cause| {
                 file_error("use the cluster in", dir)(cause)
                     .hint("run the command as the account that runs this cluster")

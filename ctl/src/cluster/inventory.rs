@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use api::format::counted;
-use deploy::reach::ssh::quote_path;
+use deploy::remote::ssh::quote_path;
 use hosts::{Inventory, SshAddress};
 
 use crate::cli::{DEFAULT_INVENTORY, Global, Source};

@@ -1,9 +1,9 @@
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use deploy::learn::cluster_state;
+use deploy::discovery::cluster_state;
 use deploy::local_file;
-use deploy::manage::backup::{Copied, take};
+use deploy::manage::backup::{CopiedSnapshot, take};
 use serde_json::json;
 
 use crate::cluster;
@@ -119,10 +119,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
-fn say_copied(context: &Context, place: &str, copied: &Copied) {
+fn say_copied(context: &Context, place: &str, copied: &CopiedSnapshot) {
     context.ui.finish_progress();
-    let Copied { node, facts, digest } = copied;
-    let seconds = context.began.elapsed().as_secs_f64();
+    let CopiedSnapshot { node, facts, digest } = copied;
+    let seconds = context.started_at.elapsed().as_secs_f64();
     context.ui.say(format!(
         "backup of {node} written to {place} in {seconds:.1} s: {}; state hash {}, SHA-256 {digest}",
         backup_file::describe(facts),

@@ -200,14 +200,14 @@ fn first_node(reply: &Reply) -> Option<String> {
     Some(format!("{}:{port}", String::from_utf8_lossy(host)))
 }
 
-/// Runs one workload for the duration `lasts`. Ctrl-C aborts it with an error.
+/// Runs one workload for the duration `duration`. Ctrl-C aborts it with an error.
 async fn measure(
     server: &Server,
     workload: Workload,
-    lasts: Duration,
+    duration: Duration,
     context: &Context,
 ) -> Result<Measured> {
-    let (server, length) = (server.clone(), Length::from(lasts));
+    let (server, length) = (server.clone(), Length::from(duration));
     let ends_early = length.ends_early.clone();
     let mut clients = tokio::task::spawn_blocking(move || {
         // Create the keys first, because reading a missing key is unrealistically cheap.
@@ -252,14 +252,14 @@ async fn remove_keys(server: &Server, nodes: Vec<String>, count: u32) -> Result<
                     break;
                 }
                 _ if attempt < attempts => {}
-                _ => return Err(keys_are_left(count)),
+                _ => return Err(cleanup_error(count)),
             }
         }
     }
     Ok(removed)
 }
 
-fn keys_are_left(count: u32) -> Error {
+fn cleanup_error(count: u32) -> Error {
     Error::new(Kind::Unavailable, format!("cannot remove the keys with the prefix `{KEY_PREFIX}`"))
         .hint(format!(
             "once `paxosctl status` shows a healthy cluster, remove them with \

@@ -1,8 +1,8 @@
 use std::path::{Path, PathBuf};
 
 use deploy::protocol::Bootstrap;
-use deploy::reach::fleet::Member;
-use deploy::reach::ssh::{Destination, Privileges};
+use deploy::remote::fleet::Member;
+use deploy::remote::ssh::{Destination, Privileges};
 use hosts::Host;
 
 use crate::cluster;
@@ -52,7 +52,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         as_administrator.ssh.sudo = Some(true);
         as_administrator
     };
-    let fleet = deploy::reach::fleet::connect(
+    let fleet = deploy::remote::fleet::connect(
         &hosts,
         cluster::parallel(context, &inventory),
         as_administrator,
@@ -60,13 +60,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     .await;
     let prepare = async |member: Member| {
         let account = account(&member.host)?.to_owned();
-        member.ask("prepare the host", Bootstrap { account, keys: keys.clone() }).await
+        member.call("prepare the host", Bootstrap { account, keys: keys.clone() }).await
     };
     let (prepared, errors) = fleet.gather(prepare).await;
     for (member, ()) in prepared {
         context.ui.step(&member.host.name, "ready");
     }
-    Error::merge([fleet.unasked, errors].concat())
+    Error::merge([fleet.unreachable, errors].concat())
 }
 
 fn account(host: &Host) -> Result<&str> {

@@ -33,9 +33,9 @@ pub struct Args {
     command: Vec<String>,
 }
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time to wait for a reply. A node without a leader returns an error before then.
-const REPLY_WITHIN: Duration = Duration::from_secs(15);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Enough for the largest value, or for a million keys. Replies are bounded because the node may be
 /// compromised.
 const REPLY_BYTES_MAX: usize = 16 << 20;
@@ -61,7 +61,7 @@ impl Cluster {
     pub(super) async fn load(login: &AuthOptions, context: &Context) -> Result<Cluster> {
         let (inventory, _) = discovery::load(context, cluster::load_inventory_quietly)?;
         let target =
-            login.target(&inventory, &cluster::select(context, &inventory)?, REPLY_WITHIN).await?;
+            login.target(&inventory, &cluster::select(context, &inventory)?, REPLY_TIMEOUT).await?;
         if target.credentials.is_some() && context.global.source == Source::Run {
             // Any local account could bind the port of a node that is down and capture the
             // password.
@@ -87,7 +87,7 @@ impl Cluster {
         let mut has_connected = false;
         let mut has_tls_failed = false;
         while let Some(address) = untried.pop() {
-            let connection = match target.connect(&address, CONNECT_WITHIN).await {
+            let connection = match target.connect(&address, CONNECT_TIMEOUT).await {
                 Ok(connection) => connection.with_replies_up_to(REPLY_BYTES_MAX),
                 Err(cause) => {
                     has_tls_failed |= matches!(cause, Lost::Handshake(_));
@@ -99,17 +99,21 @@ impl Cluster {
                 }
             };
             has_connected = true;
-            let reply =
-                match ask(connection, target.route(&address), command, target.credentials.as_ref())
-                    .await
-                {
-                    Ok(reply) => reply,
-                    Err(cause) if cause.kind == Kind::Unavailable => {
-                        error = error.because(cause);
-                        continue;
-                    }
-                    Err(cause) => return Err(cause),
-                };
+            let reply = match send_command(
+                connection,
+                target.route(&address),
+                command,
+                target.credentials.as_ref(),
+            )
+            .await
+            {
+                Ok(reply) => reply,
+                Err(cause) if cause.kind == Kind::Unavailable => {
+                    error = error.because(cause);
+                    continue;
+                }
+                Err(cause) => return Err(cause),
+            };
             match (&reply, reply.moved_to()) {
                 (_, Some(leader)) if redirects < REDIRECTS_MAX => {
                     redirects += 1;
@@ -133,15 +137,15 @@ impl Cluster {
         if has_tls_failed {
             return Err(error.and_hint(TLS_HINT));
         }
-        Err(if has_connected { error } else { unless_blocked(error, target).await })
+        Err(if has_connected { error } else { diagnose_blocked_ports(error, target).await })
     }
 }
 
 /// Downgrades an "unavailable" error to "unknown" if this machine cannot reach the client ports of
 /// `target`. In that case no node was contacted, and the cluster may be healthy.
-async fn unless_blocked(error: Error, target: &Target) -> Error {
+async fn diagnose_blocked_ports(error: Error, target: &Target) -> Error {
     let addresses = target.nodes.iter().map(|address| target.route(address).to_owned());
-    if !deploy::learn::preflight::are_blocked(addresses.collect()).await {
+    if !deploy::discovery::preflight::are_blocked(addresses.collect()).await {
         return error;
     }
     Error { kind: Kind::Unknown, ..error }
@@ -186,7 +190,7 @@ fn json(reply: &Reply) -> serde_json::Value {
 
 /// Sends a command to one node. An error of kind `Unavailable` means that the node did not execute
 /// the command.
-async fn ask(
+async fn send_command(
     mut connection: Connection,
     address: &str,
     command: &[String],
@@ -195,7 +199,7 @@ async fn ask(
     let unavailable = |cause: String| Error::new(Kind::Unavailable, address).because(cause);
     // An error reply such as `CLUSTERDOWN` means that the node did not execute the request. Another
     // node may be able to.
-    let fail_if_cut_off =
+    let fail_if_unavailable =
         |reply: Reply| match (&reply, error_code_of(&reply).is_some_and(should_switch_node)) {
             (Reply::Error(error_text), true) => Err(unavailable(sanitize_text(error_text))),
             (Reply::Error(error_text), false) => Ok(Reply::Error(sanitize_text(error_text))),
@@ -204,13 +208,13 @@ async fn ask(
     if let Some((user, password)) = login {
         let reply = connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await;
         let reply = reply.map_err(|lost| unavailable(explain(&lost)))?;
-        if let Reply::Error(error_text) = fail_if_cut_off(reply)? {
+        if let Reply::Error(error_text) = fail_if_unavailable(reply)? {
             let doing = format!("cannot authenticate to {address} as {user}");
             return Err(Error::new(Kind::Remote, doing).because(error_text));
         }
     }
     let words: Vec<&[u8]> = command.iter().map(|word| word.as_bytes()).collect();
-    fail_if_cut_off(connection.call(&words).await.map_err(|lost| {
+    fail_if_unavailable(connection.call(&words).await.map_err(|lost| {
         let doing = format!("{address} did not reply to the command {}", command[0].to_uppercase());
         Error::new(Kind::Unknown, doing).because(explain(&lost)).hint(
             "the outcome is unknown: the node may have executed the command. Check the data before \

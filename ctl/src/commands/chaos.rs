@@ -6,11 +6,11 @@
 //! the gateway must therefore see no failures, except when all nodes are killed.
 
 mod comparison;
-mod hit;
+mod explain;
+mod injection;
 mod report;
+mod sampler;
 mod schedule;
-mod story;
-mod watch;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -41,11 +41,11 @@ use crate::job::Context;
 use crate::local::{LocalCluster, LocalGateway, last_lines};
 use crate::ui::{Cell, Style, View};
 use crate::verification::load;
-use hit::Hit;
-use report::{Compared, Outcome, Problem, Report, Strike};
+use injection::Injection;
+use report::{ComparisonRow, InjectedFault, Outcome, Problem, Report};
+use sampler::Sampler;
+pub use sampler::ShowSample;
 use schedule::{Schedule, Step};
-pub use watch::Show;
-use watch::Watch;
 
 /// The fault injection options of `run`.
 #[derive(Debug, clap::Args)]
@@ -70,19 +70,19 @@ pub const SERVERS_MIN: u32 = 3;
 const CLIENTS_MIN: usize = 8;
 /// Time after which a direct client tries another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
-const LOADING_MAX: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// After a fault, a node counts as recovered once it lags by at most this many slots. It never
 /// catches up completely while clients are writing.
 const LAG_MAX: u64 = 2_000;
 /// Timeout for reading back all data at the end. The shorter one applies if a node exited on its
 /// own, because some keys may then be permanently unreadable.
-const READ_WITHIN: Duration = Duration::from_secs(60);
-const READ_FROM_BROKEN_WITHIN: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+const READ_TIMEOUT_AFTER_CRASH: Duration = Duration::from_secs(5);
 /// Shorter gaps between acknowledged writes are normal on a busy machine.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 
 /// The result of a chaos run.
-pub struct Ended {
+pub struct ChaosResult {
     pub verdict: Verdict,
     report: Report,
     seed: u64,
@@ -94,28 +94,29 @@ struct Run<'a> {
     gateway: &'a LocalGateway,
     routes: Arc<Routes>,
     stats: Arc<Stats>,
-    strikes: Vec<Strike>,
+    faults: Vec<InjectedFault>,
     problems: Vec<Problem>,
     /// Why the schedule was aborted early. This does not imply that any data is wrong.
-    gave_up: Option<String>,
+    abort_reason: Option<String>,
 }
 
-/// Injects faults for the duration `lasts`, or until Ctrl-C. A fault in progress always runs to
-/// completion. Leaves the cluster running: the caller must stop it, then call [`Ended::publish`].
+/// Injects faults for the duration `duration`, or until Ctrl-C. A fault in progress always runs to
+/// completion. Leaves the cluster running: the caller must stop it, then call
+/// [`ChaosResult::publish`].
 pub async fn run(
     args: &Options,
     clients: usize,
-    lasts: Option<Duration>,
+    duration: Option<Duration>,
     cluster: &mut LocalCluster,
     gateway: &LocalGateway,
-    show: Show,
+    show: ShowSample,
     context: &Context,
-) -> Ended {
+) -> ChaosResult {
     let now = SystemTime::now();
     let micros = now.duration_since(UNIX_EPOCH).unwrap_or_default().subsec_micros();
     let seed = args.seed.unwrap_or(micros.into());
     let clients = clients.max(CLIENTS_MIN);
-    let command = command(args, seed, lasts, cluster);
+    let command = command(args, seed, duration, cluster);
     context.ui.say(format!("`{command}` replays this fault schedule"));
 
     let target = Target { timeout: REQUEST_TIMEOUT, ..cluster.target() };
@@ -128,40 +129,41 @@ pub async fn run(
     let clients = clients + mixed_clients.count();
     let actors = Actors::start(&Handle::current(), &routes, seed);
     let status_addresses = cluster.nodes.iter().map(|node| node.listen.http).collect();
-    let watch = Watch::start(status_addresses, stats.clone(), show);
+    let sampler = Sampler::start(status_addresses, stats.clone(), show);
     let mut run = Run {
         context,
         cluster,
         gateway,
         routes,
         stats,
-        strikes: Vec::new(),
+        faults: Vec::new(),
         problems: Vec::new(),
-        gave_up: None,
+        abort_reason: None,
     };
-    run.strike_until(seed, lasts.unwrap_or(Duration::MAX)).await;
-    let (samples, seconds) = (watch.stop().await, run.stats.elapsed().as_secs_f64());
+    run.run_schedule(seed, duration.unwrap_or(Duration::MAX)).await;
+    let (samples, seconds) = (sampler.stop().await, run.stats.elapsed().as_secs_f64());
     context.ui.finish_progress();
 
     context.ui.say("stopping the clients, then reading back all data to verify it");
     let ((mixed_results, history), mut finished) = tokio::join!(mixed_clients.stop(), load.stop());
     finished.history = history;
-    let read_timeout = if run.problems.is_empty() { READ_WITHIN } else { READ_FROM_BROKEN_WITHIN };
+    let read_timeout =
+        if run.problems.is_empty() { READ_TIMEOUT } else { READ_TIMEOUT_AFTER_CRASH };
     let verification = finished.verify(&target, read_timeout, Limits::default()).await;
     let (delivery, delivery_record) = actors.finish(read_timeout).await;
     run.compare_nodes().await;
-    let Run { routes, strikes, problems: node_problems, gave_up, .. } = run;
+    let Run { routes, faults, problems: node_problems, abort_reason, .. } = run;
     // Data errors come first, because they show the impact on users.
-    let mut problems = story::errors_in_data(&verification, &finished);
-    problems.extend(story::impossible_replies(&mixed_results.impossible_replies()));
-    problems.extend(story::wrong_delivery(&delivery));
+    let mut problems = explain::errors_in_data(&verification, &finished);
+    problems.extend(explain::impossible_replies(&mixed_results.impossible_replies()));
+    problems.extend(explain::wrong_delivery(&delivery));
     problems.extend(node_problems);
     problems.extend(comparison::problem(&routes));
 
     let violation = problems.first().map(|problem| Verdict::Violated(problem.title.clone()));
     let untested =
         mixed_results.missing().first().map(|first| format!("`{first}` never had an effect"));
-    let unknown = gave_up.or(untested).map(Verdict::Unknown);
+    let unknown = abort_reason.or(untested).map(Verdict::Unknown);
     let verdict = violation
         .into_iter()
         .chain(unknown)
@@ -170,47 +172,47 @@ pub async fn run(
         .and(routes.verdict());
     if let Verdict::Unknown(reason) = &verdict {
         let title = "Why the run is inconclusive".to_owned();
-        problems.push(Problem { title, story: Vec::new(), conclusion: reason.clone() });
+        problems.push(Problem { title, events: Vec::new(), conclusion: reason.clone() });
     }
     let report = Report {
         outcome: outcome(&verdict),
-        verdict: in_one_sentence(&verdict).to_owned(),
-        began: rfc3339(now).replace('T', " ").replace('Z', " UTC"),
+        verdict: verdict_summary(&verdict).to_owned(),
+        started_at: rfc3339(now).replace('T', " ").replace('Z', " UTC"),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         command,
         logs: cluster.spec.dir.display().to_string(),
         clients,
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
         seconds,
-        varied: mixed_results.generated(),
+        random_commands: mixed_results.generated(),
         elements: delivery_record.taken_count() as u64,
         messages: delivery_record.message_count() as u64,
         numbers: main_numbers(&verification, mixed_results.writes_ok()),
         comparison: comparison::rows(&routes, &delivery_record),
         problems,
         samples,
-        strikes,
+        faults,
     };
-    Ended { verdict, report, seed }
+    ChaosResult { verdict, report, seed }
 }
 
-impl Ended {
+impl ChaosResult {
     /// Writes the report to `directory` and prints the verdict.
     pub fn publish(&self, directory: &Path, context: &Context) -> Result<()> {
         let path: PathBuf = directory.join(format!("chaos-{}.html", self.seed));
         let path = std::path::absolute(&path).unwrap_or(path);
         write_atomically(&path, self.report.html())?;
-        let Report { outcome, verdict, numbers, comparison, strikes, problems, .. } = &self.report;
+        let Report { outcome, verdict, numbers, comparison, faults, problems, .. } = &self.report;
         let numbers: Vec<String> =
             numbers.iter().map(|(value, name, _)| format!("{name} {value}")).collect();
         let [direct, behind_gateway] = [0, 1].map(|column| {
-            let count = |row: &Compared| (row.title.replace(' ', "_"), row.counts[column]);
+            let count = |row: &ComparisonRow| (row.title.replace(' ', "_"), row.counts[column]);
             BTreeMap::from_iter(comparison.iter().map(count))
         });
         let json = json!({
             "event": "result",
             "seed": self.seed.to_string(),
-            "faults": strikes.len(),
+            "faults": faults.len(),
             "direct": direct,
             "gateway": behind_gateway,
             "verdict": self.verdict.to_string(),
@@ -223,7 +225,7 @@ impl Ended {
         };
         let mut view = View::default();
         view.empty_line();
-        let cells = |row: &Compared| {
+        let cells = |row: &ComparisonRow| {
             let [direct, behind_gateway] = row.counts.map(|count| grouped(count as u64));
             vec![row.title.into(), direct.into(), behind_gateway.into()]
         };
@@ -233,7 +235,7 @@ impl Ended {
         for problem in problems {
             view.empty_line();
             view.text("", &problem.title);
-            for (at, sentence) in &problem.story {
+            for (at, sentence) in &problem.events {
                 view.text(&format!("  {at:>9}  "), sentence);
             }
             view.text("  ", &problem.conclusion);
@@ -246,23 +248,23 @@ impl Ended {
 }
 
 impl Run<'_> {
-    /// Injects the scheduled faults until `lasts` has elapsed, the user presses Ctrl-C, or an error
-    /// occurs.
-    async fn strike_until(&mut self, seed: u64, lasts: Duration) {
-        for step in Schedule::new(seed).take_while(|step| step.at < lasts) {
+    /// Injects the scheduled faults until `duration` has elapsed, the user presses Ctrl-C, or an
+    /// error occurs.
+    async fn run_schedule(&mut self, seed: u64, duration: Duration) {
+        for step in Schedule::new(seed).take_while(|step| step.at < duration) {
             let wait = step.at.saturating_sub(self.stats.elapsed());
             if self.interrupted_within(wait).await {
                 return;
             }
             let from_ns = self.stats.now_ns();
-            if let Err(error) = self.strike(&step).await {
+            if let Err(error) = self.inject_fault(&step).await {
                 // From this fault on, failed requests are not counted against the gateway.
                 self.routes.excuse(from_ns..u64::MAX);
-                return self.give_up(&error);
+                return self.abort(&error);
             }
-            self.ask_for_snapshot().await;
+            self.request_snapshot().await;
         }
-        self.interrupted_within(lasts.saturating_sub(self.stats.elapsed())).await;
+        self.interrupted_within(duration.saturating_sub(self.stats.elapsed())).await;
     }
 
     /// Waits for `time` or until Ctrl-C. Returns true after Ctrl-C.
@@ -271,34 +273,35 @@ impl Run<'_> {
     }
 
     /// Injects one fault, heals it, and waits until all nodes have recovered.
-    async fn strike(&mut self, step: &Step) -> Result<()> {
-        let leader = self.cluster.wait_for_leader(LOADING_MAX, |_| true).await?;
-        let hit = Hit::new(step.fault, &self.ids_with_leader_first(leader, step.first_follower));
+    async fn inject_fault(&mut self, step: &Step) -> Result<()> {
+        let leader = self.cluster.wait_for_leader(RECOVERY_TIMEOUT, |_| true).await?;
+        let injection =
+            Injection::new(step.fault, &self.ids_with_leader_first(leader, step.first_follower));
 
         let counts_before = self.stats.total();
         let (from_ns, reroutes_before) = (self.stats.now_ns(), self.gateway.reroute_count());
         self.stats.reset_gap();
         let from_s = self.stats.elapsed().as_secs_f64();
-        self.say(&format!("{from_s:6.1} s  "), &hit.doing);
-        let strike_index = self.strikes.len();
-        self.strikes.push(Strike {
-            harm: hit.harm,
-            nodes: hit.nodes.iter().map(|id| *id as usize - 1).collect(),
+        self.say(&format!("{from_s:6.1} s  "), &injection.doing);
+        let fault_index = self.faults.len();
+        self.faults.push(InjectedFault {
+            kind: injection.kind,
+            nodes: injection.nodes.iter().map(|id| *id as usize - 1).collect(),
             from_s,
             to_s: from_s,
-            what: format!("{}.", hit.done),
-            noticed: "The run was aborted at this point.".to_owned(),
-            takes_majority: hit.takes_majority,
+            what: format!("{}.", injection.done),
+            client_impact: "The run was aborted at this point.".to_owned(),
+            loses_quorum: injection.loses_quorum,
         });
-        hit.begin(self.cluster)?;
-        self.interrupted_within(step.lasts).await;
-        hit.end(self.cluster)?;
+        injection.inject(self.cluster)?;
+        self.interrupted_within(step.duration).await;
+        injection.heal(self.cluster)?;
         let to_s = self.stats.elapsed().as_secs_f64();
-        self.strikes[strike_index].to_s = to_s;
-        self.strikes[strike_index].what = format!("{} for {:.1} s.", hit.done, to_s - from_s);
+        self.faults[fault_index].to_s = to_s;
+        self.faults[fault_index].what = format!("{} for {:.1} s.", injection.done, to_s - from_s);
         self.wait_for_write().await?;
-        let leader_now = self.cluster.wait_until_close(LOADING_MAX, LAG_MAX).await?;
-        if hit.takes_majority {
+        let leader_now = self.cluster.wait_for_max_lag(RECOVERY_TIMEOUT, LAG_MAX).await?;
+        if injection.loses_quorum {
             self.routes.excuse(from_ns..self.stats.now_ns());
         }
 
@@ -324,7 +327,7 @@ impl Run<'_> {
         let json = json!({
             "event": "fault",
             "fault": format!("{:?}", step.fault),
-            "nodes": hit.nodes,
+            "nodes": injection.nodes,
             "from_ms": (from_s * 1e3) as u64,
             "to_ms": (to_s * 1e3) as u64,
             "longest_pause_ms": pause.as_millis() as u64,
@@ -332,7 +335,7 @@ impl Run<'_> {
             "leader": format!("n{leader_now}"),
         });
         self.context.print_json(json);
-        self.strikes[strike_index].noticed = format!("Clients: {noticed}.");
+        self.faults[fault_index].client_impact = format!("Clients: {noticed}.");
         Ok(())
     }
 
@@ -350,8 +353,8 @@ impl Run<'_> {
     /// Requests a snapshot from one node, round-robin, because a short run writes too little to
     /// trigger one. After a later kill, some nodes then load a snapshot while others replay more of
     /// their log.
-    async fn ask_for_snapshot(&mut self) {
-        let index = self.strikes.len() % self.cluster.nodes.len();
+    async fn request_snapshot(&mut self) {
+        let index = self.faults.len() % self.cluster.nodes.len();
         if let Some(status) = &self.cluster.statuses().await[index] {
             // Ignore errors: the next fault will detect a node that has exited.
             let _ =
@@ -362,11 +365,11 @@ impl Run<'_> {
     /// Waits until one more write is acknowledged. Fails if a node dies or the timeout expires.
     async fn wait_for_write(&mut self) -> Result<()> {
         let writes_before = self.stats.total().writes_ok;
-        let poll = Poll::within(LOADING_MAX, Duration::from_millis(10));
+        let poll = Poll::within(RECOVERY_TIMEOUT, Duration::from_millis(10));
         while self.stats.total().writes_ok == writes_before {
-            self.cluster.nobody_died()?;
+            self.cluster.check_no_node_exited()?;
             if !poll.next_try().await {
-                let doing = format!("no write was acknowledged within {LOADING_MAX:?}");
+                let doing = format!("no write was acknowledged within {RECOVERY_TIMEOUT:?}");
                 return Err(Error::new(Kind::Unavailable, doing));
             }
         }
@@ -375,9 +378,9 @@ impl Run<'_> {
 
     /// Aborts the schedule after a fault could not be injected, or the cluster did not recover from
     /// it. Heals all faults so that the data can be checked.
-    fn give_up(&mut self, error: &Error) {
-        self.gave_up = Some(error.doing.clone());
-        self.note_deaths();
+    fn abort(&mut self, error: &Error) {
+        self.abort_reason = Some(error.doing.clone());
+        self.record_exits();
         for node in &mut self.cluster.nodes {
             node.resume();
             // Ignore errors: either the node has exited, or its faults will expire automatically.
@@ -387,15 +390,15 @@ impl Run<'_> {
 
     /// Records a problem for each node that exited on its own, which a node does when it detects
     /// wrong data.
-    fn note_deaths(&mut self) {
+    fn record_exits(&mut self) {
         for node in &mut self.cluster.nodes {
-            if node.still_runs().is_err() {
+            if node.check_running().is_err() {
                 let last_log_line = last_lines(&node.log_path(), 1);
                 // Mark the node as stopped, so that its exit is recorded only once.
                 node.kill();
                 self.problems.push(Problem {
                     title: format!("Node {} shut itself down", node.name),
-                    story: vec![(String::new(), last_log_line.trim().to_owned())],
+                    events: vec![(String::new(), last_log_line.trim().to_owned())],
                     conclusion: "A node shuts down when it detects an error that could corrupt \
                                  data, for example when its data diverges from that of the other \
                                  nodes. Its last log line is shown above."
@@ -409,8 +412,8 @@ impl Run<'_> {
     async fn compare_nodes(&mut self) {
         // An error means that a node has exited or is lagging. An exit is recorded below, and lag
         // only makes `compare_states` compare fewer slots.
-        let _ = self.cluster.wait_until_caught_up(READ_FROM_BROKEN_WITHIN).await;
-        self.note_deaths();
+        let _ = self.cluster.wait_until_caught_up(READ_TIMEOUT_AFTER_CRASH).await;
+        self.record_exits();
         let logs = self.cluster.nodes.iter().map(|node| {
             let bytes = fs::read(node.log_path()).unwrap_or_default();
             (node.id, String::from_utf8_lossy(&bytes).into_owned())
@@ -419,7 +422,7 @@ impl Run<'_> {
         let state_check = compare_states(&self.cluster.statuses().await);
         let problem = |title: &str, found: String| Problem {
             title: title.to_owned(),
-            story: Vec::new(),
+            events: Vec::new(),
             conclusion: found,
         };
         self.problems.extend(
@@ -439,10 +442,15 @@ impl Run<'_> {
 }
 
 /// Returns the command line that reproduces the run.
-fn command(args: &Options, seed: u64, lasts: Option<Duration>, cluster: &LocalCluster) -> String {
+fn command(
+    args: &Options,
+    seed: u64,
+    duration: Option<Duration>,
+    cluster: &LocalCluster,
+) -> String {
     let mut command = format!("paxosctl run --chaos --seed {seed}");
-    if let Some(lasts) = lasts {
-        command += &format!(" --duration {lasts:?}");
+    if let Some(duration) = duration {
+        command += &format!(" --duration {duration:?}");
     }
     command += &format!(" --servers {}", cluster.nodes.len());
     if let Some(rule) = &args.broken_rule {
@@ -460,7 +468,7 @@ fn outcome(verdict: &Verdict) -> Outcome {
     }
 }
 
-fn in_one_sentence(verdict: &Verdict) -> &'static str {
+fn verdict_summary(verdict: &Verdict) -> &'static str {
     match verdict {
         Verdict::Holds => "No acknowledged write was lost.",
         Verdict::Violated(_) => "The database violated its guarantees.",

@@ -2,10 +2,10 @@ mod trust;
 
 use api::format::counted;
 use api::messages::{Message, message};
-use deploy::learn::facts::AllFacts;
-use deploy::learn::preflight::{self, Finding, Outcome};
+use deploy::discovery::facts::AllFacts;
+use deploy::discovery::preflight::{self, Finding, Outcome};
 use deploy::plan::{DesiredState, Risk, RiskKind, lost_cluster};
-use deploy::reach::ssh::Destination;
+use deploy::remote::ssh::Destination;
 use hosts::Host;
 use serde_json::json;
 
@@ -75,7 +75,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     let architectures: Vec<String> = releases.keys().cloned().collect();
     let fleet = cluster::connect(context, &inventory, &nodes).await;
-    let has_ssh_failure = fleet.unasked.iter().any(|error| error.kind == Kind::Ssh);
+    let has_ssh_failure = fleet.unreachable.iter().any(|error| error.kind == Kind::Ssh);
     if !context.global.dry_run {
         findings.extend(deploy::execute::scrub::findings(&fleet).await);
     }
@@ -86,21 +86,22 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         preflight::check(&inventory, &architectures, allows_volatile, &fleet).await
     };
     findings.extend(found);
-    findings.extend(deploy::learn::certificate_findings::findings(&inventory, &facts));
+    findings.extend(deploy::discovery::certificate_findings::findings(&inventory, &facts));
     if facts.len() == inventory.hosts.len() && findings.iter().all(|it| it.result != Outcome::Fail)
     {
         let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
         findings.extend(check_up_plan(context, &desired, &facts));
     }
-    findings.extend(fleet.unasked.iter().map(|error| not_reached(error, Outcome::Fail)));
+    findings
+        .extend(fleet.unreachable.iter().map(|error| unreachable_finding(error, Outcome::Fail)));
     let mut host_count = fleet.members.len();
     let check =
         async |host: &Host| preflight::check_service(&inventory, &architectures, host).await;
-    for found in deploy::reach::fleet::in_parallel(service_hosts, parallel, check).await {
+    for found in deploy::remote::fleet::in_parallel(service_hosts, parallel, check).await {
         host_count += usize::from(found.is_ok());
         // An application machine that is powered off must not block `check && up`.
         let result = if nodes.is_empty() { Outcome::Fail } else { Outcome::Warn };
-        findings.extend(found.unwrap_or_else(|error| vec![not_reached(&error, result)]));
+        findings.extend(found.unwrap_or_else(|error| vec![unreachable_finding(&error, result)]));
     }
     show(context, &Vec::from_iter(inventory.all_hosts().cloned()), &findings);
     let count = |result| findings.iter().filter(|finding| finding.result == result).count();
@@ -123,7 +124,7 @@ fn in_one_line(error: &Error) -> Message {
     message!(&*error.doing, ": ", Message::join(&error.causes, ": "), ": ", error.advice())
 }
 
-fn not_reached(error: &Error, result: Outcome) -> Finding {
+fn unreachable_finding(error: &Error, result: Outcome) -> Finding {
     let message = message!(Message::join(&error.causes, "; "), ": ", error.advice());
     Finding::new(error.host.as_deref().unwrap_or("?"), "ssh", result, message)
 }
@@ -176,7 +177,7 @@ fn show(context: &Context, hosts: &[Host], findings: &[Finding]) {
         let hosts = if result == Outcome::Pass { &[] } else { hosts };
         for group in repeats::group(hosts, messages) {
             let Finding { check, message, .. } = found[group.first];
-            let message = ui.complete(&group.for_all(message.clone())).replace('\n', " ");
+            let message = ui.complete_hint(&group.for_all(message.clone())).replace('\n', " ");
             let names = group.names.join(", ");
             ui.data_wrapped(format!("{}  {names} ({check}): {message}", ui.on_stdout(word, style)));
         }

@@ -2,8 +2,8 @@ mod audit;
 mod bundle;
 mod lock;
 
-use super::CtrlC::AtOnce;
-use super::DryRun::{Accepted, Unsupported};
+use super::CtrlC::Immediate;
+use super::DryRun::{Supported, Unsupported};
 use super::Job;
 use crate::job::Context;
 
@@ -19,9 +19,9 @@ pub enum What {
 impl What {
     pub fn job(self, context: &Context) -> Job<'_> {
         match self {
-            What::Bundle(args) => Job::new(Unsupported, AtOnce, bundle::run(args, context)),
-            What::Audit(args) => Job::new(Accepted, AtOnce, audit::run(args, context)),
-            What::Lock(action) => Job::new(Unsupported, AtOnce, lock::run(action, context)),
+            What::Bundle(args) => Job::new(Unsupported, Immediate, bundle::run(args, context)),
+            What::Audit(args) => Job::new(Supported, Immediate, audit::run(args, context)),
+            What::Lock(action) => Job::new(Unsupported, Immediate, lock::run(action, context)),
         }
     }
 }

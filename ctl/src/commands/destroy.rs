@@ -1,5 +1,5 @@
 use api::messages::Verb;
-use deploy::learn::facts::AllFacts;
+use deploy::discovery::facts::AllFacts;
 use deploy::plan::{DesiredState, Group, Operation, Plan, Request};
 use hosts::{Host, Inventory, SshAddress};
 use serde_json::Value;

@@ -1,8 +1,8 @@
 use std::time::Duration;
 
 use deploy::protocol::{Exec, Output};
-use deploy::reach::fleet::Member;
-use deploy::reach::ssh::{Destination, Privileges, quote};
+use deploy::remote::fleet::Member;
+use deploy::remote::ssh::{Destination, Privileges, quote};
 
 use crate::cli;
 use crate::cluster;
@@ -60,12 +60,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     let (hosts, parallel) =
         (cluster::select_or_nodes(context, &inventory)?, cluster::parallel(context, &inventory));
-    let fleet = deploy::reach::fleet::connect(&hosts, parallel, destination).await;
-    let mut errors = fleet.unasked.clone();
+    let fleet = deploy::remote::fleet::connect(&hosts, parallel, destination).await;
+    let mut errors = fleet.unreachable.clone();
     let run_on_host = async |member: Member| {
         let seconds = args.within.as_secs().max(1);
         member
-            .ask("run the command", Exec { line: line.clone(), as_node: args.as_node, seconds })
+            .call("run the command", Exec { line: line.clone(), as_node: args.as_node, seconds })
             .await
     };
     for (member, outcome) in fleet.each(|_| true, run_on_host).await {

@@ -14,8 +14,8 @@ use crate::job::Context;
 use crate::ui;
 
 const NODE_PORT: u16 = 6379;
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-const RETURN_MEMORY_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Run a proxy that hides failovers from Redis clients.
 ///
@@ -32,13 +32,13 @@ pub struct Args {
     #[arg(required = true, value_name = "ADDRESS", value_parser = seed, value_delimiter = ',')]
     seeds: Vec<String>,
     /// Address to listen on for clients. Client connections are not encrypted.
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379", value_parser = own_address)]
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379", value_parser = listen_address)]
     listen: SocketAddr,
     /// Also listen on a Unix socket at this path. The umask determines who can connect.
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
     /// Serve /metrics, /readyz and /healthz on this address, such as 127.0.0.1:7383.
-    #[arg(long, value_name = "HOST:PORT", value_parser = own_address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
     http: Option<SocketAddr>,
     /// Connect to the nodes over TLS, trusting this machine's CA certificates.
     #[arg(long)]
@@ -69,7 +69,7 @@ fn seed(text: &str) -> Result<String, String> {
 
 /// Parses a listen address. A host name resolves to its first IPv4 address, falling back to its
 /// first IPv6 address.
-fn own_address(text: &str) -> Result<SocketAddr, &'static str> {
+fn listen_address(text: &str) -> Result<SocketAddr, &'static str> {
     let found = text.to_socket_addrs().ok().and_then(|all| all.min_by_key(SocketAddr::is_ipv6));
     found.ok_or("expected a local address and a port, such as localhost:6380")
 }
@@ -91,12 +91,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let options =
         Options { seeds, routes: None, listen, socket, http, tls, hold, memory_bytes_max: memory };
     let running = gateway::start(options).map_err(explain_start)?;
-    let mut memory_timer = tokio::time::interval(RETURN_MEMORY_EVERY);
+    let mut memory_timer = tokio::time::interval(TRIM_INTERVAL);
     while !running.has_exited() {
         tokio::select! {
             () = context.interrupt.requested() => break,
             _ = memory_timer.tick() => return_free_memory(),
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
     running.stop().map_err(explain_misconfiguration)
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn address_without_a_port_gets_that_of_redis() {
+    fn address_without_a_port_gets_the_default_redis_port() {
         for (text, address) in [
             ("db", "db:6379"),
             ("db:1", "db:1"),

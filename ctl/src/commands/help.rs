@@ -2,7 +2,7 @@
 
 use clap::{Command, CommandFactory, Subcommand};
 
-use crate::commands::{Change, Cli, Run, Save, SetUp, Watch};
+use crate::commands::{Cli, Data, Inspect, Members, Run, SetUp};
 
 const FOOTER: &str = "\
 Try it locally:   paxosctl run
@@ -17,10 +17,10 @@ pub fn command() -> Command {
     let mut text = format!("{{about}}\n{bold}Usage:{bold:#} {usage} [OPTIONS]\n\n");
     for (title, lines) in [
         ("Set up", lines::<SetUp>()),
-        ("Inspect", lines::<Watch>()),
+        ("Inspect", lines::<Inspect>()),
         ("Run", lines::<Run>()),
-        ("Members", lines::<Change>()),
-        ("Data", lines::<Save>()),
+        ("Members", lines::<Members>()),
+        ("Data", lines::<Data>()),
     ] {
         for (index, (name, about)) in lines.iter().enumerate() {
             let title = if index == 0 { title } else { "" };

@@ -3,7 +3,7 @@ mod local;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use deploy::protocol::{LogGap, ReadLogs};
-use deploy::reach::fleet::{Fleet, Member};
+use deploy::remote::fleet::{Fleet, Member};
 use monitoring::date;
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -110,7 +110,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let fleet =
         cluster::connect(context, &inventory, &cluster::select_or_nodes(context, &inventory)?)
             .await;
-    let mut errors = fleet.unasked.clone();
+    let mut errors = fleet.unreachable.clone();
     if args.follow && !fleet.members.is_empty() {
         context.ui.warn_all(errors.iter().map(Error::message));
         return follow(&args, context, &fleet).await;
@@ -135,7 +135,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Error::merge(errors)
 }
 
-enum News {
+enum LogEvent {
     Line(Line),
     /// The name of a host, and why some of its lines are missing.
     Gap(String, LogGap),
@@ -164,13 +164,13 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
                 // If the terminal is too slow, drop lines to bound memory usage.
                 let was_dropping = is_dropping;
                 is_dropping = sender.capacity() <= ROOM_FOR_GAPS;
-                let news = match gap_in(text) {
+                let event = match gap_in(text) {
                     _ if is_dropping && was_dropping => return,
-                    _ if is_dropping => News::Gap(name.clone(), LogGap::Flood),
-                    Some(gap) => News::Gap(name.clone(), gap),
-                    None => News::Line(line_with_time(&name, text, &mut time)),
+                    _ if is_dropping => LogEvent::Gap(name.clone(), LogGap::Flood),
+                    Some(gap) => LogEvent::Gap(name.clone(), gap),
+                    None => LogEvent::Line(line_with_time(&name, text, &mut time)),
                 };
-                let _ = sender.try_send(news);
+                let _ = sender.try_send(event);
             });
             let end_reason = match followed.await {
                 Err(error) => error.to_string(),
@@ -178,16 +178,16 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
             };
             let text = format!("stopped following the log of this node: {end_reason}");
             let _ = sender
-                .send(News::Line(Line { time: String::new(), node: name.clone(), text }))
+                .send(LogEvent::Line(Line { time: String::new(), node: name.clone(), text }))
                 .await;
         });
     }
     drop(sender);
     loop {
         tokio::select! {
-            news = receiver.recv() => match news {
-                Some(News::Line(line)) => show(context, &line),
-                Some(News::Gap(node, gap)) => context.ui.warn(args.warning(&node, gap)),
+            event = receiver.recv() => match event {
+                Some(LogEvent::Line(line)) => show(context, &line),
+                Some(LogEvent::Gap(node, gap)) => context.ui.warn(args.warning(&node, gap)),
                 None => return Ok(()),
             },
             () = context.interrupt.requested() => return Ok(()),
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn forged_lines_take_little_memory() {
+    fn forged_lines_use_bounded_memory() {
         assert_eq!(lines_with_times("n1", &"x".repeat(1 << 18), 1)[0].text.len(), LINE_CHARS_MAX);
         let text = format!("2026-01-02T{}{}", "0".repeat(9_999), "\nx".repeat(9_999));
         let lines = lines_with_times("n1", &text, 5);

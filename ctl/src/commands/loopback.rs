@@ -10,7 +10,7 @@ use std::process::{ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use deploy::reach::ssh::quote_path;
+use deploy::remote::ssh::quote_path;
 use hosts::Inventory;
 use serde_json::Value;
 use tokio::process::Command;
@@ -23,7 +23,7 @@ use crate::local::loopback::{Loopback, inventory, sshd};
 use crate::local::setup;
 
 /// Prometheus needs a few seconds for its first scrapes.
-const SCRAPED_WITHIN: Duration = Duration::from_secs(20);
+const FIRST_SCRAPE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Operate a local cluster through a private sshd. The cluster is tied to the current directory.
 #[derive(Debug, Subcommand)]
@@ -148,7 +148,7 @@ fn check_ports(inventory: &Inventory, is_new: bool) -> Result<()> {
 /// Waits until the cluster is healthy, then waits briefly for the monitor to scrape all hosts.
 /// Returns the JSON output of `status`, or `None` if the cluster did not become healthy.
 async fn wait_until_monitored(context: &Context) -> Result<Option<Value>> {
-    let deadline = Instant::now() + SCRAPED_WITHIN;
+    let deadline = Instant::now() + FIRST_SCRAPE_TIMEOUT;
     loop {
         let mut command = paxosctl(&["status", "--wait", "healthy", "-o", "json"])?;
         let output = command.output().await.map_err(internal("run `paxosctl status`"))?;

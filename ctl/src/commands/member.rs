@@ -10,8 +10,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use api::messages::{Command, Verb};
+use deploy::discovery::facts::AllFacts;
 use deploy::execute::run::Run;
-use deploy::learn::facts::AllFacts;
 use deploy::plan::cluster_settings::ClusterSettings;
 use deploy::plan::guard::{self, Redundancy};
 use deploy::plan::member::DepartingMember;
@@ -132,7 +132,7 @@ struct MemberCommand<'a> {
     /// The node being added, promoted or removed. For `replace`, this is the new node. Empty if
     /// only settings change.
     node: &'a str,
-    catch_up_within: Duration,
+    catch_up_timeout: Duration,
     edit: Option<rebuild::Edit>,
 }
 
@@ -140,7 +140,7 @@ struct MemberCommand<'a> {
 /// removal, also removes the host from the inventory.
 async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let unchanged = ClusterSettings::default();
-    let (node, catch_up_within, lock, settings) = match action {
+    let (node, catch_up_timeout, lock, settings) = match action {
         Change::Add(new)
         | Change::Promote(new)
         | Change::Rebuild(new)
@@ -178,10 +178,10 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     // An unreachable host is only a warning, because `remove` and `replace` must work even if the
     // departing member's host is dead.
     let joining = if matches!(action, Change::Remove { .. }) { None } else { Some(node) };
-    let skipped = fleet.unasked.iter().filter(|error| error.host.as_deref() != joining);
+    let skipped = fleet.unreachable.iter().filter(|error| error.host.as_deref() != joining);
     context.ui.warn_all(skipped.map(|error| error.message().and("; skipping this host")));
     let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
-    let change = MemberCommand { action, command, node, catch_up_within, edit };
+    let change = MemberCommand { action, command, node, catch_up_timeout, edit };
     let leaving = match action {
         Change::Remove { name, .. } | Change::Replace { old: name, .. } => Some(name),
         _ => None,
@@ -204,11 +204,11 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     })?;
     let is_dry_run = applied.audit_id.is_none() && !applied.plan.is_empty();
     let redundancy = if is_dry_run { None } else { Some(guard::redundancy(&fleet).await) };
-    monitor::follow_members(&inventory, &fleet, context).await;
+    monitor::update_scrape_targets(&inventory, &fleet, context).await;
     applied.tolerate_failures(context);
     let departed = applied.plan.change.as_ref().and_then(|change| change.leaves.as_ref());
     if let Some(redundancy) = redundancy.as_ref().filter(|_| !context.json()) {
-        context.ui.data(change.redundancy_in_words(redundancy));
+        context.ui.data(change.describe_redundancy(redundancy));
     }
     let mut is_inventory_changed = change.edit.is_some() && applied.audit_id.is_some();
     if let Some(DepartingMember { name, id, .. }) = departed
@@ -221,9 +221,10 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         let is_name_reused = matches!(action, Change::Replace { .. }) && typed_name == node;
         let listed_host = inventory.host(typed_name).filter(|_| !is_name_reused);
         let removed_ids = [*id, listed_host.map_or(*id, |host| host.id)];
-        let others =
-            deploy::learn::cluster_state::read_some(&fleet, |host| !removed_ids.contains(&host.id))
-                .await;
+        let others = deploy::discovery::cluster_state::read_some(&fleet, |host| {
+            !removed_ids.contains(&host.id)
+        })
+        .await;
         if others
             .configuration()
             .is_some_and(|it| removed_ids.iter().any(|id| it.member(*id).is_some()))
@@ -239,7 +240,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
             .ui
             .say(format!("{name} is no longer a member, and its id {id} will never be reused"));
         is_inventory_changed = forget_host(context, &inventory.origin, typed_name, *id);
-        if !others.all_know_removal_of(*id) {
+        if !others.is_removal_persisted(*id) {
             context.ui.warn(format!(
                 "a member that missed the removal still trusts the key of {name}. If this key may \
                  have been stolen, restrict the peer ports to current members until all of them \
@@ -254,7 +255,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         // Only `add` can be undone. A removed member can never return, and a voter never becomes a
         // learner again.
         let has_added = matches!(change.action, Change::Add(_));
-        context.say_next(has_added.then(|| Verb::MemberRemove.with(node)));
+        context.suggest_next(has_added.then(|| Verb::MemberRemove.with(node)));
     }
     Ok(())
 }
@@ -282,7 +283,7 @@ impl apply::Change for MemberCommand<'_> {
     }
 
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
-        run.catch_up_within = self.catch_up_within;
+        run.catch_up_within = self.catch_up_timeout;
         run.resume = self.command.clone().into();
         if let Some(edit) = &self.edit {
             edit.save(&run, self.node)?;
@@ -293,8 +294,8 @@ impl apply::Change for MemberCommand<'_> {
 
 impl MemberCommand<'_> {
     /// Describes how many voters the cluster can still lose, for example `redundancy restored: 3 of
-    /// 3 voters caught up, can lose 1 more`.
-    fn redundancy_in_words(&self, redundancy: &Redundancy) -> String {
+    /// 3 voters caught up, can drop_packets 1 more`.
+    fn describe_redundancy(&self, redundancy: &Redundancy) -> String {
         let Redundancy { caught_up, voters, missing, .. } = redundancy;
         let restored = match self.action {
             Change::Replace { .. } | Change::Rebuild(_) if caught_up == voters => " restored",

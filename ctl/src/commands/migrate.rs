@@ -207,16 +207,16 @@ fn show_summary(verb: &str, summary: &Summary, context: &Context) -> Result<()> 
     for line in skipped.lines() {
         context.ui.warn(format!("skipped {}", sanitize_text(&line)));
     }
-    let seconds = context.began.elapsed().as_secs_f64();
+    let seconds = context.started_at.elapsed().as_secs_f64();
     let mut text = format!("{verb}ed and compared {} in {seconds:.1} s", counted(*keys, "key"));
-    for (count, words) in [
+    for (count, label) in [
         (*expiring, "with an expiry time"),
         (*libraries, "function libraries"),
         (skipped.count(), "skipped"),
         (*kept, "other keys on the target"),
     ] {
         if count > 0 {
-            text += &format!("; {words}: {count}");
+            text += &format!("; {label}: {count}");
         }
     }
     let json = json!({

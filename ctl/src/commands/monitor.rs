@@ -10,10 +10,10 @@ use api::alertmanager::Alertmanager;
 use api::messages::message;
 use api::service::{ComponentSettings, ScrapeTarget};
 use api::status::{self, Configuration, NodeStatus};
-use deploy::learn::cluster_state;
+use deploy::discovery::cluster_state;
 use deploy::poll::Poll;
-use deploy::reach::fleet::Fleet;
-use deploy::reach::route::{Port, Routes};
+use deploy::remote::fleet::Fleet;
+use deploy::remote::route::{Port, Routes};
 use deploy::role::settings::scrape_target;
 use hosts::Inventory;
 use monitoring::http;
@@ -39,13 +39,13 @@ use process::Detached;
 pub(super) const DIR: &str = ".monitor";
 /// An empty marker file that `render --private` creates, so that later membership changes preserve
 /// that choice.
-const PRIVATE_MARK: &str = "private-addresses";
+const PRIVATE_MARKER: &str = "private-addresses";
 /// Maximum time for Prometheus or Grafana to become ready. Two seconds are usually enough, but
 /// Prometheus may have to load many days of data.
-const READY_WITHIN: Duration = Duration::from_secs(120);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum time for Grafana to load its dashboards once it is ready.
-const DASHBOARDS_WITHIN: Duration = Duration::from_secs(15);
-const STOP_WITHIN: Duration = Duration::from_secs(30);
+const DASHBOARDS_TIMEOUT: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Open the status page, test alerts, or run Prometheus.
 #[derive(Debug, clap::Args)]
@@ -145,7 +145,7 @@ async fn run_up(args: &Args, dir: &Path, context: &Context) -> Result<()> {
     let settings = program_settings(&inventory, args);
     let prometheus = monitor::prometheus_command(dir, &settings);
     if prometheus.find_binary().is_none() {
-        return Err(Error::usage("Prometheus is not installed").hint(prometheus.get_it));
+        return Err(Error::usage("Prometheus is not installed").hint(prometheus.install_hint));
     }
     bring_up(dir, &prometheus, context).await?;
     let grafana = grafana::command(dir, &settings);
@@ -156,7 +156,7 @@ async fn run_up(args: &Args, dir: &Path, context: &Context) -> Result<()> {
         }
         None => context.ui.warn(format!(
             "Grafana is not installed ({}); its dashboards are in {}",
-            grafana.get_it,
+            grafana.install_hint,
             dir.join("grafana/dashboards").display()
         )),
     }
@@ -164,7 +164,7 @@ async fn run_up(args: &Args, dir: &Path, context: &Context) -> Result<()> {
         inventory.hosts.retain(|host| members.member(host.id).is_some());
     }
     warn_of_unreadable(&inventory, context).await;
-    say_where_alerts_go(dir, context).await;
+    report_alertmanagers(dir, context).await;
     let is_default = args.dir == Path::new(DIR);
     let dir = if is_default { "" } else { &format!(" --dir {}", args.dir.display()) };
     context.ui.hint(format!(
@@ -265,7 +265,7 @@ fn owner<'a>(inventory: &Inventory, statuses: impl Iterator<Item = &'a NodeStatu
 
 /// Creates or removes the marker file that records `--private`.
 fn mark_private(dir: &Path, is_private: bool) -> Result<()> {
-    let mark = dir.join(PRIVATE_MARK);
+    let mark = dir.join(PRIVATE_MARKER);
     match (is_private, mark.exists()) {
         (true, false) => files::write_atomically(&mark, ""),
         (false, true) => std::fs::remove_file(&mark).map_err(file_error("remove", &mark)),
@@ -275,7 +275,7 @@ fn mark_private(dir: &Path, is_private: bool) -> Result<()> {
 
 /// Returns the routes by which the Prometheus configured in `dir` reaches the nodes.
 async fn routes_for(dir: &Path, inventory: &Inventory) -> Routes {
-    match dir.join(PRIVATE_MARK).exists() {
+    match dir.join(PRIVATE_MARKER).exists() {
         true => Routes::advertised(Port::Http),
         false => Routes::find(inventory, Port::Http).await,
     }
@@ -296,7 +296,7 @@ fn targets(
 
 /// Returns the file that lists the gateways for the Prometheus in `dir`.
 fn gateways_file(dir: &Path, inventory: &Inventory) -> monitor::File {
-    let is_private = dir.join(PRIVATE_MARK).exists();
+    let is_private = dir.join(PRIVATE_MARKER).exists();
     let target = |host: &hosts::Host| {
         let address = if is_private { &host.advertise } else { &host.address };
         scrape_target(host, hosts::endpoint(address, host.http_port))
@@ -309,7 +309,7 @@ fn gateways_file(dir: &Path, inventory: &Inventory) -> monitor::File {
 
 /// Updates the target list of each Prometheus on this machine that monitors this cluster. Every
 /// command that can change the members or their addresses calls this function.
-pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context: &Context) {
+pub(super) async fn update_scrape_targets(inventory: &Inventory, fleet: &Fleet, context: &Context) {
     // Prometheus may have been started with any `--dir`, so search all processes.
     let directories = Detached::directories("prometheus");
     let directories: BTreeSet<PathBuf> = directories.chain(std::path::absolute(DIR)).collect();
@@ -359,7 +359,7 @@ fn replace_file(directory: &Path, file: &monitor::File) -> io::Result<bool> {
 
 /// Waits until Grafana has loaded its dashboards, and warns on timeout.
 async fn warn_of_broken_dashboards(dir: &Path, command: &CommandLine, context: &Context) {
-    let poll = Poll::within(DASHBOARDS_WITHIN, Duration::from_secs(1));
+    let poll = Poll::within(DASHBOARDS_TIMEOUT, Duration::from_secs(1));
     while let Err(failure) = grafana::check(command.listen).await {
         if !poll.next_try().await {
             let log = process::log_file(dir, command.name);
@@ -371,7 +371,7 @@ async fn warn_of_broken_dashboards(dir: &Path, command: &CommandLine, context: &
 
 /// Prints each Alertmanager that is configured in `dir`, and warns about any that does not accept
 /// connections.
-async fn say_where_alerts_go(dir: &Path, context: &Context) {
+async fn report_alertmanagers(dir: &Path, context: &Context) {
     let addresses = monitor::alertmanagers(dir);
     if addresses.is_empty() {
         context.ui.say("alerts are not sent anywhere: use `--alertmanager URL` to set a receiver");
@@ -434,7 +434,7 @@ async fn bring_up(dir: &Path, command: &CommandLine, context: &Context) -> Resul
         .and_then(|prepared| Detached::start(dir, name, prepared))
         .map_err(|error| Error::new(Kind::Internal, doing.as_str()).because(error))?;
     context.ui.step(name, "starting");
-    let poll = Poll::within(READY_WITHIN, Duration::from_millis(100));
+    let poll = Poll::within(READY_TIMEOUT, Duration::from_millis(100));
     let failure_reason = loop {
         match command.state_of(&mut child).await {
             State::Ready => {
@@ -444,9 +444,9 @@ async fn bring_up(dir: &Path, command: &CommandLine, context: &Context) -> Resul
             }
             State::NotReady if poll.next_try().await => {}
             State::NotReady => {
-                break format!("{} did not respond within {READY_WITHIN:?}", command.url);
+                break format!("{} did not respond within {READY_TIMEOUT:?}", command.url);
             }
-            State::Ended(_) => break "the process exited".to_owned(),
+            State::Exited(_) => break "the process exited".to_owned(),
         }
     };
     let log = process::log_file(dir, name);
@@ -465,7 +465,7 @@ async fn bring_down(dir: &Path, context: &Context) -> Result<()> {
         match Detached::find(dir, name) {
             None => context.ui.say(format!("{name} is not running")),
             Some(process) => {
-                let has_stopped_in_time = process.stop(STOP_WITHIN).await.map_err(|cause| {
+                let has_stopped_in_time = process.stop(STOP_TIMEOUT).await.map_err(|cause| {
                     Error::usage(format!("cannot stop {name}"))
                         .because(cause)
                         .hint("run the command under the account that started it")
@@ -473,7 +473,7 @@ async fn bring_down(dir: &Path, context: &Context) -> Result<()> {
                 let outcome = match has_stopped_in_time? {
                     true => format!("stopped {name}"),
                     false => {
-                        format!("killed {name}, because it did not stop within {STOP_WITHIN:?}")
+                        format!("killed {name}, because it did not stop within {STOP_TIMEOUT:?}")
                     }
                 };
                 context.ui.say(format!("{outcome}; its data remains in {}", dir.display()));
@@ -490,7 +490,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn member_outside_the_inventory_is_no_target() {
+    fn member_outside_the_inventory_is_not_scraped() {
         let text = "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\n\
                     address = \"10.0.0.1\"\n";
         let inventory = hosts::parse(text, "demo.toml", Path::new("/")).unwrap();
@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn list_of_nodes_is_replaced_only_if_it_differs() {
+    fn target_list_is_replaced_only_if_it_differs() {
         let directory = tempfile::tempdir().unwrap();
         let file = monitor::targets_file("demo", &[]);
         let list = directory.path().join(&file.path);

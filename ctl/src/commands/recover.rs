@@ -6,15 +6,15 @@ use api::backup::Survey;
 use api::messages::{Command, Verb, message};
 use api::start_error::Reason;
 use deploy::artifacts::backup_file::BackupFile;
+use deploy::discovery::facts::{AllFacts, Facts, survey, survey_all};
 use deploy::execute::run::Run;
-use deploy::learn::facts::{AllFacts, Facts, survey, survey_all};
 use deploy::local_file;
-use deploy::manage::backup::Copied;
+use deploy::manage::backup::CopiedSnapshot;
 use deploy::manage::lost_members::{self, LostMember, PreviousCluster, ensure_not_running};
 use deploy::manage::surviving_disks;
 use deploy::plan::{self, DesiredState, Plan, Risk};
 use deploy::progress::Progress;
-use deploy::reach::fleet::{Fleet, Member};
+use deploy::remote::fleet::{Fleet, Member};
 use hosts::Inventory;
 
 use self::report::Report;
@@ -58,7 +58,7 @@ pub struct Args {
 
 const DOING: &str = "cannot recover the cluster";
 /// Hint for a node that is still running although the user removed its host from the inventory.
-const STILL_RUNS: &str = "add its host back to the inventory; `paxosctl status` then shows why the \
+const STILL_RUNNING_HINT: &str = "add its host back to the inventory; `paxosctl status` then shows why the \
                           cluster has no leader";
 
 /// Saves the data from the surviving disks to a backup, and starts a new cluster from it. Resumes
@@ -79,7 +79,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let default_path = PathBuf::from(backup_file::name(&series));
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
     let fleet = cluster::connect_all(context, &inventory).await;
-    Error::merge(fleet.unasked.clone()).map_err(|error| {
+    Error::merge(fleet.unreachable.clone()).map_err(|error| {
         error.and_hint(
             "if the disk of this host is permanently lost, remove the host from the inventory or \
              replace it with a new host, then run `paxosctl recover` again",
@@ -95,7 +95,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let flags = format!("--accept-data-loss {name}{corruption_flag}");
         context.ui.confirm_phrase(&question, &format!("recover {name}"), &flags)
     };
-    if let Some(file) = saved_earlier(&series, args.out.as_deref(), &facts)? {
+    if let Some(file) = interrupted_backup(&series, args.out.as_deref(), &facts)? {
         context.ui.say(format!(
             "An earlier run was interrupted after it saved the data to {0}. This run resumes it, \
              like `{paxosctl} restore --set-aside {0}`.",
@@ -106,7 +106,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let args = restore::Args { file, set_aside: true, drill: false, start: args.start };
         return Box::pin(restore::run(args, context)).await;
     }
-    deploy::learn::crashes::ensure_no_skip_needed(DOING, &inventory, &facts)?;
+    deploy::discovery::crashes::ensure_no_skip_needed(DOING, &inventory, &facts)?;
     let path = args.out.unwrap_or(default_path);
     let file = path.display();
     // Never overwrite this file. It may be the only copy of the data that an earlier `recover`
@@ -175,13 +175,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
                  with this data and its users instead?"
             );
             confirm(question, corruption.is_some())?;
-            let mark = backup_file::unfinished_mark(&path);
+            let mark = backup_file::unfinished_marker(&path);
             files::write_atomically(&mark, "")
         },
         lost: report.lost,
         previous: recover.previous,
         source: Source::Stopped(None),
-        still_runs: STILL_RUNS,
+        still_running_hint: STILL_RUNNING_HINT,
         accepted_risks: &Vec::from_iter(plan.risks.clone()),
     };
     restore.run(context, &fleet).await.map_err(|error| match error.kind {
@@ -208,14 +208,18 @@ fn series(inventory: &Inventory) -> String {
 /// Returns the backup path of an earlier `recover` that was interrupted after it set the old data
 /// aside. The hosts only confirm the file and never choose it, because a compromised host could
 /// name a much older backup.
-fn saved_earlier(series: &str, out: Option<&Path>, facts: &AllFacts) -> Result<Option<PathBuf>> {
+fn interrupted_backup(
+    series: &str,
+    out: Option<&Path>,
+    facts: &AllFacts,
+) -> Result<Option<PathBuf>> {
     let Some(name) = plan::interrupted_restore(facts) else { return Ok(None) };
     let path = match out {
         Some(out) => Some(out.to_owned()),
         None => backup_file::list(Path::new("."), series)?.pop(),
     };
     let is_unfinished =
-        |path: &PathBuf| path.exists() && backup_file::unfinished_mark(path).exists();
+        |path: &PathBuf| path.exists() && backup_file::unfinished_marker(path).exists();
     let Some(path) = path.filter(is_unfinished) else { return Ok(None) };
     Ok((BackupFile::open(&path)?.name() == name).then_some(path))
 }
@@ -234,7 +238,8 @@ impl Recover<'_> {
     /// Returns an error if a `lost` member is running. Otherwise returns the names of those whose
     /// state is unknown.
     async fn ensure_stopped(&self, fleet: &Fleet, lost: &[LostMember]) -> Result<Vec<String>> {
-        ensure_not_running(fleet, lost, &self.previous, self.stopped, DOING, STILL_RUNS).await
+        ensure_not_running(fleet, lost, &self.previous, self.stopped, DOING, STILL_RUNNING_HINT)
+            .await
     }
 
     /// Stops the nodes and writes the data from their disks to the new file `path`. Returns a
@@ -260,18 +265,19 @@ impl Recover<'_> {
             run.execute().await?;
             let (found, report) = self.survey(fleet, &current_plan, &host_facts).await?;
             let directory = local_file::parent_dir(path);
-            let (Copied { facts, .. }, merged) =
+            let (CopiedSnapshot { facts, .. }, merged) =
                 surviving_disks::merge(&found, directory, &mut file, &self.progress).await?;
             backup_file::finish(partial, file, path, &facts, self.desired.releases).await?;
             let place = format!("{} ({} keys)", path.display(), facts.keys);
             let report = Report { merged, ..report };
             let explanation = report.explain(&place, backup_file::last_write(&facts));
-            Ok((explanation + &backup_file::returning_users(Some(&facts)), report))
+            Ok((explanation + &backup_file::describe_restored_users(Some(&facts)), report))
         };
         match stop_and_save.await {
             Ok(done) => Ok(done),
             Err(error) => {
-                Err(start_again(self.desired.inventory, fleet, &current_plan, error).await)
+                Err(restart_stopped_nodes(self.desired.inventory, fleet, &current_plan, error)
+                    .await)
             }
         }
     }
@@ -289,7 +295,7 @@ impl Recover<'_> {
             (Vec::new(), Vec::new(), Vec::new());
         for host in &done.hosts {
             if !self.from.is_empty() && !self.from.contains(&host.name) {
-                report.left_out.push(host.name.clone());
+                report.excluded.push(host.name.clone());
                 continue;
             }
             chosen_ids.push(host.id);
@@ -300,7 +306,7 @@ impl Recover<'_> {
             ) {
                 unstartable_ids.push(host.id);
                 report.unstartable.push(host.name.clone());
-            } else if has_other_state(&facts[&host.id]) && !self.from.is_empty() {
+            } else if has_diverged(&facts[&host.id]) && !self.from.is_empty() {
                 trusted_ids.push(host.id);
             }
         }
@@ -308,7 +314,7 @@ impl Recover<'_> {
         for (member, outcome) in surviving_disks::survey(fleet, &chosen_ids, &trusted_ids).await {
             let name = &member.host.name;
             let survey = outcome.map_err(|error| {
-                if has_other_state(&facts[&member.host.id]) {
+                if has_diverged(&facts[&member.host.id]) {
                     return error.and_hint(format!(
                         "the data of {name} differs from that of other nodes. Choose which node's \
                          data to keep with `paxosctl recover --from NODE`"
@@ -335,13 +341,18 @@ impl Recover<'_> {
 }
 
 /// Returns whether the node stopped because its state diverged from the agreed state.
-fn has_other_state(facts: &Facts) -> bool {
+fn has_diverged(facts: &Facts) -> bool {
     matches!(facts.start_error_reason(), Some(Reason::Diverged | Reason::ReplayMismatch))
 }
 
 /// Restarts the nodes that the plan `done` stopped. Returns `error` with a hint that says whether
 /// they are running again.
-async fn start_again(inventory: &Inventory, fleet: &Fleet, done: &Plan, error: Error) -> Error {
+async fn restart_stopped_nodes(
+    inventory: &Inventory,
+    fleet: &Fleet,
+    done: &Plan,
+    error: Error,
+) -> Error {
     let stopped = done.stopped_hosts(inventory);
     if stopped.is_empty() {
         return error;
@@ -376,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clusters_of_one_name_do_not_find_the_files_of_each_other() {
+    fn clusters_with_the_same_name_use_different_backup_names() {
         let [a, b] = ["10.0.0.1", "10.0.0.2"].map(|address| {
             let host = format!("[[host]]\nname = \"n1\"\nid = 1\naddress = \"{address}\"");
             let text = format!("schema = 1\ncluster.name = \"demo\"\n{host}");
@@ -393,9 +404,10 @@ mod tests {
         let name = BackupFile::open(&path).unwrap().name();
         let forged =
             Facts { backup: Some(name.clone()), replaced_by: vec![name], ..Facts::default() };
-        let found = || saved_earlier("demo", Some(&path), &[(3, forged.clone())].into()).unwrap();
+        let found =
+            || interrupted_backup("demo", Some(&path), &[(3, forged.clone())].into()).unwrap();
         assert_eq!(found(), None);
-        std::fs::write(backup_file::unfinished_mark(&path), "").unwrap();
+        std::fs::write(backup_file::unfinished_marker(&path), "").unwrap();
         assert_eq!(found().as_ref(), Some(&path));
     }
 }

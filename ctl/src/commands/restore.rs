@@ -6,14 +6,14 @@ use api::backup::CheckedBackup;
 use api::format::sanitize_text;
 use api::messages::{Command, Verb};
 use deploy::artifacts::backup_file::BackupFile;
+use deploy::discovery::facts::{AllFacts, survey_all};
 use deploy::execute::run::Run;
-use deploy::learn::facts::{AllFacts, survey_all};
 use deploy::manage::lost_members::{
     self, LostMember, PreviousCluster, ensure_backup_source_not_running, ensure_not_running,
 };
 use deploy::plan::{DesiredState, Group, Operation, Plan, Request, Risk};
-use deploy::reach::fleet::Fleet;
-use deploy::reach::ssh::quote_path;
+use deploy::remote::fleet::Fleet;
+use deploy::remote::ssh::quote_path;
 use serde_json::json;
 
 use crate::apply::{self, Change, LockWait, apply};
@@ -64,7 +64,7 @@ pub struct Start {
 }
 
 /// Hint for a member of the old cluster that is still running on a host outside the inventory.
-const STILL_RUNS: &str = "hosts in this inventory belong to a running cluster. Stop that cluster, \
+const STILL_RUNNING_HINT: &str = "hosts in this inventory belong to a running cluster. Stop that cluster, \
                           or remove these hosts from it with `paxosctl member remove`";
 
 /// Verifies the backup and checks that the old cluster is not running, then starts a new cluster
@@ -90,14 +90,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let file = BackupFile::open(&args.file)?;
     let fleet = cluster::connect_all(context, &inventory).await;
     let hint = "if this host is lost, remove it from the inventory or replace it with a new host";
-    Error::merge(fleet.unasked.clone()).map_err(|error| error.and_hint(hint))?;
+    Error::merge(fleet.unreachable.clone()).map_err(|error| error.and_hint(hint))?;
     let facts = survey_all(&fleet).await?;
     let content = found.as_ref().map_or_else(|| "content unknown".to_owned(), describe);
     let question = format!(
         "Start cluster {} with the data and users from this backup ({content})?",
         inventory.cluster.name
     );
-    context.ui.say(backup_file::returning_users(found.as_ref().map(|found| &found.facts)));
+    context.ui.say(backup_file::describe_restored_users(found.as_ref().map(|found| &found.facts)));
     let desired = DesiredState {
         inventory: &inventory,
         releases: &releases,
@@ -113,7 +113,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         lost: lost_members::outside(&inventory, &facts),
         previous: PreviousCluster::of(&inventory, &facts),
         source: Source::of(args.drill, found.as_ref(), context),
-        still_runs: STILL_RUNS,
+        still_running_hint: STILL_RUNNING_HINT,
         accepted_risks: &[],
     };
     let maybe_running = restore.ensure_stopped(&fleet).await?;
@@ -173,7 +173,7 @@ pub struct Restore<'a> {
     pub previous: PreviousCluster,
     pub source: Source,
     /// Hint to show if one of the `lost` members is still running.
-    pub still_runs: &'static str,
+    pub still_running_hint: &'static str,
     /// The risks that the user has already accepted during `recover`.
     pub accepted_risks: &'a [Risk],
 }
@@ -188,19 +188,19 @@ impl Restore<'_> {
         let request =
             apply::request(context, operation, *self.desired, inventory.all_hosts().collect());
         let mut applied =
-            apply(context, &request, fleet, lock, &self.as_typed().to_string(), self).await?;
+            apply(context, &request, fleet, lock, &self.command_line().to_string(), self).await?;
         applied.tolerate_failures(context);
-        monitor::follow_members(inventory, fleet, context).await;
+        monitor::update_scrape_targets(inventory, fleet, context).await;
         if applied.report(context, self.command, json!({ "file": self.file })) {
-            context.say_next(None);
-            user::suggest_first(context, inventory, fleet).await;
+            context.suggest_next(None);
+            user::suggest_first_user(context, inventory, fleet).await;
         }
         Ok(())
     }
 
     /// Returns the command line that performs this restore, and therefore also resumes it after an
     /// interruption. It is recorded in the audit log, where `status` finds it.
-    fn as_typed(&self) -> Command {
+    fn command_line(&self) -> Command {
         let path = std::path::absolute(&self.file.path).unwrap_or_else(|_| self.file.path.clone());
         let option = if self.set_aside { "--set-aside " } else { "" };
         let drill = if matches!(self.source, Source::MayRun) { "--drill " } else { "" };
@@ -212,8 +212,14 @@ impl Restore<'_> {
     async fn ensure_stopped(&self, fleet: &Fleet) -> Result<Vec<String>> {
         let doing = "cannot start a new cluster from a backup";
         let (lost, stopped) = (&self.lost, &self.start.stopped);
-        let unknown =
-            ensure_not_running(fleet, lost, &self.previous, stopped, doing, self.still_runs);
+        let unknown = ensure_not_running(
+            fleet,
+            lost,
+            &self.previous,
+            stopped,
+            doing,
+            self.still_running_hint,
+        );
         let mut unknown = BTreeSet::from_iter(unknown.await?);
         if let Source::Stopped(Some(backup)) = &self.source {
             unknown.extend(
@@ -236,7 +242,7 @@ impl Change for Restore<'_> {
 
     fn record_nodes(&self, _: &Context) {
         // Ignore the error, because only `recover` writes this file.
-        let _ = std::fs::remove_file(backup_file::unfinished_mark(&self.file.path));
+        let _ = std::fs::remove_file(backup_file::unfinished_marker(&self.file.path));
     }
 
     fn confirm(&self, context: &Context, _: &Plan, _: &AllFacts) -> Result<()> {
@@ -254,7 +260,7 @@ impl Change for Restore<'_> {
         // The user may have answered the prompt hours after the first check. Lost hosts may have
         // booted since then, and their nodes may be serving clients again.
         self.ensure_stopped(run.fleet).await?;
-        run.resume = self.as_typed().into();
+        run.resume = self.command_line().into();
         run.execute().await
     }
 }
@@ -273,7 +279,7 @@ mod tests {
 
     /// A lost member may come back up while the user is reading the prompt.
     #[tokio::test]
-    async fn new_cluster_does_not_start_if_a_lost_member_runs_again() {
+    async fn new_cluster_does_not_start_if_a_lost_member_comes_back() {
         let text = "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\n\
                     address = \"10.0.0.1\"\n";
         let inventory = &hosts::parse(text, "demo.toml", Path::new("/tmp")).unwrap();
@@ -295,7 +301,7 @@ mod tests {
             }],
             previous: PreviousCluster::default(),
             source: Source::MayRun,
-            still_runs: STILL_RUNS,
+            still_running_hint: STILL_RUNNING_HINT,
             accepted_risks: &[],
         };
         let fleet = Fleet::default();

@@ -23,7 +23,7 @@ use crate::local::setup::{self, NodeBinary};
 use crate::local::{LocalCluster, LocalGateway, SERVERS_MAX, Spec};
 use crate::ui::{Cell, Style, View};
 use crate::verification::load;
-use view::{Places, Reading, invoked_as};
+use view::{ClusterInfo, Reading, invoked_as};
 
 /// Run a local cluster with test clients.
 ///
@@ -79,12 +79,12 @@ pub struct Args {
 const CLIENTS_MAX: u32 = 10_000;
 /// Timeout for the first election. This timeout and the next two are generous, because the machine
 /// may be busy with other work.
-const ELECTION_WITHIN: Duration = Duration::from_secs(60);
-const READ_BACK_WITHIN: Duration = Duration::from_secs(60);
-const STOP_WITHIN: Duration = Duration::from_secs(20);
-const REFRESH_EVERY: Duration = Duration::from_millis(200);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
+const READ_BACK_TIMEOUT: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between output lines when stdout is not a terminal.
-const LINE_EVERY: Duration = Duration::from_secs(1);
+const OUTPUT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs a local cluster with a gateway and test clients. The exit code indicates whether the data
 /// is correct.
@@ -112,12 +112,12 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         backup: args.from.clone(),
         ..Spec::new(servers, &dir, args.binary.path()?)
     };
-    let loads_within = match &args.from {
+    let load_timeout = match &args.from {
         Some(file) => from_backup::check(file, &spec, context).await?,
         None => Duration::ZERO,
     };
     // Warn first, because this may be the reason why `prepare` finds a port in use.
-    setup::warn_of_ports(&spec, &context.ui);
+    setup::warn_about_ports(&spec, &context.ui);
     if setup::prepare(&spec, args.keep)? {
         context.ui.say(format!(
             "removed the data of the previous run in {} (`--keep` keeps it)",
@@ -125,7 +125,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         ));
     }
     if args.from.is_none() {
-        setup::warn_of_size(servers, &context.ui);
+        setup::warn_about_size(servers, &context.ui);
     }
 
     let mut cluster = LocalCluster::start(spec)?;
@@ -133,25 +133,30 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let gateway = LocalGateway::start(options)?;
     let _announced = discovery::announce(&cluster.spec.dir)?;
     context.ui.say(format!("starting {servers} servers and a gateway on this machine"));
-    let places = Places::of(&cluster, args.chaos.chaos);
+    let cluster_info = ClusterInfo::of(&cluster, args.chaos.chaos);
     let is_live = context.ui.stdout_is_live && !context.json();
     if !is_live {
-        for line in places.lines() {
+        for line in cluster_info.lines() {
             context.ui.say(line);
         }
     }
-    cluster.wait_for_leader(ELECTION_WITHIN + loads_within, |_| true).await?;
+    cluster.wait_for_leader(ELECTION_TIMEOUT + load_timeout, |_| true).await?;
     if args.keep
-        && let Some(version) = cluster.finish_upgrade(ELECTION_WITHIN).await?
+        && let Some(version) = cluster.finish_upgrade(ELECTION_TIMEOUT).await?
     {
         context.ui.say(format!("upgraded the data of the previous run to store version {version}"));
     }
 
     if args.chaos.chaos {
         let ui = context.ui.clone();
-        let show: chaos::Show = Box::new(move |statuses, stats, recent, recent_seconds| {
+        let show: chaos::ShowSample = Box::new(move |statuses, stats, recent, recent_seconds| {
             if is_live {
-                ui.show_live(places.view(&Reading { statuses, stats, recent, recent_seconds }));
+                ui.show_live(cluster_info.view(&Reading {
+                    statuses,
+                    stats,
+                    recent,
+                    recent_seconds,
+                }));
             }
         });
         let (clients, lasts) = (clients as usize, args.duration);
@@ -170,12 +175,12 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         let is_line_due = observer.begin_interval();
         let reading = observer.reading(&statuses);
         if is_live {
-            context.ui.show_live(places.view(&reading));
+            context.ui.show_live(cluster_info.view(&reading));
         } else if is_line_due {
             context.print(observer.as_json(&cluster, &reading), observer.line(&cluster, &reading));
         }
     };
-    load::repeat(refresh, REFRESH_EVERY, args.duration, context).await;
+    load::repeat(refresh, REFRESH_INTERVAL, args.duration, context).await;
     context.ui.finish_progress();
 
     if clients == 0 {
@@ -186,7 +191,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let target = cluster.target();
     let mut finished = load.stop().await;
     let run_time = started.elapsed();
-    let verification = finished.verify(&target, READ_BACK_WITHIN, Limits::default()).await;
+    let verification = finished.verify(&target, READ_BACK_TIMEOUT, Limits::default()).await;
     observer.read(&mut cluster).await;
     stop(gateway, &mut cluster, context).await;
     observer.summarize(&args, run_time, &verification);
@@ -223,10 +228,10 @@ fn exit_code(verdict: &Verdict) -> ExitCode {
 async fn stop(gateway: LocalGateway, cluster: &mut LocalCluster, context: &Context) {
     // The gateway needs the nodes to finish its clients' outstanding commands.
     drop(gateway);
-    let killed = cluster.stop(STOP_WITHIN).await;
+    let killed = cluster.stop(STOP_TIMEOUT).await;
     if !killed.is_empty() {
         context.ui.warn(format!(
-            "killed {}, because they did not stop within {STOP_WITHIN:?} after SIGTERM",
+            "killed {}, because they did not stop within {STOP_TIMEOUT:?} after SIGTERM",
             killed.join(", ")
         ));
     }
@@ -269,14 +274,14 @@ impl<'a> Observer<'a> {
 
     async fn read(&mut self, cluster: &mut LocalCluster) -> Vec<Option<NodeStatus>> {
         let statuses = cluster.statuses().await;
-        self.tend_nodes(cluster);
+        self.supervise_nodes(cluster);
         self.note_leader(&statuses);
         statuses
     }
 
     /// Starts the next counter interval if it is due. Returns true if it did.
     fn begin_interval(&mut self) -> bool {
-        let is_due = self.last_line.elapsed() >= LINE_EVERY;
+        let is_due = self.last_line.elapsed() >= OUTPUT_INTERVAL;
         if is_due {
             self.recent = self.stats.interval();
             self.recent_seconds = self.last_line.elapsed().as_secs_f64();
@@ -291,9 +296,9 @@ impl<'a> Observer<'a> {
     }
 
     /// Reports nodes that have died, and restarts those that `paxosctl start` has requested.
-    fn tend_nodes(&mut self, cluster: &mut LocalCluster) {
+    fn supervise_nodes(&mut self, cluster: &mut LocalCluster) {
         for node in &mut cluster.nodes {
-            if let Err(died) = node.still_runs() {
+            if let Err(died) = node.check_running() {
                 // Mark the node as stopped, so that its death is reported only once.
                 node.kill();
                 let died = died.to_string();

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use api::messages::Verb;
-use deploy::learn::facts::AllFacts;
+use deploy::discovery::facts::AllFacts;
 use deploy::plan::{DesiredState, Operation, Plan};
 use serde_json::json;
 
@@ -52,7 +52,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let mut applied = apply(context, &request, &fleet, &args.lock, &command, &args).await?;
     applied.tolerate_failures(context);
     if applied.report(context, Verb::Skip, json!({})) {
-        context.say_next(None);
+        context.suggest_next(None);
     }
     Ok(())
 }

@@ -8,12 +8,12 @@ use std::time::Duration;
 use api::messages::{Command, Verb};
 use api::node_texts;
 use api::start_error::Reason;
+use deploy::discovery::differences::Key;
+use deploy::discovery::facts::AllFacts;
 use deploy::execute::run::Run;
-use deploy::learn::differences::Key;
-use deploy::learn::facts::AllFacts;
 use deploy::plan::{DesiredState, Group, Operation, Plan, Request, Step};
 use deploy::protocol::{Machine, TestReboot};
-use deploy::reach::fleet::Member;
+use deploy::remote::fleet::Member;
 use hosts::Inventory;
 use serde_json::Value;
 
@@ -55,7 +55,7 @@ pub struct Restart {
 pub enum Action {
     Start,
     Restart,
-    Reboot { boots_within: Duration },
+    Reboot { boot_timeout: Duration },
     RollBack,
 }
 
@@ -68,7 +68,7 @@ struct Installed<'a> {
 }
 
 pub async fn restart(args: Restart, context: &Context) -> Result<()> {
-    let reboot = Action::Reboot { boots_within: args.boot_within };
+    let reboot = Action::Reboot { boot_timeout: args.boot_within };
     run(if args.reboot { reboot } else { Action::Restart }, args.options, context).await
 }
 
@@ -86,11 +86,11 @@ pub async fn run(action: Action, options: Options, context: &Context) -> Result<
     if let Some(cluster) = local {
         return local::run(&cluster, &selected, options.settle, context).await;
     }
-    let own_machine = &Machine::own();
+    let local_machine = &Machine::current();
     let (verb, operation) = match action {
         Action::Start => (Verb::Start, Operation::Start),
         Action::Restart => (Verb::Restart, Operation::Restart),
-        Action::Reboot { .. } => (Verb::Restart, Operation::Reboot { own_machine }),
+        Action::Reboot { .. } => (Verb::Restart, Operation::Reboot { own_machine: local_machine }),
         Action::RollBack => (Verb::Rollback, Operation::RollBack),
     };
     let request =
@@ -99,7 +99,7 @@ pub async fn run(action: Action, options: Options, context: &Context) -> Result<
     let mut command = context.with_selection(verb);
     if let Action::Reboot { .. } = action {
         command.verb = Verb::Reboot;
-        let test_reboot = async |member: Member| member.ask("reboot the host", TestReboot).await;
+        let test_reboot = async |member: Member| member.call("reboot the host", TestReboot).await;
         let tested = fleet.all(|host| request.selected.contains(&host), test_reboot).await;
         tested.map_err(|error| error.and_hint("no host was rebooted"))?;
     }
@@ -108,7 +108,7 @@ pub async fn run(action: Action, options: Options, context: &Context) -> Result<
     let applied =
         apply(context, &request, &fleet, &options.lock, &command_text, &installed).await?;
     if applied.report(context, verb, Value::Null) {
-        installed.say_what_is_next(&applied.plan, context);
+        installed.suggest_next_steps(&applied.plan, context);
     }
     applied.into_result()
 }
@@ -130,21 +130,21 @@ impl Change for Installed<'_> {
     /// Executes the plan. If a rollback fails without being interrupted, the error suggests another
     /// way to roll back.
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
-        if let Action::Reboot { boots_within } = self.action {
-            run.boots_within = boots_within;
+        if let Action::Reboot { boot_timeout } = self.action {
+            run.boots_within = boot_timeout;
         }
         run.resume = self.command.clone().into();
         let outcome = run.execute().await;
-        let was_asked_to_stop = run.progress.stopped_because().is_some();
+        let was_asked_to_stop = run.progress.stop_reason().is_some();
         outcome.map_err(|error| match self.action {
-            Action::RollBack if !was_asked_to_stop => with_another_way_back(error),
+            Action::RollBack if !was_asked_to_stop => with_failed_rollback_hint(error),
             _ => error,
         })
     }
 }
 
 /// Adds a hint on how to proceed after a failed rollback.
-fn with_another_way_back(error: Error) -> Error {
+fn with_failed_rollback_hint(error: Error) -> Error {
     // The previous release may be 0.3, and its host has already reverted to the newer one.
     let has_different_replay = |it: &Error| {
         let mut reasons = it.causes.iter().map(|cause| node_texts::reason_in(&cause.to_string()));
@@ -164,24 +164,24 @@ fn with_another_way_back(error: Error) -> Error {
 }
 
 impl Installed<'_> {
-    fn say_what_is_next(&self, plan: &Plan, context: &Context) {
+    fn suggest_next_steps(&self, plan: &Plan, context: &Context) {
         // The undo command names the started nodes. `stop --all` would also stop the nodes
         // that were running before.
         let started = plan.hosts.iter().filter(|host| host.steps.contains(&Step::Start));
         let started: Vec<&str> = started.map(|host| host.name.as_str()).collect();
-        context.say_next(match self.action {
+        context.suggest_next(match self.action {
             Action::Start if started.len() == self.inventory.hosts.len() => {
                 Some(Verb::StopAll.into())
             }
             Action::Start => Some(Command::from(Verb::Stop).on_all(&started)),
             _ => None,
         });
-        say_how_to_keep_rollback(plan, context);
+        explain_how_to_keep_rollback(plan, context);
     }
 }
 
 /// If the plan was a rollback, explains how to prevent the next `up` from undoing it.
-fn say_how_to_keep_rollback(plan: &Plan, context: &Context) {
+fn explain_how_to_keep_rollback(plan: &Plan, context: &Context) {
     let releases = plan.hosts.iter().find_map(|host| {
         host.steps.iter().find_map(|step| match step {
             Step::Deploy { from: Some(from), to, .. } => Some((from, to)),

@@ -14,13 +14,13 @@ use std::time::{Duration, Instant};
 use api::messages::{Message, Verb, message};
 use api::status::Ballot;
 use clap::ValueEnum;
-use deploy::learn::facts::{self, AllFacts};
-use deploy::learn::{cluster_state, unfinished};
+use deploy::discovery::facts::{self, AllFacts};
+use deploy::discovery::{cluster_state, unfinished};
 use deploy::plan::lost_cluster;
-use deploy::reach::diagnosis;
-use deploy::reach::fleet::Member;
-use deploy::reach::route::{Port, Routes};
-use deploy::reach::ssh::{Destination, Session, sudo};
+use deploy::remote::diagnosis;
+use deploy::remote::fleet::Member;
+use deploy::remote::route::{Port, Routes};
+use deploy::remote::ssh::{Destination, Session, sudo};
 use hosts::{Host, Inventory};
 use monitoring::health::{
     self, COLUMNS, ClusterStatus, Expectations, Health, Hint, Row, State, VERSION_COLUMN,
@@ -93,16 +93,16 @@ impl Wanted {
 
 const WAIT_DEFAULT: Duration = Duration::from_secs(60);
 /// Timeout for polling all nodes once. Only a slow ssh login takes this long.
-const READ_WITHIN: Duration = Duration::from_secs(15);
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// Stop polling this long before the command's deadline, to leave time to show the result.
-const SHOW_WITHIN: Duration = Duration::from_millis(200);
+const OUTPUT_MARGIN: Duration = Duration::from_millis(200);
 /// `--wait` starts another poll only if this much time would remain after it, assuming that it
 /// takes as long as the last one.
 const SPARE_TIME: Duration = Duration::from_millis(500);
 /// Timeout for sshd to accept a connection, which a running host does immediately.
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay between ssh attempts, because sshd blocks clients that connect too often.
-const SSH_RETRY_AFTER: Duration = Duration::from_secs(10);
+const SSH_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Columns to drop on a narrow terminal, in this order.
 const OPTIONAL_COLUMNS: [&str; 8] =
     [VERSION_COLUMN, "RTT", "APPLIED", "FSYNC p99", "BALLOT", "CHOSEN", "DISK", "HOST"];
@@ -124,8 +124,8 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
         let services = RefCell::default();
         let refresh_services = async {
             loop {
-                services.replace(read_services(READ_WITHIN).await);
-                tokio::time::sleep(SSH_RETRY_AFTER).await;
+                services.replace(read_services(READ_TIMEOUT).await);
+                tokio::time::sleep(SSH_RETRY_DELAY).await;
             }
         };
         return tokio::select! {
@@ -136,17 +136,17 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     let (mut status, services) = match args.wait {
         Some(wanted) => wait(&args, wanted, context, &reader).await,
         None => {
-            let within = context.global.timeout.unwrap_or(READ_WITHIN);
+            let within = context.global.timeout.unwrap_or(READ_TIMEOUT);
             let (mut status, mut services) =
-                tokio::join!(reader.once(within), read_services(within));
+                tokio::join!(reader.read_once(within), read_services(within));
             // The user cannot type a sudo password within the timeout of one poll, so poll again.
             if sudo::was_typed().await {
                 let with_ssh = true;
                 reader = StatusReader::new(&inventory, with_ssh).await;
                 (status, services) =
-                    tokio::join!(reader.once(READ_WITHIN), read_services(READ_WITHIN));
+                    tokio::join!(reader.read_once(READ_TIMEOUT), read_services(READ_TIMEOUT));
             }
-            services.judge(&inventory, &mut status);
+            services.evaluate(&inventory, &mut status);
             (status, services)
         }
     };
@@ -212,8 +212,8 @@ async fn watch(
     let mut shown_hints = Vec::new();
     loop {
         let began = Instant::now();
-        let mut status = reader.once(READ_WITHIN).await;
-        services.borrow().judge(&reader.logins.inventory, &mut status);
+        let mut status = reader.read_once(READ_TIMEOUT).await;
+        services.borrow().evaluate(&reader.logins.inventory, &mut status);
         if is_live {
             context.ui.show_live(view(context, &status, &services.borrow(), ""));
         } else if context.json() {
@@ -249,13 +249,13 @@ async fn wait(
     loop {
         let began = Instant::now();
         let time_left = deadline.saturating_duration_since(began);
-        let mut status = reader.once(time_left.min(READ_WITHIN)).await;
+        let mut status = reader.read_once(time_left.min(READ_TIMEOUT)).await;
         let mut services = Services::default();
         // Gateways and the monitor can only turn a healthy verdict into a degraded one.
         if wanted == Wanted::Healthy && wanted.is_met_by(&status) {
-            let within = deadline.saturating_duration_since(Instant::now()).min(READ_WITHIN);
+            let within = deadline.saturating_duration_since(Instant::now()).min(READ_TIMEOUT);
             services = Services::read(&reader.logins.inventory, !args.no_ssh, within).await;
-            services.judge(&reader.logins.inventory, &mut status);
+            services.evaluate(&reader.logins.inventory, &mut status);
         }
         let has_wanted_state = wanted.is_met_by(&status);
         // Also stop if the nodes have diverged, because waiting does not fix that.
@@ -267,7 +267,11 @@ async fn wait(
         let Some(pause) = pause.filter(|_| !is_over) else { return (status, services) };
         let first_hint = status.hints.first().map(Hint::to_string).unwrap_or_default();
         if first_hint != shown_hint {
-            context.ui.say(format!("{}: {}", status.verdict, context.ui.complete(&first_hint)));
+            context.ui.say(format!(
+                "{}: {}",
+                status.verdict,
+                context.ui.complete_hint(&first_hint)
+            ));
             shown_hint = first_hint;
         }
         tokio::select! {
@@ -295,7 +299,7 @@ fn view(context: &Context, status: &ClusterStatus, services: &Services, details:
         Health::Unavailable | Health::Divergent => Style::Bad,
     };
     let verdict_word = status.verdict.to_string();
-    view.facts(status.facts().into_iter().chain(services.harm()).map(|fact| {
+    view.facts(status.facts().into_iter().chain(services.client_impact()).map(|fact| {
         let style = if fact == verdict_word { style } else { Style::Plain };
         Cell::new(fact, style)
     }));
@@ -306,7 +310,7 @@ fn view(context: &Context, status: &ClusterStatus, services: &Services, details:
     });
     view.table(&head, if details.is_empty() { &OPTIONAL_COLUMNS } else { &[] }, rows);
     let leader_ballot = status.leader.as_ref().map(|leader| leader.ballot);
-    view.note(terms(leader_ballot.or_else(|| status.rows.iter().find_map(|row| row.ballot))));
+    view.note(legend(leader_ballot.or_else(|| status.rows.iter().find_map(|row| row.ballot))));
     let risks: Vec<&str> = status.insecure.iter().filter_map(|setting| risk(setting)).collect();
     if !risks.is_empty() {
         view.note([format!("INSECURE = {}", risks.join("; "))]);
@@ -314,24 +318,25 @@ fn view(context: &Context, status: &ClusterStatus, services: &Services, details:
     view.verbatim(details);
     services.show(&mut view, !details.is_empty());
     for hint in context.ui.merged(status.hints.clone()) {
-        view.text("hint: ", context.ui.complete(&hint.to_string()));
+        view.text("hint: ", context.ui.complete_hint(&hint.to_string()));
     }
     view
 }
 
 /// Returns the legend of Paxos terms that is shown under a table of nodes, using `ballot` as the
 /// example.
-pub fn terms(ballot: Option<Ballot>) -> Vec<String> {
-    let mut terms = Vec::new();
+pub fn legend(ballot: Option<Ballot>) -> Vec<String> {
+    let mut legend = Vec::new();
     if let Some(ballot @ Ballot { configuration, round, node }) = ballot {
         let configuration = match configuration {
             0 => String::new(),
             number => format!("configuration {number}, "),
         };
-        terms.push(format!("ballot {ballot} = {configuration}election round {round}, node {node}"));
+        legend
+            .push(format!("ballot {ballot} = {configuration}election round {round}, node {node}"));
     }
-    terms.push("chosen = log slots stored by a majority".to_owned());
-    terms
+    legend.push("chosen = log slots stored by a majority".to_owned());
+    legend
 }
 
 /// Returns the explanation of an entry in [`ClusterStatus::insecure`].
@@ -385,12 +390,12 @@ impl StatusReader {
     }
 
     /// Polls all nodes once, with the timeout `within`, and returns the health of the cluster.
-    pub async fn once(&self, within: Duration) -> ClusterStatus {
-        let within = within.saturating_sub(SHOW_WITHIN);
+    pub async fn read_once(&self, within: Duration) -> ClusterStatus {
+        let within = within.saturating_sub(OUTPUT_MARGIN);
         let (scrape_limits, deadline) = (Deadlines::within(within), Instant::now() + within);
         let mut samples =
             scrape::scrape_all(&self.targets, scrape_limits, self.fallback.clone()).await;
-        let mut status = health::judge(&samples, &self.expectations);
+        let mut status = health::evaluate(&samples, &self.expectations);
         let ((mut host_hints, facts), unfinished_hint) = tokio::join!(
             self.diagnose(&samples, status.verdict, deadline),
             timeout_at(deadline.into(), self.unfinished(&status.rows))
@@ -404,7 +409,7 @@ impl StatusReader {
         // The host facts may show that `up` or `start` would not help, in which case the hints must
         // not suggest them.
         if let Some(advice) = crashes::mark(&self.logins.inventory, &mut samples, facts) {
-            status = health::judge(&samples, &self.expectations);
+            status = health::evaluate(&samples, &self.expectations);
             if advice.is_skip && status.leader.is_none() {
                 status.hints.iter_mut().for_each(Hint::remove_up_or_start);
             }
@@ -442,7 +447,7 @@ impl StatusReader {
         verdict: Health,
         deadline: Instant,
     ) -> (Vec<Hint>, AllFacts) {
-        use Failure::{LoginFailed, Silent, Unreachable};
+        use Failure::{LoginFailed, NoResponse, Unreachable};
         let mut reads = JoinSet::new();
         for (host, sample) in self.hosts.iter().zip(samples).filter(|_| self.fallback.is_some()) {
             let has_reported_change = match &sample.outcome {
@@ -452,7 +457,7 @@ impl StatusReader {
                     reading.status.has_changed_binary
                 }
                 // These failures mean that ssh has just failed, so do not retry it.
-                Ok(_) | Err(Silent(_) | Unreachable(_) | LoginFailed(_)) => continue,
+                Ok(_) | Err(NoResponse(_) | Unreachable(_) | LoginFailed(_)) => continue,
                 Err(_) => false,
             };
             let (id, logins) = (host.id, self.logins.clone());
@@ -540,7 +545,7 @@ impl StatusReader {
 
     /// Polls all nodes. Returns one result per host, in inventory order.
     pub async fn samples(&self) -> Vec<Sample> {
-        scrape::scrape_all(&self.targets, Deadlines::within(READ_WITHIN), self.fallback.clone())
+        scrape::scrape_all(&self.targets, Deadlines::within(READ_TIMEOUT), self.fallback.clone())
             .await
     }
 }
@@ -562,7 +567,7 @@ fn through_ssh(logins: Arc<Logins>) -> Fallback {
         let logins = logins.clone();
         Box::pin(async move {
             let read = cluster_state::status_over_ssh(&logins.member(target.id).await?).await;
-            if matches!(read, Err(Failure::Silent(_))) {
+            if matches!(read, Err(Failure::NoResponse(_))) {
                 logins.members.lock().await.remove(&target.id);
             }
             read
@@ -577,12 +582,12 @@ async fn log_in(inventory: &Inventory, host: &Host) -> Result<Member, Failure> {
     // short timeout only without a jump host.
     let ssh = &mut destination.ssh;
     if ssh.jump.is_empty() {
-        ssh.connect_timeout = ssh.connect_timeout.min(CONNECT_WITHIN);
+        ssh.connect_timeout = ssh.connect_timeout.min(CONNECT_TIMEOUT);
     }
     // The login outlives the timeout of a poll, because the user may be typing a password.
     tokio::spawn(async move { Session::connect(&destination).await })
         .await
-        .map_err(|ended| Failure::Silent(ended.to_string()))?
+        .map_err(|ended| Failure::NoResponse(ended.to_string()))?
         .map(|session| Member { host: Arc::new(host.clone()), session })
         .map_err(|error| cluster_state::classify_login_failure(&error))
 }
@@ -592,7 +597,7 @@ impl Logins {
     async fn member(&self, id: u32) -> Result<Member, Failure> {
         match self.members.lock().await.get(&id) {
             Some(Ok(member)) => return Ok(member.clone()),
-            Some(Err((failed_at, failure))) if failed_at.elapsed() < SSH_RETRY_AFTER => {
+            Some(Err((failed_at, failure))) if failed_at.elapsed() < SSH_RETRY_DELAY => {
                 return Err(failure.clone());
             }
             _ => {}
@@ -611,13 +616,13 @@ mod tests {
 
     #[test]
     fn each_part_of_a_ballot_is_explained() {
-        let explained = |configuration| terms(Some(Ballot { configuration, round: 6, node: 3 }));
+        let explained = |configuration| legend(Some(Ballot { configuration, round: 6, node: 3 }));
         assert_eq!(explained(0)[0], "ballot 6.3 = election round 6, node 3");
         assert_eq!(explained(2)[0], "ballot c2/6.3 = configuration 2, election round 6, node 3");
     }
 
     #[test]
-    fn wait_reads_again_until_the_time_limit() {
+    fn wait_keeps_polling_until_the_deadline() {
         let pause = |every, left| {
             let [every, left] = [every, left].map(Duration::from_millis);
             pause(every, left, Duration::from_millis(100)).map(|pause| pause.as_millis())

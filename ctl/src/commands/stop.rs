@@ -1,5 +1,5 @@
 use api::messages::Verb;
-use deploy::learn::facts::AllFacts;
+use deploy::discovery::facts::AllFacts;
 use deploy::plan::{DesiredState, Group, Operation, Plan, Quorum, Request};
 use hosts::{Host, Inventory};
 use serde_json::Value;
@@ -73,7 +73,7 @@ impl Change for Stop<'_> {
     /// Plans the stop. A selected host that could not be read is an error, except with `--skip-unreachable`.
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         if !self.args.skip_unreachable {
-            Error::merge(cluster::of_selected(&request.selected, errors.to_vec())).map_err(
+            Error::merge(cluster::errors_of_selected(&request.selected, errors.to_vec())).map_err(
                 |error| {
                     error.and_hint("`--skip-unreachable` stops the other nodes and skips this host")
                 },

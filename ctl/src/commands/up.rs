@@ -7,10 +7,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use api::messages::{Command, Verb};
+use deploy::discovery::facts::{self, AllFacts};
 use deploy::execute::run::Run;
-use deploy::learn::facts::{self, AllFacts};
 use deploy::plan::{DesiredState, Group, HostPlan, Operation, Plan, Request, Step};
-use deploy::reach::fleet::Fleet;
+use deploy::remote::fleet::Fleet;
 use hosts::{Host, Inventory};
 use serde_json::Value;
 
@@ -156,7 +156,7 @@ async fn converge(
         applied.report(context, Verb::Up, Value::Null);
         return applied.into_result().map(|()| differs);
     }
-    monitor::follow_members(inventory, &fleet, context).await;
+    monitor::update_scrape_targets(inventory, &fleet, context).await;
     if let Some(path) = &args.out {
         saved::write(&applied.plan, path)?;
     }
@@ -165,14 +165,14 @@ async fn converge(
     }
     let formats_nodes = applied.plan.hosts.iter().any(|host| host.steps.contains(&Step::Format));
     if formats_nodes && applied.audit_id.is_some() && !context.json() {
-        introduce_new_cluster(context, inventory, &nodes).await;
+        show_connection_hints(context, inventory, &nodes).await;
     }
-    user::suggest_first(context, inventory, &fleet).await;
+    user::suggest_first_user(context, inventory, &fleet).await;
     applied.into_result().map(|()| differs)
 }
 
 fn say_next_steps(context: &Context, plan: &Plan, verb: Verb, has_other_nodes: bool) {
-    context.say_next(undo_command(plan, context));
+    context.suggest_next(undo_command(plan, context));
     let paxosctl = &context.ui.paxosctl;
     if has_other_nodes {
         let for_all_nodes = Command::from(verb);
@@ -183,7 +183,7 @@ fn say_next_steps(context: &Context, plan: &Plan, verb: Verb, has_other_nodes: b
 }
 
 /// Shows how to reach the status page, and how clients connect.
-async fn introduce_new_cluster(context: &Context, inventory: &Inventory, nodes: &[&Host]) {
+async fn show_connection_hints(context: &Context, inventory: &Inventory, nodes: &[&Host]) {
     monitor::page::show(context, inventory, nodes).await;
     context.ui.hint("`paxosctl monitor page` shows again how to open the status page");
     // Otherwise, the next step is `user add`, which prints this hint itself.
@@ -221,7 +221,7 @@ impl Change for Up<'_> {
         authority::plan(desired, facts, *is_dry_run, draft).map_err(|error| {
             // A dry run skips hosts even though the user did not ask for that. A skipped host is
             // the likely reason why planning failed, so return that host's error.
-            let skipped = cluster::of_selected(selected, errors.to_vec());
+            let skipped = cluster::errors_of_selected(selected, errors.to_vec());
             match Error::merge(skipped) {
                 Err(of_skipped_host) if *is_dry_run => of_skipped_host,
                 _ => error,

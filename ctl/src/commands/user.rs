@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use api::format::sanitize_text;
 use api::messages::message;
-use api::users::{ALL_PERMISSIONS, NONE_YET, User};
+use api::users::{ALL_PERMISSIONS, NO_USERS_HINT, User};
 use clap::Subcommand;
 use config::validate::word;
 use deploy::digest;
-use deploy::learn::cluster_state;
+use deploy::discovery::cluster_state;
 use deploy::manage::users::{Change, Connections, Edit, HostNode, Node, Nodes, Users};
 use deploy::plan::RiskKind;
-use deploy::reach::audit;
-use deploy::reach::fleet::Fleet;
-use deploy::reach::ssh::quote;
+use deploy::remote::audit;
+use deploy::remote::fleet::Fleet;
+use deploy::remote::ssh::quote;
 use hosts::Inventory;
 use serde_json::json;
 
@@ -81,10 +81,11 @@ pub enum Action {
 
 /// Long enough for several elections.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
-const IS_OPEN: &str = "this cluster is open, so unauthenticated clients have all permissions";
+const OPEN_CLUSTER_WARNING: &str =
+    "this cluster is open, so unauthenticated clients have all permissions";
 
 /// The state of the cluster before a change.
-struct Found<'a, N> {
+struct CurrentState<'a, N> {
     nodes: &'a Nodes<N>,
     users: &'a Users,
     /// The names of all nodes, including those that are not selected.
@@ -106,9 +107,9 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     if let Some(cluster) = local {
         let nodes = Nodes { all: local::nodes(&cluster, &hosts)?, retry_timeout: CHANGE_TIMEOUT };
         let users = unless_interrupted(nodes.read(), context).await??;
-        context.ui.warn(IS_OPEN);
+        context.ui.warn(OPEN_CLUSTER_WARNING);
         let members = Vec::from_iter(inventory.hosts.iter().map(|host| host.name.clone()));
-        let found = Found { nodes: &nodes, users: &users, members, is_open: true };
+        let found = CurrentState { nodes: &nodes, users: &users, members, is_open: true };
         let Some(prepared) = prepare(action, &found, context).await? else { return Ok(()) };
         return prepared.send(&nodes, &users, None, context).await;
     }
@@ -117,17 +118,17 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     let users = unless_interrupted(nodes.read(), context).await??;
     let (members, is_open) = (nodes.members(&users), nodes.is_open(&users));
     if is_open {
-        context.ui.warn(IS_OPEN);
+        context.ui.warn(OPEN_CLUSTER_WARNING);
         context.ui.hint(
             "to require authentication, set clients = \"auth\" in the inventory, and run \
                  `paxosctl up`",
         );
     }
-    let found = Found { nodes: &nodes, users: &users, members, is_open };
+    let found = CurrentState { nodes: &nodes, users: &users, members, is_open };
     let Some(prepared) = prepare(action, &found, context).await? else { return Ok(()) };
     let mut audit_entry = audit::Entry::begin(&inventory, &prepared.change.command())?;
     let outcome = prepared.send(&nodes, &users, Some(&audit_entry.id), context).await;
-    audit_entry.end(&outcome, context.began.elapsed());
+    audit_entry.end(&outcome, context.started_at.elapsed());
     if !nodes.audit(&users, &audit_entry).await {
         context.ui.warn("no host could write this command to its audit log");
     }
@@ -138,13 +139,13 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
 }
 
 /// Suggests adding a user if no client can use the cluster because it has no users yet.
-pub async fn suggest_first(context: &Context, inventory: &Inventory, fleet: &Fleet) {
+pub async fn suggest_first_user(context: &Context, inventory: &Inventory, fleet: &Fleet) {
     if inventory.requires_auth()
         && !context.json()
         && let Some((_, leader)) = cluster_state::read(fleet).await.leader()
         && leader.needs_first_user()
     {
-        context.ui.hint(NONE_YET);
+        context.ui.hint(NO_USERS_HINT);
     }
 }
 
@@ -171,7 +172,10 @@ async fn unless_interrupted<T>(reading: impl Future<Output = T>, context: &Conte
 }
 
 /// Counts the connections per password, and warns about each node that cannot count them.
-async fn count_connections(found: &Found<'_, impl Node>, context: &Context) -> Result<Connections> {
+async fn count_connections(
+    found: &CurrentState<'_, impl Node>,
+    context: &Context,
+) -> Result<Connections> {
     let counting = found.nodes.count_connections(found.users, &found.members);
     let connections = unless_interrupted(counting, context).await?;
     let warnings = connections
@@ -185,7 +189,7 @@ async fn count_connections(found: &Found<'_, impl Node>, context: &Context) -> R
 /// Returns the request for a change. For a list or a dry run, prints the result and returns `None`.
 async fn prepare(
     action: Action,
-    found: &Found<'_, impl Node>,
+    found: &CurrentState<'_, impl Node>,
     context: &Context,
 ) -> Result<Option<PreparedChange>> {
     let list = &found.users.list;
@@ -205,7 +209,7 @@ async fn prepare(
     let password = matches!(edit, Edit::Add { .. } | Edit::AddPassword { .. }).then_some(password);
     let change = Change::plan(&name, edit, list)?;
     if found.is_open && list.users.is_empty() {
-        context.ui.warn(context.ui.complete(&format!(
+        context.ui.warn(context.ui.complete_hint(&format!(
             "once the first user exists, a client that authenticates as `default` with any \
              password is rejected. `paxosctl user remove {name}` undoes this"
         )));
@@ -301,7 +305,7 @@ impl PreparedChange {
             return outcome;
         }
         if outcome.is_ok() {
-            context.ui.say(context.ui.complete(&success_message(change)));
+            context.ui.say(context.ui.complete_hint(&success_message(change)));
         }
         if let Some(password) = password {
             context.ui.say(password_heading);

@@ -21,7 +21,7 @@ use crate::error::{file_error, internal};
 pub const RDB_HINT: &str = "load it into a server of the same version: `redis-server --bind \
                             127.0.0.1 --port 6390 --save '' --dir DIR --dbfilename \
                             NAME`. Then run `paxosctl import redis://127.0.0.1:6390`";
-const ENDING: &str = ".paxos";
+const EXTENSION: &str = ".paxos";
 /// The length of a [`stamp`], in characters.
 const STAMP_LEN: usize = "20261221T140211.042Z".len();
 /// Memory limit for verifying a backup. Verification retains no keys, so only a forged file needs
@@ -37,12 +37,12 @@ pub fn stamp() -> String {
 
 /// Returns a new file name in a [`series`].
 pub fn name(series: &str) -> String {
-    format!("{series}-{}{ENDING}", stamp())
+    format!("{series}-{}{EXTENSION}", stamp())
 }
 
 /// Returns the path of the empty marker file next to a backup written by `recover`. The marker
 /// exists from the user's confirmation until the new cluster is running.
-pub fn unfinished_mark(backup: &Path) -> PathBuf {
+pub fn unfinished_marker(backup: &Path) -> PathBuf {
     let mut path = backup.as_os_str().to_owned();
     path.push(".unfinished");
     path.into()
@@ -66,7 +66,7 @@ pub fn list(directory: &Path, series: &str) -> Result<Vec<PathBuf>> {
 /// True if `file_name` has the form `SERIES-STAMP.paxos`.
 fn is_in_series(file_name: &str, series: &str) -> bool {
     let Some(rest) = file_name.strip_prefix(&format!("{series}-")) else { return false };
-    let Some(stamp) = rest.strip_suffix(ENDING) else { return false };
+    let Some(stamp) = rest.strip_suffix(EXTENSION) else { return false };
     stamp.len() == STAMP_LEN && stamp.bytes().all(|b| b.is_ascii_digit() || b"T.Z".contains(&b))
 }
 
@@ -189,7 +189,7 @@ pub fn describe(facts: &BackupFacts) -> String {
 
 /// Describes which users a new cluster inherits from a backup. `facts` is `None` if this machine
 /// cannot read the backup.
-pub fn returning_users(facts: Option<&BackupFacts>) -> String {
+pub fn describe_restored_users(facts: Option<&BackupFacts>) -> String {
     let users = match facts.map(|facts| facts.users.as_slice()) {
         Some([]) => return "This data contains no users.".to_owned(),
         Some(names) => format!("These users will be restored: {}.", names.join(", ")),
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn check_of_a_backup_has_a_memory_limit() {
+    async fn backup_check_has_a_memory_limit() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("paxos-node");
         std::fs::write(&path, "#!/bin/sh\nulimit -d >&2; exit 1\n").unwrap();

@@ -14,7 +14,7 @@ pub struct Context {
     pub global: Global,
     pub ui: Ui,
     pub interrupt: Interrupt,
-    pub began: Instant,
+    pub started_at: Instant,
 }
 
 impl Context {
@@ -54,7 +54,7 @@ impl Context {
     /// Otherwise returns false.
     pub fn print_result(&self, mut json: Value) -> bool {
         json["event"] = "result".into();
-        json["duration_seconds"] = self.began.elapsed().as_secs_f64().into();
+        json["duration_seconds"] = self.started_at.elapsed().as_secs_f64().into();
         self.print_json(json)
     }
 
@@ -66,7 +66,7 @@ impl Context {
             return false;
         }
         if let Some(id) = audit_id {
-            let seconds = self.began.elapsed().as_secs_f64();
+            let seconds = self.started_at.elapsed().as_secs_f64();
             self.ui.say(format!("{command}: done in {seconds:.1} s (audit log entry {id})"));
         }
         audit_id.is_some()
@@ -85,7 +85,7 @@ impl Context {
 
     /// Suggests `status` as the next command. `undo` is the command that reverts the change, for
     /// example `rollback`.
-    pub fn say_next(&self, undo: Option<Command>) {
+    pub fn suggest_next(&self, undo: Option<Command>) {
         let paxosctl = &self.ui.paxosctl;
         let undo = undo.map(|undo| format!("   undo: {paxosctl} {undo}")).unwrap_or_default();
         self.ui.say(format!("next: {paxosctl} status{undo}"));

@@ -20,11 +20,11 @@ impl Drop for ChildProcess {
     }
 }
 
-type Order = (Command, mpsc::Sender<io::Result<Child>>);
+type SpawnRequest = (Command, mpsc::Sender<io::Result<Child>>);
 
 /// Spawns a child in its own process group, so that Ctrl-C in the terminal does not reach it.
 pub fn spawn(mut command: Command) -> io::Result<ChildProcess> {
-    static SPAWNER: OnceLock<mpsc::Sender<Order>> = OnceLock::new();
+    static SPAWNER: OnceLock<mpsc::Sender<SpawnRequest>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(start_spawner_thread);
     let parent = getpid();
     command.process_group(0);
@@ -47,8 +47,8 @@ pub fn spawn(mut command: Command) -> io::Result<ChildProcess> {
 }
 
 /// Starts the thread that spawns all children, and returns its request channel.
-fn start_spawner_thread() -> mpsc::Sender<Order> {
-    let (orders, inbox) = mpsc::channel::<Order>();
+fn start_spawner_thread() -> mpsc::Sender<SpawnRequest> {
+    let (requests, inbox) = mpsc::channel::<SpawnRequest>();
     std::thread::Builder::new()
         .name("spawner".to_owned())
         .spawn(move || {
@@ -58,5 +58,5 @@ fn start_spawner_thread() -> mpsc::Sender<Order> {
             }
         })
         .expect("the system can create a thread");
-    orders
+    requests
 }

@@ -30,8 +30,8 @@ pub struct LocalNode {
     broken_rule: Option<String>,
     child: Option<ChildProcess>,
     /// The process's exit status. `None` while it is running, and after [`Self::kill`].
-    ended: Option<ExitStatus>,
-    asked_to_end: bool,
+    exit_status: Option<ExitStatus>,
+    stop_requested: bool,
 }
 
 impl LocalNode {
@@ -45,8 +45,8 @@ impl LocalNode {
             binary: spec.binary.clone(),
             broken_rule: spec.broken_rule.clone(),
             child: None,
-            ended: None,
-            asked_to_end: false,
+            exit_status: None,
+            stop_requested: false,
         }
     }
 
@@ -92,15 +92,15 @@ impl LocalNode {
             command.env("PAXOS_BROKEN", rule);
         }
         self.child = Some(child_process::spawn(command).map_err(cannot("start", &self.binary))?);
-        self.ended = None;
-        self.asked_to_end = false;
+        self.exit_status = None;
+        self.stop_requested = false;
         Ok(())
     }
 
     /// Returns true if the node was started and has not been told to stop, even if its process has
     /// crashed.
     pub fn is_started(&self) -> bool {
-        self.child.is_some() && !self.asked_to_end
+        self.child.is_some() && !self.stop_requested
     }
 
     pub fn pid(&self) -> Option<u32> {
@@ -109,13 +109,13 @@ impl LocalNode {
 
     /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
-        self.asked_to_end = true;
+        self.stop_requested = true;
         self.child = None;
     }
 
     /// Sends SIGTERM without waiting.
     pub fn terminate(&mut self) {
-        self.asked_to_end = true;
+        self.stop_requested = true;
         self.signal(Signal::TERM);
     }
 
@@ -129,32 +129,32 @@ impl LocalNode {
     }
 
     /// Returns true if the process has exited or was never started.
-    pub fn has_ended(&mut self) -> bool {
-        self.reap_if_ended();
+    pub fn has_exited(&mut self) -> bool {
+        self.reap_if_exited();
         self.child.is_none()
     }
 
     /// Reaps the process if it has exited, keeping only its exit status.
-    fn reap_if_ended(&mut self) {
+    fn reap_if_exited(&mut self) {
         if let Some(child) = &mut self.child
             && let Ok(Some(status)) = child.0.try_wait()
         {
             self.child = None;
-            self.ended = Some(status);
+            self.exit_status = Some(status);
         }
     }
 
     /// Returns the process's exit status, or `None` if it is still running, was never started, or
     /// was stopped with [`Self::kill`].
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
-        self.reap_if_ended();
-        self.ended
+        self.reap_if_exited();
+        self.exit_status
     }
 
     /// Returns an error if the process exited without being told to stop.
-    pub fn still_runs(&mut self) -> Result<()> {
+    pub fn check_running(&mut self) -> Result<()> {
         let Some(status) = self.exit_status() else { return Ok(()) };
-        if self.asked_to_end {
+        if self.stop_requested {
             return Ok(());
         }
         let log = self.log_path();
@@ -169,7 +169,7 @@ impl LocalNode {
 
     fn signal(&mut self, signal: Signal) {
         // Check for an exit first, because the pid of an exited process may have been reused.
-        self.reap_if_ended();
+        self.reap_if_exited();
         if let Some(child) = &self.child {
             let _ = kill_process(Pid::from_child(&child.0), signal);
         }

@@ -22,7 +22,7 @@ pub struct NodeBinary {
 }
 
 impl NodeBinary {
-    pub fn is_named(&self) -> bool {
+    pub fn is_specified(&self) -> bool {
         self.binary.is_some()
     }
 
@@ -58,7 +58,7 @@ pub fn check_base_port(base_port: u16, servers: u32) -> Result<()> {
 }
 
 /// Warns about a single server or an even number of servers.
-pub fn warn_of_size(servers: u32, ui: &Ui) {
+pub fn warn_about_size(servers: u32, ui: &Ui) {
     if servers == 1 {
         ui.warn("a cluster of 1 server cannot tolerate any failure; 3 servers tolerate one");
     } else if servers.is_multiple_of(2) {
@@ -73,7 +73,7 @@ pub fn warn_of_size(servers: u32, ui: &Ui) {
 
 /// Warns if the cluster's ports are in the ephemeral port range, where a node may find its port
 /// taken by an outgoing connection.
-pub fn warn_of_ports(spec: &Spec, ui: &Ui) {
+pub fn warn_about_ports(spec: &Spec, ui: &Ui) {
     let outgoing_ports =
         fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let first = outgoing_ports.split_whitespace().next().and_then(|port| port.parse::<u16>().ok());
@@ -117,16 +117,16 @@ pub fn prepare(spec: &Spec, keep: bool) -> Result<bool> {
     remove_old_data(&spec.dir, &["members.toml", "n1/node.toml"])
 }
 
-/// Creates the directory for a run, or clears a previous run's data from it. `marks` are files that
-/// every run creates there; a non-empty directory with none of them is an error. Returns false if
-/// there was nothing to remove.
-pub fn remove_old_data(dir: &Path, marks: &[&str]) -> Result<bool> {
+/// Creates the directory for a run, or clears a previous run's data from it. `markers` are files
+/// that every run creates there; a non-empty directory with none of them is an error. Returns false
+/// if there was nothing to remove.
+pub fn remove_old_data(dir: &Path, markers: &[&str]) -> Result<bool> {
     create_writable_dir(dir)?;
     let mut entries = fs::read_dir(dir).map_err(file_error("read the directory", dir))?;
     if entries.next().is_none() {
         return Ok(false);
     }
-    if !marks.iter().any(|mark| dir.join(mark).exists()) {
+    if !markers.iter().any(|mark| dir.join(mark).exists()) {
         return Err(Error::usage(format!(
             "cannot use the directory {}, because it contains files that `paxosctl` did not create",
             dir.display()

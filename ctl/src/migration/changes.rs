@@ -19,11 +19,11 @@ use crate::migration::server::Server;
 
 /// Interval between probes on a listening connection. Probes detect a dead connection, and prevent
 /// Redis from closing an idle one (its `timeout` setting).
-const PROBE_AFTER: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const COMMANDS_ON_ALL_KEYS: [&str; 3] = ["swapdb", "flushall", "flushdb"];
 /// A client can use this command to turn keyspace events off and back on, so after it runs, any key
 /// may have changed without an event.
-const SET_SETTING: &str = "config|set";
+const CONFIG_SET: &str = "config|set";
 const PUSHES: [&str; 3] = ["lpush", "rpush", "zadd"];
 const COMMANDS_ON_GROUPS: [&str; 9] = [
     "xreadgroup",
@@ -42,9 +42,9 @@ pub(crate) struct Changes {
     /// The names of changed or expired keys. A name may belong to any database.
     pub(crate) names: HashSet<Bytes>,
     /// Whether all keys must be treated as changed.
-    pub(crate) are_all: bool,
+    pub(crate) all_keys_changed: bool,
     /// Whether all streams must be treated as changed.
-    pub(crate) are_all_streams: bool,
+    pub(crate) all_streams_changed: bool,
     /// Whether a client has added to any list or sorted set on the source.
     pub(crate) has_pushes: bool,
 }
@@ -59,7 +59,7 @@ pub(crate) struct Feed {
     uses_events: bool,
     /// The number of `CONFIG SET` commands that the migration itself has sent since `statistics`
     /// was read.
-    own_setting_count: u64,
+    own_config_set_count: u64,
 }
 
 impl Feed {
@@ -83,13 +83,13 @@ impl Feed {
             tokio::spawn(Listener { connection, probe, changes: Changes::default() }.run(requests));
             listeners.push(sender);
         }
-        Ok(Feed { listeners, statistics, uses_events, own_setting_count: 0 })
+        Ok(Feed { listeners, statistics, uses_events, own_config_set_count: 0 })
     }
 
     /// Records that the migration itself sent a `CONFIG SET`, which does not affect keyspace
     /// events.
-    pub(crate) fn note_own_setting(&mut self) {
-        self.own_setting_count += 1;
+    pub(crate) fn record_own_config_set(&mut self) {
+        self.own_config_set_count += 1;
     }
 
     /// Returns the changes since the last call, including every write acknowledged before this
@@ -102,25 +102,25 @@ impl Feed {
             let response = response.await.unwrap_or(Err(Lost::Closed));
             let changes = response.map_err(|lost| side.lost(lost))?;
             all.names.extend(changes.names);
-            all.are_all |= changes.are_all;
+            all.all_keys_changed |= changes.all_keys_changed;
         }
         if self.uses_events && !publishes_all_events(side).await? {
-            return Err(side.unfit(
+            return Err(side.unsuitable(
                 "its notify-keyspace-events setting changed during the migration, so it no longer \
                  reports all changes; run `CONFIG SET notify-keyspace-events KEA` on it",
             ));
         }
         let statistics = side.info("commandstats").await?;
-        let [before, now] = [&self.statistics, &statistics].map(|it| calls(it, &[SET_SETTING]));
-        let own_count = std::mem::take(&mut self.own_setting_count);
-        all.are_all |= self.uses_events && now > before.saturating_add(own_count);
+        let [before, now] = [&self.statistics, &statistics].map(|it| calls(it, &[CONFIG_SET]));
+        let own_count = std::mem::take(&mut self.own_config_set_count);
+        all.all_keys_changed |= self.uses_events && now > before.saturating_add(own_count);
         // `CONFIG RESETSTAT` clears the counters, so any command may have run undetected before it.
-        all.are_all |= calls(&statistics, &["config|resetstat"])
+        all.all_keys_changed |= calls(&statistics, &["config|resetstat"])
             != calls(&self.statistics, &["config|resetstat"])
             || calls(&statistics, &["info"]) < calls(&self.statistics, &["info"]);
         let were_called = |names| calls(&statistics, names) != calls(&self.statistics, names);
-        all.are_all |= were_called(&COMMANDS_ON_ALL_KEYS);
-        all.are_all_streams = were_called(&COMMANDS_ON_GROUPS);
+        all.all_keys_changed |= were_called(&COMMANDS_ON_ALL_KEYS);
+        all.all_streams_changed = were_called(&COMMANDS_ON_GROUPS);
         all.has_pushes = were_called(&PUSHES);
         self.statistics = statistics;
         Ok(all)
@@ -129,8 +129,8 @@ impl Feed {
 
 async fn track<'a>(side: &Server<'a>) -> Result<Server<'a>> {
     let mut server = side.open_for_listening().await?;
-    server.tell_all(&[b"HELLO", b"3"]).await?;
-    server.tell_all(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]).await?;
+    server.send_to_all(&[b"HELLO", b"3"]).await?;
+    server.send_to_all(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]).await?;
     Ok(server)
 }
 
@@ -151,7 +151,7 @@ async fn subscribe<'a>(side: &mut Server<'a>) -> Result<Option<Server<'a>>> {
     }
     let mut server = side.open_for_listening().await?;
     for master in 0..server.facts.masters.len() {
-        if let Reply::Error(_) = server.ask(master, &[b"PSUBSCRIBE", b"__keyevent@*"]).await? {
+        if let Reply::Error(_) = server.query(master, &[b"PSUBSCRIBE", b"__keyevent@*"]).await? {
             return Ok(None);
         }
     }
@@ -177,10 +177,10 @@ struct Listener {
 
 impl Listener {
     async fn run(mut self, mut requests: mpsc::Receiver<ChangesSender>) {
-        let mut probes = tokio::time::interval(PROBE_AFTER);
+        let mut probes = tokio::time::interval(PROBE_INTERVAL);
         let lost = loop {
             let result = tokio::select! {
-                reply = self.connection.receive() => reply.map(|reply| _ = self.note(reply)),
+                reply = self.connection.receive() => reply.map(|reply| _ = self.record(reply)),
                 _ = probes.tick() => self.round_trip().await,
                 request = requests.recv() => {
                     let Some(request) = request else { return };
@@ -209,7 +209,7 @@ impl Listener {
         self.connection.send_all([&command(&[self.probe.as_bytes()])]).await?;
         loop {
             let reply = self.connection.receive().await?;
-            if self.note(reply) {
+            if self.record(reply) {
                 return Ok(());
             }
         }
@@ -217,10 +217,10 @@ impl Listener {
 
     /// Records the changed keys named in `reply`. Returns true if `reply` is the reply to the probe
     /// instead.
-    fn note(&mut self, reply: Reply) -> bool {
+    fn record(&mut self, reply: Reply) -> bool {
         let Reply::Array(mut message) = reply else {
             // An error reply to the probe does not prove that all changes have arrived.
-            self.changes.are_all |= reply.error_code().is_some();
+            self.changes.all_keys_changed |= reply.error_code().is_some();
             return true;
         };
         let (Some(last), Some(Reply::Bulk(kind))) = (message.pop(), message.first()) else {
@@ -233,7 +233,7 @@ impl Listener {
         };
         match names {
             Ok(names) => self.changes.names.extend(names),
-            Err(_) => self.changes.are_all = true,
+            Err(_) => self.changes.all_keys_changed = true,
         }
         false
     }

@@ -10,7 +10,7 @@ use crate::migration::worker::Worker;
 
 /// Maximum clock skew between the two sides. Expiry times are copied as absolute timestamps, so
 /// skew changes how long keys live.
-const CLOCK_DIFFERENCE_MS_MAX: i64 = 2_000;
+const CLOCK_SKEW_MS_MAX: i64 = 2_000;
 /// `INFO` fields that change only when a server restarts or takes part in a failover.
 const IDENTITY: [&str; 4] = ["run_id", "role", "master_host", "master_port"];
 
@@ -23,7 +23,7 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
-    pub(crate) async fn note(plan: &Plan, sides: &mut Worker<'_>) -> Result<Conditions> {
+    pub(crate) async fn capture(plan: &Plan, sides: &mut Worker<'_>) -> Result<Conditions> {
         Ok(Conditions {
             allows_replica: !plan.follows,
             source_at_start: sides.source.info("default").await?,
@@ -31,7 +31,7 @@ impl Conditions {
         })
     }
 
-    /// Fails with [`Error::Unfit`] if an assumption does not hold.
+    /// Fails with [`Error::Unsuitable`] if an assumption does not hold.
     pub(crate) async fn check(&self, sides: &mut Worker<'_>) -> Result<()> {
         self.check_source(&mut sides.source).await?;
         self.check_target(&mut sides.target).await?;
@@ -41,14 +41,14 @@ impl Conditions {
     pub(crate) async fn check_source(&self, source: &mut Server<'_>) -> Result<()> {
         let info = source.info("default").await?;
         if info.has("master_link_status", "down") {
-            return Err(source.unfit(
+            return Err(source.unsuitable(
                 "it is a replica whose link to its master is down, so it may be missing any amount \
                  of data; specify the master instead. If the master is lost, run \
                  `REPLICAOF NO ONE` on the replica",
             ));
         }
         if info.has("role", "slave") && !self.allows_replica {
-            return Err(source.unfit(
+            return Err(source.unsuitable(
                 "it is a replica, which may be missing the latest writes; specify the master \
                      instead",
             ));
@@ -59,10 +59,12 @@ impl Conditions {
     async fn check_target(&self, target: &mut Server<'_>) -> Result<()> {
         let info = target.info("default").await?;
         if info.has("role", "slave") {
-            return Err(target.unfit("it is a replica; specify the master instead"));
+            return Err(target.unsuitable("it is a replica; specify the master instead"));
         }
         if info.sum("evicted_keys") > self.target_at_start.sum("evicted_keys") {
-            return Err(target.unfit("it evicted keys during the migration; give it more memory"));
+            return Err(
+                target.unsuitable("it evicted keys during the migration; give it more memory")
+            );
         }
         check_same_servers(target, &self.target_at_start, &info).await
     }
@@ -74,7 +76,7 @@ async fn check_same_servers(server: &mut Server<'_>, at_start: &Info, now: &Info
     // Skip this check for a Paxos cluster: its gateway may switch nodes at any time, and all nodes
     // have the same data.
     if !server.facts.is_paxos && IDENTITY.iter().any(has_changed) {
-        return Err(server.unfit("it restarted or changed its role during the migration"));
+        return Err(server.unsuitable("it restarted or changed its role during the migration"));
     }
     if !server.facts.is_redis_cluster() {
         return Ok(());
@@ -84,7 +86,7 @@ async fn check_same_servers(server: &mut Server<'_>, at_start: &Info, now: &Info
     for master in 0..server.facts.masters.len() {
         let nodes = server.get(master, &[b"CLUSTER", b"NODES"], replies::text).await?;
         let Some(slots) = own_slots(&nodes) else {
-            return Err(server.unfit(
+            return Err(server.unsuitable(
                 "a hash slot is migrating between its masters; wait for the resharding to finish, \
                  or repair it with `redis-cli --cluster fix`",
             ));
@@ -92,7 +94,7 @@ async fn check_same_servers(server: &mut Server<'_>, at_start: &Info, now: &Info
         unmoved_count += slots.iter().filter(|it| server.facts.master_of(**it) == master).count();
     }
     if unmoved_count != usize::from(resp::HASH_SLOTS) {
-        return Err(server.unfit(
+        return Err(server.unsuitable(
             "a hash slot moved to another master during the migration; wait for the resharding or \
              failover to finish",
         ));
@@ -123,7 +125,7 @@ async fn check_clocks(Worker { source, target }: &mut Worker<'_>) -> Result<()> 
     let (earliest_ms, latest_ms) = clocks(target).await?;
     let (after_ms, _) = clocks(source).await?;
     let difference_ms = (before_ms - earliest_ms).max(latest_ms - after_ms);
-    if difference_ms <= CLOCK_DIFFERENCE_MS_MAX {
+    if difference_ms <= CLOCK_SKEW_MS_MAX {
         return Ok(());
     }
     let why = format!(
@@ -131,7 +133,7 @@ async fn check_clocks(Worker { source, target }: &mut Worker<'_>) -> Result<()> 
          synchronize both with NTP",
         difference_ms / 1000
     );
-    Err(Error::Unfit(Side::Source, why))
+    Err(Error::Unsuitable(Side::Source, why))
 }
 
 /// Returns the earliest and the latest Unix time among the masters, in milliseconds.

@@ -11,7 +11,7 @@ use crate::migration::changes::{Changes, Feed};
 use crate::migration::digest::Digest;
 use crate::migration::error::{Error, Result, Side};
 use crate::migration::ledger::{Key, Ledger, Task};
-use crate::migration::mark::is_mark;
+use crate::migration::marker::is_marker;
 use crate::migration::pipeline::Pipeline;
 use crate::migration::plan::{Event, Existing, Operator, Plan};
 use crate::migration::server::Server;
@@ -35,7 +35,7 @@ pub(crate) struct Copier<'a> {
     /// The keys found on the target that the migration leaves unchanged.
     pub(crate) kept: HashSet<Key>,
     /// The marker key of another migration, if the source has one.
-    pub(crate) mark_at_source: Option<Key>,
+    pub(crate) source_marker: Option<Key>,
 }
 
 /// The keys on each side that match the plan's database and pattern.
@@ -58,7 +58,7 @@ impl<'a> Copier<'a> {
         let target = Server::discover(Side::Target, &plan.target).await?;
         if !target.facts.has_expire_time {
             let why = "it is older than Redis 7.0; use a newer version".to_owned();
-            return Err(Error::Unfit(Side::Target, why));
+            return Err(Error::Unsuitable(Side::Target, why));
         }
         let mut workers = Vec::new();
         for _ in 0..WORKERS {
@@ -73,7 +73,7 @@ impl<'a> Copier<'a> {
             databases: BTreeSet::new(),
             target_feed: None,
             kept: HashSet::new(),
-            mark_at_source: None,
+            source_marker: None,
         })
     }
 
@@ -99,11 +99,11 @@ impl<'a> Copier<'a> {
         let Worker { source, target } = &mut self.workers[0];
         let mut listing = Listing::default();
         for &db in &self.databases {
-            let key = |name: &[u8]| (!is_mark(name)).then(|| Key { db, name: name.into() });
+            let key = |name: &[u8]| (!is_marker(name)).then(|| Key { db, name: name.into() });
             try_join(source.select(db), target.select(db)).await?;
             let mut at_source = |name: &[u8]| match key(name) {
                 Some(key) => listing.source.push(key),
-                None => self.mark_at_source = Some(Key { db, name: name.into() }),
+                None => self.source_marker = Some(Key { db, name: name.into() }),
             };
             let mut at_target = |name: &[u8]| listing.target.extend(key(name));
             try_join(source.scan(pattern, &mut at_source), target.scan(pattern, &mut at_target))
@@ -124,16 +124,16 @@ impl<'a> Copier<'a> {
             }
         };
         let mut keys = Vec::new();
-        for name in names.iter().filter(|name| !is_mark(name) && matches(name)) {
+        for name in names.iter().filter(|name| !is_marker(name) && matches(name)) {
             keys.extend(self.databases.iter().map(|&db| Key { db, name: name[..].into() }));
         }
         Ok(keys)
     }
 
-    pub(crate) async fn note_changes(&mut self, names: &HashSet<Bytes>) -> Result<()> {
+    pub(crate) async fn record_changes(&mut self, names: &HashSet<Bytes>) -> Result<()> {
         let now = Instant::now();
         for key in self.keys_named(names).await? {
-            self.ledger.note_change(key, now);
+            self.ledger.record_change(key, now);
         }
         Ok(())
     }
@@ -155,17 +155,17 @@ impl<'a> Copier<'a> {
 
     /// Passes the target's changes since the last call to the ledger. `done` lists the tasks
     /// completed since then, because the target also reports the migration's own writes.
-    pub(crate) async fn note_target_changes(&mut self, done: &[(Task, Key)]) -> Result<()> {
+    pub(crate) async fn record_target_changes(&mut self, done: &[(Task, Key)]) -> Result<()> {
         let Some(feed) = &mut self.target_feed else { return Ok(()) };
         let changes = match feed.take(&mut self.workers[0].target).await {
             Err(Error::Lost(..)) => {
                 self.target_feed = Some(Feed::open(&mut self.sides().target).await?);
-                Changes { are_all: true, ..Changes::default() }
+                Changes { all_keys_changed: true, ..Changes::default() }
             }
             changes => changes?,
         };
-        if changes.are_all {
-            self.ledger.doubt_all();
+        if changes.all_keys_changed {
+            self.ledger.recheck_all();
         }
         if changes.names.is_empty() {
             return Ok(());
@@ -177,25 +177,25 @@ impl<'a> Copier<'a> {
             if written.contains(&*key.name) {
                 // The migration wrote this name itself, but possibly in another database. The
                 // notification does not identify the database, so compare the key.
-                self.ledger.doubt(key);
+                self.ledger.recheck(key);
             } else if self.ledger.contains(&key) || self.plan.existing != Existing::Replace {
                 foreign.push(key);
             }
         }
-        self.look_at_target(foreign).await
+        self.inspect_target(foreign).await
     }
 
     /// Reads these keys on the target, and records any changes that applications made to them.
-    async fn look_at_target(&mut self, mut keys: Vec<Key>) -> Result<()> {
+    async fn inspect_target(&mut self, mut keys: Vec<Key>) -> Result<()> {
         let worker = &mut self.workers[0];
         for batch in batches(&mut keys) {
             let names: Vec<&[u8]> = batch.iter().map(|key| &*key.name).collect();
             worker.target.select(batch[0].db).await?;
             for (key, copy) in batch.iter().zip(reading::read(&mut worker.target, &names).await?) {
                 match copy.map(|copy| Digest::of(&copy)) {
-                    Err(_) => self.ledger.doubt(key.clone()),
+                    Err(_) => self.ledger.recheck(key.clone()),
                     Ok(copy) if self.ledger.contains(key) => {
-                        self.ledger.note_copy(key, &copy, worker.now_ms());
+                        self.ledger.check_copy(key, &copy, worker.now_ms());
                     }
                     Ok(copy) if copy.is_gone(worker.now_ms()) => _ = self.kept.remove(key),
                     Ok(_) => _ = self.kept.insert(key.clone()),
@@ -213,9 +213,9 @@ impl<'a> Copier<'a> {
         is_partial: bool,
     ) -> Result<Option<Key>> {
         let mut keys = self.keys_named(&changes.names).await?;
-        if changes.are_all {
+        if changes.all_keys_changed {
             keys.extend(self.ledger.all_seen().map(|(key, _)| key.clone()));
-        } else if changes.are_all_streams {
+        } else if changes.all_streams_changed {
             keys.extend(self.ledger.streams().cloned());
         }
         let worker = &mut self.workers[0];
@@ -231,7 +231,7 @@ impl<'a> Copier<'a> {
         // A queue can be active even though it is empty whenever it is read, so after a push, a
         // reported key that is not in the ledger counts as written. A partial migration skips this
         // rule, because the push may have gone to a key that is not being migrated.
-        let was_queue_used = changes.has_pushes && !changes.are_all && !is_partial;
+        let was_queue_used = changes.has_pushes && !changes.all_keys_changed && !is_partial;
         Ok(keys.into_iter().find(|key| was_queue_used && !self.ledger.contains(key)))
     }
 
@@ -242,7 +242,7 @@ impl<'a> Copier<'a> {
         // one of them, and the target's notification for that is indistinguishable from the one for
         // the migration's own write.
         let uncompared = self.ledger.take_uncompared();
-        self.look_at_target(uncompared).await?;
+        self.inspect_target(uncompared).await?;
         let mut tasks = self.ledger.take_tasks(Instant::now());
         let kind = |(task, key): &(Task, Key)| (key.db, *task);
         tasks.sort_by_key(kind);
@@ -256,7 +256,11 @@ impl<'a> Copier<'a> {
         let advance = |count| {
             done.set(done.get() + count);
             if let Some(doing) = doing {
-                self.operator.tell(Event::Progress { doing, done: done.get(), total: tasks.len() });
+                self.operator.notify(Event::Progress {
+                    doing,
+                    done: done.get(),
+                    total: tasks.len(),
+                });
             }
         };
         advance(0);
@@ -274,16 +278,16 @@ impl<'a> Copier<'a> {
             Ok::<(), Error>(())
         };
         try_join_all(self.workers.iter_mut().map(|worker| work(worker))).await?;
-        self.note_target_changes(&tasks).await?;
+        self.record_target_changes(&tasks).await?;
         Ok(tasks.len())
     }
 
     /// Deletes the target's versions of the keys that cannot be copied. Returns how many of them
     /// existed.
-    pub(crate) async fn delete_left_out(&mut self) -> Result<usize> {
+    pub(crate) async fn delete_skipped(&mut self) -> Result<usize> {
         let target = &mut self.workers[0].target;
         let mut keys = Vec::from_iter(self.ledger.unsupported_keys().cloned());
-        keys.retain(|key| key.name.len() <= target.facts.word_bytes_max);
+        keys.retain(|key| key.name.len() <= target.facts.arg_bytes_max);
         let mut deleted_count = 0;
         for batch in batches(&mut keys) {
             target.select(batch[0].db).await?;

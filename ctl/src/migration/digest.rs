@@ -14,7 +14,7 @@ const TOLERANCE_MS: i64 = 1_000;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Digest {
     /// The hash of all parts that are not in `timed`. `None` if there are no such parts.
-    lasting: Option<u64>,
+    untimed_hash: Option<u64>,
     deadline: Deadline,
     /// The fields with an expiry time, or a stream's pending entries. Sorted by hash.
     timed: Box<[Timed]>,
@@ -44,7 +44,7 @@ fn hash_element(kind: Scanned, Element { name, value, .. }: &Element) -> u64 {
 impl Digest {
     pub(crate) fn of(Value { content, deadline }: &Value) -> Digest {
         let mut timed = Vec::new();
-        let lasting = match content {
+        let untimed_hash = match content {
             Content::Absent | Content::Foreign(_) => None,
             Content::String(bytes) => Some(hash(("string", bytes))),
             // A list is empty if it was deleted between reading its type and reading its first
@@ -72,7 +72,7 @@ impl Digest {
         };
         timed.sort_unstable_by_key(|part| part.hash);
         let is_stream = matches!(content, Content::Stream(_));
-        Digest { lasting, deadline: *deadline, timed: timed.into(), is_stream }
+        Digest { untimed_hash, deadline: *deadline, timed: timed.into(), is_stream }
     }
 
     pub(crate) fn has_expiring_fields(&self) -> bool {
@@ -89,7 +89,7 @@ impl Digest {
         if self.is_gone(now_ms) && other.is_gone(now_ms) {
             return true;
         }
-        self.lasting == other.lasting
+        self.untimed_hash == other.untimed_hash
             && are_close(self.deadline.unwrap_or(i64::MIN), other.deadline.unwrap_or(i64::MIN))
             && self.live_parts(now_ms).all(|part| other.contains(part))
             && other.live_parts(now_ms).all(|part| self.contains(part))
@@ -98,19 +98,24 @@ impl Digest {
     /// Whether this value equals `before`, except for parts that have expired. Both values come
     /// from the same server. `is_exact` means that this server always reports the same expiry time
     /// for an unchanged key.
-    pub(crate) fn follows_by_expiry(&self, before: &Digest, now_ms: i64, is_exact: bool) -> bool {
-        if self.lasting.is_none() && self.timed.is_empty() {
+    pub(crate) fn differs_only_by_expiry(
+        &self,
+        before: &Digest,
+        now_ms: i64,
+        is_exact: bool,
+    ) -> bool {
+        if self.untimed_hash.is_none() && self.timed.is_empty() {
             return before.is_gone(now_ms);
         }
         self.matches(before, now_ms)
-            && self.lasting == before.lasting
+            && self.untimed_hash == before.untimed_hash
             && (self.deadline == before.deadline || !is_exact)
             && self.timed.iter().all(|part| before.contains(part))
     }
 
     /// Whether both values are equal, ignoring the key's expiry time and all parts in `timed`.
     pub(crate) fn has_content_of(&self, other: &Digest) -> bool {
-        self.lasting == other.lasting
+        self.untimed_hash == other.untimed_hash
     }
 
     /// Whether only a write can explain the difference between `before` and this value. Expiry and
@@ -119,7 +124,7 @@ impl Digest {
         /// This margin exceeds the allowed clock skew, because a false positive would abort the
         /// migration.
         const MARGIN_MS: i64 = 5_000;
-        let may_have_expired = before.deadline.is_some_and(|ms| is_due(ms, now_ms + MARGIN_MS));
+        let may_have_expired = before.deadline.is_some_and(|ms| is_expired(ms, now_ms + MARGIN_MS));
         // Two values that are about to expire compare as equal, so the target may still hold an
         // older value and `before` may never have been copied.
         let are_both_gone = [self, before].iter().all(|it| it.is_gone(now_ms + MARGIN_MS));
@@ -127,12 +132,12 @@ impl Digest {
     }
 
     pub(crate) fn is_gone(&self, now_ms: i64) -> bool {
-        self.deadline.is_some_and(|ms| is_due(ms, now_ms))
-            || (self.lasting.is_none() && self.live_parts(now_ms).next().is_none())
+        self.deadline.is_some_and(|ms| is_expired(ms, now_ms))
+            || (self.untimed_hash.is_none() && self.live_parts(now_ms).next().is_none())
     }
 
     fn live_parts(&self, now_ms: i64) -> impl Iterator<Item = &Timed> {
-        self.timed.iter().filter(move |part| self.is_stream || !is_due(part.unix_ms, now_ms))
+        self.timed.iter().filter(move |part| self.is_stream || !is_expired(part.unix_ms, now_ms))
     }
 
     fn contains(&self, wanted: &Timed) -> bool {
@@ -141,7 +146,7 @@ impl Digest {
     }
 }
 
-fn is_due(deadline_ms: i64, now_ms: i64) -> bool {
+fn is_expired(deadline_ms: i64, now_ms: i64) -> bool {
     deadline_ms <= now_ms + TOLERANCE_MS
 }
 
@@ -178,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn values_match_only_if_clients_see_the_same() {
+    fn values_match_only_if_clients_see_the_same_data() {
         let hash = |fields: &[_]| scanned(Scanned::Hash, fields);
         let sorted = |score| scanned(Scanned::SortedSet, &[("a", score, None)]);
         let (a, b) = (("a", "1", None), ("b", "2", None));
@@ -211,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn older_copy_that_has_passed_as_equal_is_no_write_at_the_target() {
+    fn stale_copy_that_compared_equal_is_not_a_write_on_the_target() {
         let soon = Some(NOW_MS + 10);
         let original = Digest::of(&scanned(Scanned::Hash, &[("a", "2", soon)]));
         let copy =
@@ -221,11 +226,11 @@ mod tests {
     }
 
     #[test]
-    fn write_to_a_short_lived_key_is_no_expiry() {
+    fn write_to_a_short_lived_key_is_not_mistaken_for_expiry() {
         let [one, two] = ["1", "2"].map(|text| Digest::of(&string(text, Some(NOW_MS + 10))));
         let absent = Digest::default();
-        assert!(absent.follows_by_expiry(&one, NOW_MS, true));
-        assert!(!one.follows_by_expiry(&absent, NOW_MS, false));
-        assert!(!two.follows_by_expiry(&one, NOW_MS, false));
+        assert!(absent.differs_only_by_expiry(&one, NOW_MS, true));
+        assert!(!one.differs_only_by_expiry(&absent, NOW_MS, false));
+        assert!(!two.differs_only_by_expiry(&one, NOW_MS, false));
     }
 }

@@ -18,17 +18,17 @@ pub enum Error {
     Lost(Side, Lost),
     /// The first connection failed before its first reply, for example because of wrong TLS
     /// settings.
-    Rejected(Side, Lost),
+    HandshakeFailed(Side, Lost),
     /// An error reply that does not concern a single key, such as `OOM …`.
     ErrorReply(Side, String),
     /// This server cannot take part in the migration. The message explains why and what to do.
-    Unfit(Side, String),
+    Unsuitable(Side, String),
     /// The source cannot report its changes. Contains its error reply.
     CannotFollow(String),
     TargetHasKeys(usize),
     SameServer,
     /// Another migration has started writing to the target, or the target was flushed.
-    MarkChanged,
+    MarkerChanged,
     Unsupported(Unsupported),
     /// The key has not changed on the source, but its copy still differs after several attempts.
     Differs {

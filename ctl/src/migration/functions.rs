@@ -23,7 +23,7 @@ async fn read(server: &mut Server<'_>, master: usize) -> Result<Parsed<Libraries
         let code = replies::string(field(&pairs, "library_code"))?;
         Ok((replies::text(field(&pairs, "library_name"))?, code))
     };
-    Ok(match server.ask(master, &[b"FUNCTION", b"LIST", b"WITHCODE"]).await? {
+    Ok(match server.query(master, &[b"FUNCTION", b"LIST", b"WITHCODE"]).await? {
         // Redis 6 has no functions.
         Reply::Error(message) if message.starts_with("ERR unknown command") => Ok(Libraries::new()),
         reply => replies::array(reply).and_then(|all| all.into_iter().map(library).collect()),
@@ -32,7 +32,7 @@ async fn read(server: &mut Server<'_>, master: usize) -> Result<Parsed<Libraries
 
 /// The libraries on all masters of one side. Redis Cluster does not propagate them between masters.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct LibraryListing {
     pub(crate) libraries: Libraries,
     /// The names of the libraries whose code differs between the masters.
     ambiguous: BTreeSet<String>,
@@ -40,9 +40,9 @@ pub(crate) struct Found {
     list_error: Option<String>,
 }
 
-impl Found {
-    pub(crate) async fn at(server: &mut Server<'_>) -> Result<Found> {
-        let mut found = Found::default();
+impl LibraryListing {
+    pub(crate) async fn at(server: &mut Server<'_>) -> Result<LibraryListing> {
+        let mut found = LibraryListing::default();
         for master in 0..server.facts.masters.len() {
             let libraries = read(server, master).await?.unwrap_or_else(|message| {
                 found.list_error = Some(message);
@@ -73,32 +73,32 @@ impl Found {
 
 /// The libraries that exist only on the target.
 #[derive(Default)]
-pub(crate) struct Surplus {
+pub(crate) struct ExtraLibraries {
     names: Vec<String>,
-    is_to_delete: bool,
+    should_delete: bool,
     /// The error from a target that would not list its libraries, if the plan is to delete the
     /// extra ones.
     list_error: Option<String>,
 }
 
-impl Surplus {
-    pub(crate) async fn find(plan: &Plan, sides: &mut Worker<'_>) -> Result<Surplus> {
+impl ExtraLibraries {
+    pub(crate) async fn find(plan: &Plan, sides: &mut Worker<'_>) -> Result<ExtraLibraries> {
         if !plan.copies_functions() {
-            return Ok(Surplus::default());
+            return Ok(ExtraLibraries::default());
         }
-        let source = Found::at(&mut sides.source).await?;
-        let target = Found::at(&mut sides.target).await?;
+        let source = LibraryListing::at(&mut sides.source).await?;
+        let target = LibraryListing::at(&mut sides.target).await?;
         let names = target.libraries.into_keys().filter(|it| !source.libraries.contains_key(it));
-        Ok(Surplus {
+        Ok(ExtraLibraries {
             names: names.collect(),
             // If the source would not list its libraries, it may have these too.
-            is_to_delete: plan.deletes_functions() && source.list_error.is_none(),
+            should_delete: plan.deletes_functions() && source.list_error.is_none(),
             list_error: target.list_error.filter(|_| plan.deletes_functions()),
         })
     }
 
     pub(crate) fn names_to_delete(&self) -> &[String] {
-        if self.is_to_delete { &self.names } else { &[] }
+        if self.should_delete { &self.names } else { &[] }
     }
 
     /// Returns the warning to show if these libraries are kept.
@@ -142,16 +142,16 @@ impl Functions {
         Worker { source, target }: &mut Worker<'_>,
         unsupported: &mut Unsupported,
     ) -> Result<()> {
-        let found = Found::at(source).await?;
+        let found = LibraryListing::at(source).await?;
         // Delete first, because a function may have moved to a different library.
         self.delete_all_but(&found.libraries, target).await?;
         self.claimed = found.libraries.keys().cloned().collect();
         self.copied.clear();
         // A target that rejects a library may already have it, in which case it must not count as
         // skipped.
-        let present = Found::at(target).await?.into_supported(&mut Unsupported::default());
+        let present = LibraryListing::at(target).await?.into_supported(&mut Unsupported::default());
         for (name, code) in found.into_supported(unsupported) {
-            match target.tell_all(&[b"FUNCTION", b"LOAD", b"REPLACE", &code]).await {
+            match target.send_to_all(&[b"FUNCTION", b"LOAD", b"REPLACE", &code]).await {
                 Ok(()) => _ = self.copied.insert(name, code),
                 Err(Error::ErrorReply(..)) if present.get(&name) == Some(&code) => {
                     self.copied.insert(name, code);
@@ -187,7 +187,7 @@ impl Functions {
 
     /// Deletes the target's versions of the libraries that could not be copied. Returns how many
     /// were deleted.
-    pub(crate) async fn delete_left_out(&self, target: &mut Server<'_>) -> Result<usize> {
+    pub(crate) async fn delete_skipped(&self, target: &mut Server<'_>) -> Result<usize> {
         self.delete_all_but(&self.copied, target).await
     }
 

@@ -12,10 +12,10 @@ use crate::migration::server::Facts;
 /// The migration stops retrying a key after this many failures. A change reported by the source
 /// resets the count.
 const FAILURES_MAX: u8 = 3;
-/// A key above this size is recopied only after it has been unchanged for `QUIET_FOR`, or in the
+/// A key above this size is recopied only after it has been unchanged for `QUIET_PERIOD`, or in the
 /// final rounds. Otherwise the migration would keep recopying a long, busy queue.
 const LARGE_BYTES: usize = 64 << 10;
-const QUIET_FOR: Duration = Duration::from_secs(10);
+const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Key {
@@ -53,7 +53,7 @@ pub(crate) enum Task {
 
 /// What was observed when a key was last read on the source.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct Observation {
     pub(crate) weight_bytes: usize,
     /// The memory that the key will need on the target. Only [`Task::Inspect`] estimates it.
     pub(crate) memory_bytes: usize,
@@ -67,9 +67,9 @@ pub(crate) struct Seen {
 #[derive(Debug)]
 pub(crate) enum Outcome {
     /// The key was written to the target, or deleted there if `None`.
-    Copied(Option<Seen>),
+    Copied(Option<Observation>),
     /// Nothing is left to do. `None` if the key is no longer part of the migration.
-    Done(Option<Seen>),
+    Done(Option<Observation>),
     Unsupported(String),
     Differs(Box<Difference>),
     Failed(String),
@@ -85,7 +85,7 @@ pub(crate) struct Difference {
 
 #[derive(Default)]
 struct Entry {
-    seen: Option<Seen>,
+    seen: Option<Observation>,
     /// Whether the target had the value `seen` after the last task.
     is_at_target: bool,
     task: Option<Task>,
@@ -141,7 +141,7 @@ impl Ledger {
     }
 
     /// Records that the source reported a change to this key.
-    pub(crate) fn note_change(&mut self, key: Key, now: Instant) {
+    pub(crate) fn record_change(&mut self, key: Key, now: Instant) {
         match self.entries.get(&key) {
             Some(Entry { seen: Some(seen), .. }) if seen.weight_bytes > LARGE_BYTES => {
                 self.assign(key.clone(), Task::Copy);
@@ -165,30 +165,30 @@ impl Ledger {
 
     /// Schedules a comparison of a key that may have changed on the target. Keys that already have
     /// a task are skipped, because every task ends with a comparison.
-    pub(crate) fn doubt(&mut self, key: Key) {
+    pub(crate) fn recheck(&mut self, key: Key) {
         if self.entries.get(&key).is_some_and(|it| it.is_at_target && it.task.is_none()) {
             self.assign(key, Task::Compare);
         }
     }
 
-    pub(crate) fn doubt_all(&mut self) {
+    pub(crate) fn recheck_all(&mut self) {
         for key in Vec::from_iter(self.entries.keys().cloned()) {
-            self.doubt(key);
+            self.recheck(key);
         }
     }
 
     /// Checks a value just read from the target, and records whether an application changed it.
-    pub(crate) fn note_copy(&mut self, key: &Key, copy: &Digest, now_ms: i64) {
+    pub(crate) fn check_copy(&mut self, key: &Key, copy: &Digest, now_ms: i64) {
         let Some(expected) = self.entries.get(key).and_then(Entry::expected) else { return };
         if copy.shows_write_since(&expected, now_ms) {
             self.changed_at_target = Some(key.clone());
         } else if !copy.matches(&expected, now_ms) {
-            self.doubt(key.clone());
+            self.recheck(key.clone());
         }
     }
 
-    /// Returns the keys that the caller must read from the target and pass to [`Ledger::note_copy`]
-    /// before the next round overwrites them.
+    /// Returns the keys that the caller must read from the target and pass to
+    /// [`Ledger::check_copy`] before the next round overwrites them.
     pub(crate) fn take_uncompared(&mut self) -> Vec<Key> {
         std::mem::take(&mut self.uncompared)
     }
@@ -199,7 +199,7 @@ impl Ledger {
 
     /// Makes all postponed tasks due, and retries failed keys. Also schedules a comparison of every
     /// stream, because the source does not report consumer group changes.
-    pub(crate) fn begin_last_rounds(&mut self) {
+    pub(crate) fn begin_final_rounds(&mut self) {
         self.postponed.clear();
         for key in Vec::from_iter(self.streams.keys().chain(self.failed.keys()).cloned()) {
             let task = self.entries[&key].task.unwrap_or(Task::Compare);
@@ -209,7 +209,7 @@ impl Ledger {
 
     /// Removes and returns the tasks that are due. Pass their outcomes to [`Ledger::record_batch`].
     pub(crate) fn take_tasks(&mut self, now: Instant) -> Vec<(Task, Key)> {
-        self.postponed.retain(|_, changed_at| now - *changed_at < QUIET_FOR);
+        self.postponed.retain(|_, changed_at| now - *changed_at < QUIET_PERIOD);
         let due = self.queue.extract_if(.., |key| !self.postponed.contains_key(key));
         let with_task = |key| {
             let task = self.entries.get_mut(&key).and_then(|entry| entry.task.take());
@@ -319,7 +319,7 @@ impl Ledger {
                 let before = self.entries.get(key).and_then(|entry| entry.seen.clone());
                 let [before, now] = [before, now].map(|seen| seen.unwrap_or_default().digest);
                 let is_exact = source.has_expire_time && !source.is_paxos;
-                !now.follows_by_expiry(&before, source.now_ms(), is_exact)
+                !now.differs_only_by_expiry(&before, source.now_ms(), is_exact)
             }
             Outcome::Unsupported(_) => !self.unsupported.contains_key(key),
             // The key changed between two pages of the read.
@@ -331,7 +331,7 @@ impl Ledger {
         self.streams.keys()
     }
 
-    pub(crate) fn all_seen(&self) -> impl Iterator<Item = (&Key, &Seen)> {
+    pub(crate) fn all_seen(&self) -> impl Iterator<Item = (&Key, &Observation)> {
         self.entries.iter().filter_map(|(key, entry)| Some((key, entry.seen.as_ref()?)))
     }
 
@@ -357,7 +357,7 @@ mod tests {
     }
 
     /// Runs rounds until no task is due, and returns their tasks.
-    fn rounds(ledger: &mut Ledger, now: Instant, seen: &Seen, is_equal: bool) -> Vec<Task> {
+    fn rounds(ledger: &mut Ledger, now: Instant, seen: &Observation, is_equal: bool) -> Vec<Task> {
         let mut tasks = Vec::new();
         while let [(task, key)] = &ledger.take_tasks(now)[..] {
             let outcome = match task {
@@ -374,23 +374,26 @@ mod tests {
     #[test]
     fn large_key_is_postponed_until_it_is_quiet_or_applications_stop() {
         let (mut ledger, now) = (Ledger::default(), Instant::now());
-        let large = &Seen { weight_bytes: 1 << 20, ..Seen::default() };
-        ledger.note_change(key(), now);
+        let large = &Observation { weight_bytes: 1 << 20, ..Observation::default() };
+        ledger.record_change(key(), now);
         assert_eq!(rounds(&mut ledger, now, large, true), [Task::CopyIfPresent, Task::Compare]);
-        ledger.note_change(key(), now);
+        ledger.record_change(key(), now);
         assert_eq!(rounds(&mut ledger, now, large, true), []);
         assert_eq!(ledger.postponed_time(), Duration::from_millis(1_500));
-        assert_eq!(rounds(&mut ledger, now + QUIET_FOR, large, true), [Task::Copy, Task::Compare]);
-        ledger.note_change(key(), now);
-        ledger.begin_last_rounds();
+        assert_eq!(
+            rounds(&mut ledger, now + QUIET_PERIOD, large, true),
+            [Task::Copy, Task::Compare]
+        );
+        ledger.record_change(key(), now);
+        ledger.begin_final_rounds();
         assert_eq!(rounds(&mut ledger, now, large, true), [Task::Copy, Task::Compare]);
     }
 
     #[test]
-    fn key_that_stays_different_is_given_up_but_a_stream_only_at_the_end() {
+    fn key_that_keeps_differing_fails_but_a_stream_fails_only_at_cutover() {
         for is_stream in [false, true] {
             let (mut ledger, now) = (Ledger::default(), Instant::now());
-            let seen = &mut Seen::default();
+            let seen = &mut Observation::default();
             seen.digest.is_stream = is_stream;
             ledger.assign(key(), Task::Copy);
             assert_eq!(
@@ -399,7 +402,7 @@ mod tests {
             );
             assert_eq!(ledger.failure(true).is_none(), is_stream);
             assert!(ledger.failure(false).is_some());
-            ledger.begin_last_rounds();
+            ledger.begin_final_rounds();
             assert_eq!(rounds(&mut ledger, now, seen, true), [Task::Compare]);
             assert!(ledger.failure(false).is_none());
         }

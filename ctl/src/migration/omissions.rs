@@ -3,7 +3,7 @@
 
 use crate::migration::copier::Copier;
 use crate::migration::error::Result;
-use crate::migration::functions::Found;
+use crate::migration::functions::LibraryListing;
 use crate::migration::plan::Plan;
 use crate::migration::replies;
 use crate::migration::worker::Worker;
@@ -46,7 +46,7 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
     if let Some(pattern) = &plan.pattern {
         add("keys", format!("keys that do not match {pattern} are not copied"));
     }
-    if let Some(key) = &copier.mark_at_source {
+    if let Some(key) = &copier.source_marker {
         add("keys", format!("{key} is not copied; it marks the source as an unfinished copy"));
     }
     if copier.ledger.streams().next().is_some() {
@@ -56,7 +56,7 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
 
     let Worker { source, target } = copier.sides();
     if !plan.copies_functions() {
-        let libraries = Found::at(source).await?.libraries;
+        let libraries = LibraryListing::at(source).await?.libraries;
         let names = Vec::from_iter(libraries.into_keys()).join(", ");
         if !names.is_empty() {
             add("functions", format!("these function libraries are not copied: {names}"));
@@ -81,8 +81,8 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
 
     // A hosting provider may disable this command.
     let users = |reply| replies::strings(reply).unwrap_or_default();
-    let known = users(target.ask(0, &[b"ACL", b"USERS"]).await?);
-    let mut missing = users(source.ask(0, &[b"ACL", b"USERS"]).await?);
+    let known = users(target.query(0, &[b"ACL", b"USERS"]).await?);
+    let mut missing = users(source.query(0, &[b"ACL", b"USERS"]).await?);
     missing.retain(|name| name != "default" && !known.contains(name));
     if !missing.is_empty() {
         let names = Vec::from_iter(missing.iter().map(|it| String::from_utf8_lossy(it))).join(", ");

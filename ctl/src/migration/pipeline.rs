@@ -6,7 +6,7 @@ use bytes::BytesMut;
 /// clients.
 const PART_BYTES: usize = 64 << 10;
 /// Approximate RESP framing overhead per argument.
-const WORD_BYTES: usize = 8;
+const ARG_OVERHEAD_BYTES: usize = 8;
 
 #[derive(Default)]
 pub(crate) struct Pipeline {
@@ -37,7 +37,7 @@ impl Pipeline {
         let mut words = head.to_vec();
         let mut part_bytes = 0;
         for element in elements {
-            let bytes: usize = element.iter().map(|word| word.len() + WORD_BYTES).sum();
+            let bytes: usize = element.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum();
             if part_bytes > 0 && part_bytes + bytes > PART_BYTES {
                 self.push(&words);
                 words.truncate(head.len());
@@ -65,6 +65,6 @@ impl Pipeline {
 }
 
 /// Formats a number or an ID as a command argument.
-pub(crate) fn word(value: impl ToString) -> Vec<u8> {
+pub(crate) fn arg(value: impl ToString) -> Vec<u8> {
     value.to_string().into_bytes()
 }

@@ -65,7 +65,7 @@ pub enum Existing {
 
 /// The person or script that runs a migration and answers its prompts.
 pub trait Operator {
-    fn tell(&self, event: Event<'_>);
+    fn notify(&self, event: Event<'_>);
 
     /// Whether the migration may replace `replaced` keys on the target, and delete `deleted` keys
     /// and the `libraries`. `is_resumed` is true if the target has an unfinished migration with the
@@ -113,7 +113,7 @@ pub enum Event<'a> {
         undo: &'a str,
     },
     /// All keys have been compared. The source must now remain unchanged for a short time.
-    LastCheck,
+    FinalCheck,
     StartApplications {
         /// The number of keys and libraries missing from the target because they cannot be copied.
         skipped: usize,

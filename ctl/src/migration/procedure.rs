@@ -8,19 +8,19 @@ use crate::migration::changes::{Changes, Feed};
 use crate::migration::conditions::Conditions;
 use crate::migration::copier::{Copier, Listing};
 use crate::migration::error::{Error, Result};
-use crate::migration::functions::{Functions, Surplus};
+use crate::migration::functions::{ExtraLibraries, Functions};
 use crate::migration::ledger::{Key, Task};
-use crate::migration::mark::Mark;
+use crate::migration::marker::Marker;
 use crate::migration::plan::{Event, Existing, Operator, Plan, Summary};
 use crate::migration::worker::Worker;
 use crate::migration::{omissions, replies};
 
 /// The delay between rounds. A key that changes many times during it is copied only once.
-const REST: Duration = Duration::from_millis(100);
+const ROUND_DELAY: Duration = Duration::from_millis(100);
 const SHORT_ROUND: Duration = Duration::from_millis(500);
 /// The source must remain unchanged for this long after the final round. This detects most
 /// applications that are still running.
-const QUIET_FOR: Duration = Duration::from_millis(300);
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 /// A master rejects writes while it has fewer replicas than this setting requires.
 const BLOCKING_SETTING: &str = "min-replicas-to-write";
 const LAG_SETTING: &str = "min-replicas-max-lag";
@@ -34,7 +34,7 @@ struct Migration<'a> {
     is_partial: bool,
     /// `None` if the source cannot report changes.
     feed: Option<Feed>,
-    mark: Mark,
+    marker: Marker,
     conditions: Conditions,
     /// The indexes of the source masters on which the migration has blocked writes.
     blocked: Vec<usize>,
@@ -44,7 +44,7 @@ struct Migration<'a> {
 
 pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
     let mut copier = Copier::connect(plan, operator).await?;
-    let conditions = Conditions::note(plan, copier.sides()).await?;
+    let conditions = Conditions::capture(plan, copier.sides()).await?;
     conditions.check(copier.sides()).await?;
     let has_other_databases = !omissions::other_databases(plan, &mut copier).await?.is_empty();
     let mut it = Migration {
@@ -55,15 +55,15 @@ pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
         copier,
         is_partial: plan.pattern.is_some() || has_other_databases,
         feed: None,
-        mark: Mark::of(plan),
+        marker: Marker::of(plan),
         functions: Functions::default(),
         summary: Summary::default(),
     };
-    it.name_omissions().await?;
+    it.report_omissions().await?;
     if plan.existing == Existing::Keep {
         it.add_missing().await?;
     } else if plan.follows {
-        it.follow_and_switch().await?;
+        it.follow_and_cut_over().await?;
     } else {
         it.copy_once().await?;
     }
@@ -75,7 +75,7 @@ pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
 }
 
 impl Migration<'_> {
-    async fn follow_and_switch(&mut self) -> Result<()> {
+    async fn follow_and_cut_over(&mut self) -> Result<()> {
         let source = &mut self.copier.sides().source;
         self.feed = Some(Feed::open(source).await?);
         let must_block =
@@ -87,7 +87,7 @@ impl Migration<'_> {
             if must_block {
                 self.block_source().await?;
             }
-            match self.last_rounds().await {
+            match self.final_rounds().await {
                 Err(Error::SourceIsBusy(key)) => {
                     self.warn(format!("an application is still writing to {key}"))
                 }
@@ -96,12 +96,12 @@ impl Migration<'_> {
         }
         self.check_block().await?;
         self.finish().await?;
-        self.operator.tell(Event::StartApplications { skipped: self.summary.skipped.count() });
+        self.operator.notify(Event::StartApplications { skipped: self.summary.skipped.count() });
         // Errors are only warnings here: the migration is complete, and the operator may already
         // have stopped the source.
         match self.watch().await {
             Ok(()) => {}
-            Err(Error::Unfit(_, why)) => {
+            Err(Error::Unsuitable(_, why)) => {
                 self.warn(format!("cannot watch the source for late writes, because {why}"));
             }
             Err(_) => self
@@ -122,7 +122,7 @@ impl Migration<'_> {
             Err(other) => return Err(other),
         }
         self.copy_all().await?;
-        self.last_rounds().await?;
+        self.final_rounds().await?;
         self.finish().await
     }
 
@@ -143,8 +143,8 @@ impl Migration<'_> {
 
     /// Warns about all remaining differences between the two sides, and removes the marker.
     async fn finish(&mut self) -> Result<()> {
-        self.name_omissions().await?;
-        if let Some(text) = Surplus::find(self.plan, self.copier.sides()).await?.warning() {
+        self.report_omissions().await?;
+        if let Some(text) = ExtraLibraries::find(self.plan, self.copier.sides()).await?.warning() {
             self.warn(text);
         }
         let Copier { kept, ledger, .. } = &self.copier;
@@ -157,11 +157,11 @@ impl Migration<'_> {
                  they are kept"
             ));
         }
-        self.mark.remove(&mut self.copier.sides().target).await
+        self.marker.remove(&mut self.copier.sides().target).await
     }
 
     /// Warns about everything that is not copied, unless an earlier call already reported it.
-    async fn name_omissions(&mut self) -> Result<()> {
+    async fn report_omissions(&mut self) -> Result<()> {
         let omissions = omissions::list(self.plan, &mut self.copier).await?;
         let texts = Vec::from_iter(omissions.into_iter().map(|it| it.text));
         for text in texts.iter().filter(|text| !self.summary.left_behind.contains(text)) {
@@ -172,7 +172,7 @@ impl Migration<'_> {
     }
 
     fn warn(&self, text: impl AsRef<str>) {
-        self.operator.tell(Event::Warning(text.as_ref()));
+        self.operator.notify(Event::Warning(text.as_ref()));
     }
 
     /// Copies and compares each key once.
@@ -183,13 +183,13 @@ impl Migration<'_> {
         let only_target = self.assign_all(listing);
         let listed = began.elapsed();
         self.claim_target(target_count - only_target.len(), only_target.len()).await?;
-        self.handle_own_keys_of_target(only_target);
+        self.handle_target_only_keys(only_target);
 
         let began = Instant::now();
         self.summary.first_copy_keys = self.copier.round(Some("copying")).await?;
         self.summary.first_copy = listed + began.elapsed();
         self.copy_functions().await?;
-        self.name_omissions().await?;
+        self.report_omissions().await?;
         if !self.copier.follow_target().await? && self.plan.follows {
             self.warn(
                 "the target cannot report changes, so the cutover compares all keys again and will \
@@ -214,7 +214,7 @@ impl Migration<'_> {
         target
     }
 
-    fn handle_own_keys_of_target(&mut self, keys: HashSet<Key>) {
+    fn handle_target_only_keys(&mut self, keys: HashSet<Key>) {
         if self.plan.existing == Existing::Replace {
             self.copier.kept = keys;
             return;
@@ -228,8 +228,8 @@ impl Migration<'_> {
     /// Checks that the migration may change the target's keys, and writes the marker. `common` is
     /// the number of keys on both sides, and `own` the number only on the target.
     async fn claim_target(&mut self, common: usize, own: usize) -> Result<()> {
-        let is_resumed = self.mark.was_left(&mut self.copier.sides().target).await?;
-        let surplus = Surplus::find(self.plan, self.copier.sides()).await?;
+        let is_resumed = self.marker.was_left(&mut self.copier.sides().target).await?;
+        let surplus = ExtraLibraries::find(self.plan, self.copier.sides()).await?;
         let libraries = surplus.names_to_delete();
         match self.plan.existing {
             _ if common + own + libraries.len() == 0 => {}
@@ -245,13 +245,13 @@ impl Migration<'_> {
             _ => return Err(Error::Declined),
         }
         let Worker { source, target } = self.copier.sides();
-        if !self.mark.write(target).await? {
+        if !self.marker.write(target).await? {
             self.warn(
                 "this user is not permitted to write the marker key on the target, so resuming an \
                  interrupted run will require --delete",
             );
-        } else if self.mark.is_at(source).await? {
-            self.mark.remove(target).await?;
+        } else if self.marker.exists_on(source).await? {
+            self.marker.remove(target).await?;
             return Err(Error::SameServer);
         }
         Ok(())
@@ -272,9 +272,9 @@ impl Migration<'_> {
     /// Fails if an assumption of the migration no longer holds. Runs before each round and at the
     /// end.
     async fn check(&mut self) -> Result<()> {
-        self.copier.note_target_changes(&[]).await?;
+        self.copier.record_target_changes(&[]).await?;
         self.conditions.check(self.copier.sides()).await?;
-        self.mark.check(&mut self.copier.sides().target).await?;
+        self.marker.check(&mut self.copier.sides().target).await?;
         match self.copier.ledger.changed_at_target() {
             Some(key) => Err(Error::TargetIsBusy(key.to_string())),
             None => Ok(()),
@@ -283,14 +283,14 @@ impl Migration<'_> {
 
     async fn assign_changes(&mut self, changes: Changes) -> Result<()> {
         self.check().await?;
-        if changes.are_all {
+        if changes.all_keys_changed {
             self.warn(
                 "any key may have changed, for example after a flush or a failover; comparing all \
                  keys again",
             );
             self.list_again().await?;
         }
-        self.copier.note_changes(&changes.names).await
+        self.copier.record_changes(&changes.names).await
     }
 
     async fn list_again(&mut self) -> Result<()> {
@@ -329,7 +329,7 @@ impl Migration<'_> {
     /// parallel.
     async fn rehearse(&mut self) -> Result<()> {
         self.catch_up().await?;
-        self.copier.ledger.begin_last_rounds();
+        self.copier.ledger.begin_final_rounds();
         self.copier.round(Some("measuring")).await?;
         Ok(())
     }
@@ -337,17 +337,18 @@ impl Migration<'_> {
     fn expected_pause(&self, round: Duration) -> Duration {
         // The current round must finish first. One round then copies and another compares, which
         // together take about as long as a normal round.
-        REST + 2 * round + self.copier.ledger.postponed_time() + QUIET_FOR
+        ROUND_DELAY + 2 * round + self.copier.ledger.postponed_time() + QUIET_PERIOD
     }
 
     async fn follow_until_applications_stop(&mut self) -> Result<()> {
         let mut round = self.catch_up().await?;
-        self.operator.tell(Event::StopApplications { expected_pause: self.expected_pause(round) });
+        self.operator
+            .notify(Event::StopApplications { expected_pause: self.expected_pause(round) });
         loop {
             let changed_keys = self.copier.ledger.task_count();
             let expected_pause = self.expected_pause(round);
-            self.operator.tell(Event::Following { changed_keys, expected_pause });
-            tokio::time::sleep(REST).await;
+            self.operator.notify(Event::Following { changed_keys, expected_pause });
+            tokio::time::sleep(ROUND_DELAY).await;
             if self.operator.has_stopped_applications().ok_or(Error::Declined)? {
                 return Ok(());
             }
@@ -364,7 +365,7 @@ impl Migration<'_> {
                     "cannot block writes on {address}, so it still accepts them: its {LAG_SETTING} \
                      setting is 0, which disables {BLOCKING_SETTING}"
                 );
-                self.operator.tell(Event::Warning(&text));
+                self.operator.notify(Event::Warning(&text));
                 continue;
             }
             // An interrupted run may already have blocked this master. In that case the previous
@@ -374,19 +375,19 @@ impl Migration<'_> {
             let previous: u32 = previous.and_then(|value| value.parse().ok()).unwrap_or(0);
             let undo = format!("CONFIG SET {BLOCKING_SETTING} {previous}");
             let block = ["CONFIG", "SET", BLOCKING_SETTING, BLOCKING_VALUE].map(str::as_bytes);
-            match replies::no_error(source.ask(master, &block).await?) {
+            match replies::no_error(source.query(master, &block).await?) {
                 Ok(_) => {
                     if let Some(feed) = &mut self.feed {
-                        feed.note_own_setting();
+                        feed.record_own_config_set();
                     }
                     self.blocked.push(master);
-                    self.operator.tell(Event::Blocked { address, undo: &undo });
+                    self.operator.notify(Event::Blocked { address, undo: &undo });
                 }
                 Err(message) => {
                     let text = format!(
                         "cannot block writes on {address}, so it still accepts them: {message}"
                     );
-                    self.operator.tell(Event::Warning(&text));
+                    self.operator.notify(Event::Warning(&text));
                 }
             }
         }
@@ -411,24 +412,24 @@ impl Migration<'_> {
 
     /// Runs the final rounds, which make both sides equal. Fails with [`Error::SourceIsBusy`] if an
     /// application writes in the meantime.
-    async fn last_rounds(&mut self) -> Result<()> {
+    async fn final_rounds(&mut self) -> Result<()> {
         let began = Instant::now();
         if self.feed.is_none() {
             self.list_again().await?;
         }
         if !self.copier.follows_target() {
-            self.copier.ledger.doubt_all();
+            self.copier.ledger.recheck_all();
         }
         let mut changes = self.take_changes().await?;
         loop {
             self.assign_changes(changes).await?;
-            self.copier.ledger.begin_last_rounds();
+            self.copier.ledger.begin_final_rounds();
             self.copier.drain().await?;
-            self.operator.tell(Event::LastCheck);
-            tokio::time::sleep(QUIET_FOR).await;
+            self.operator.notify(Event::FinalCheck);
+            tokio::time::sleep(QUIET_PERIOD).await;
             self.copy_functions().await?;
             changes = self.take_changes().await?;
-            if changes.are_all {
+            if changes.all_keys_changed {
                 continue;
             }
             let written = self.copier.find_write(&changes, self.is_partial).await?;
@@ -442,16 +443,16 @@ impl Migration<'_> {
             }
         }
         self.ensure_no_failed_keys(false)?;
-        self.delete_left_out().await?;
+        self.delete_skipped().await?;
         self.summary.pause = began.elapsed();
         Ok(())
     }
 
     /// Deletes the target's versions of the skipped keys and libraries, which applications would
     /// otherwise mistake for current ones.
-    async fn delete_left_out(&mut self) -> Result<()> {
-        let count = self.copier.delete_left_out().await?
-            + self.functions.delete_left_out(&mut self.copier.sides().target).await?;
+    async fn delete_skipped(&mut self) -> Result<()> {
+        let count = self.copier.delete_skipped().await?
+            + self.functions.delete_skipped(&mut self.copier.sides().target).await?;
         if count > 0 {
             self.warn(format!(
                 "deleted the target's old versions of skipped keys and libraries: {count}"
@@ -490,7 +491,7 @@ impl Migration<'_> {
     /// it.
     async fn watch(&mut self) -> Result<()> {
         while self.summary.late_write.is_none() && self.operator.wants_to_watch() {
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(ROUND_DELAY).await;
             let changes = self.take_changes().await?;
             let key = self.copier.find_write(&changes, self.is_partial).await?;
             self.summary.late_write = key.map(|key| key.to_string());

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use redis_client::resp::Reply;
 
 use crate::migration::error::Result;
-use crate::migration::pipeline::{Pipeline, word};
-use crate::migration::replies::{self, Parsed, UNKNOWN_FORM};
+use crate::migration::pipeline::{Pipeline, arg};
+use crate::migration::replies::{self, Parsed, UNEXPECTED_FORMAT};
 use crate::migration::server::{Facts, Server};
 use crate::migration::value::{Content, Element, Scanned, Value};
 
@@ -114,7 +114,7 @@ pub(crate) async fn finish(
         let mut asking = Vec::new();
         for reader in readers.iter_mut().filter(|reader| !matches!(reader.next, Next::Done)) {
             let before = pipeline.len();
-            reader.ask(&mut pipeline);
+            reader.request_next(&mut pipeline);
             asking.push((reader, pipeline.len() - before));
         }
         if asking.is_empty() {
@@ -138,13 +138,13 @@ pub(crate) async fn read(server: &mut Server<'_>, keys: &[&[u8]]) -> Result<Vec<
 }
 
 impl Reader<'_> {
-    fn ask(&self, out: &mut Pipeline) {
+    fn request_next(&self, out: &mut Pipeline) {
         let Reader { key, page_elements: count, .. } = *self;
         out.at(key);
         match (self.value.as_ref().map(|value| &value.content), &self.next) {
             (Ok(Content::String(_)), _) => out.push(&[b"GET", key]),
             (Ok(Content::List(items)), _) => {
-                out.push(&[b"LRANGE", key, &word(items.len()), &word(items.len() + count - 1)]);
+                out.push(&[b"LRANGE", key, &arg(items.len()), &arg(items.len() + count - 1)]);
             }
             (Ok(Content::Scanned(kind, _)), Next::Page { cursor }) => {
                 let scan = match kind {
@@ -152,10 +152,10 @@ impl Reader<'_> {
                     Scanned::Set => b"SSCAN",
                     Scanned::SortedSet => b"ZSCAN",
                 };
-                out.push(&[scan, key, cursor, b"COUNT", &word(count)]);
+                out.push(&[scan, key, cursor, b"COUNT", &arg(count)]);
             }
             (Ok(Content::Scanned(kind, fields)), Next::Deadlines { from, .. }) => {
-                let field_count = word(fields.len() - from);
+                let field_count = arg(fields.len() - from);
                 let mut words: Vec<&[u8]> = match kind {
                     Scanned::Set => vec![b"SPEXPIRETIME", key, b"MEMBERS", &field_count],
                     _ => vec![b"HPEXPIRETIME", key, b"FIELDS", &field_count],
@@ -163,13 +163,13 @@ impl Reader<'_> {
                 words.extend(fields[*from..].iter().map(|field| &field.name[..]));
                 out.push(&words);
             }
-            (Ok(Content::Stream(stream)), _) => stream.ask(key, count, out),
+            (Ok(Content::Stream(stream)), _) => stream.request_next(key, count, out),
             _ => unreachable!("a finished reader sends no commands"),
         }
     }
 
-    /// Adds the replies to the commands from [`Reader::ask`] to the value, and chooses the next
-    /// step.
+    /// Adds the replies to the commands from [`Reader::request_next`] to the value, and chooses the
+    /// next step.
     fn add(&mut self, mut replies: Vec<Reply>, facts: &Facts) -> Parsed<()> {
         let count = self.page_elements;
         if let Next::Page { .. } = self.next {
@@ -226,7 +226,7 @@ fn add_page(kind: Scanned, elements: &mut Vec<Element>, reply: Reply) -> Parsed<
     while let Some(name) = words.next() {
         let value = match kind {
             Scanned::Set => Bytes::new(),
-            Scanned::Hash | Scanned::SortedSet => words.next().ok_or(UNKNOWN_FORM)?,
+            Scanned::Hash | Scanned::SortedSet => words.next().ok_or(UNEXPECTED_FORMAT)?,
         };
         elements.push(Element { name, value, deadline: None });
     }
@@ -237,7 +237,7 @@ fn add_page(kind: Scanned, elements: &mut Vec<Element>, reply: Reply) -> Parsed<
 fn add_deadlines(fields: &mut Vec<Element>, from: usize, reply: Reply) -> Parsed<()> {
     let mut deadlines = replies::array(reply)?.into_iter();
     for field in fields.split_off(from) {
-        match replies::integer(deadlines.next().ok_or(UNKNOWN_FORM)?)? {
+        match replies::integer(deadlines.next().ok_or(UNEXPECTED_FORMAT)?)? {
             // The field was removed after its page was read.
             -2 => {}
             -1 => fields.push(field),

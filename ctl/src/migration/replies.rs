@@ -6,15 +6,15 @@ use bytes::Bytes;
 use redis_client::resp::Reply;
 
 /// The result of parsing a reply. The error is either the server's error message or
-/// [`UNKNOWN_FORM`].
+/// [`UNEXPECTED_FORMAT`].
 pub(crate) type Parsed<T> = Result<T, String>;
 
-pub(crate) const UNKNOWN_FORM: &str = "unexpected reply format";
+pub(crate) const UNEXPECTED_FORMAT: &str = "unexpected reply format";
 
 fn unexpected(reply: Reply) -> String {
     match reply {
         Reply::Error(message) => message,
-        _ => UNKNOWN_FORM.to_owned(),
+        _ => UNEXPECTED_FORMAT.to_owned(),
     }
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn text(reply: Reply) -> Parsed<String> {
 
 /// Parses a string that holds a number or an ID.
 pub(crate) fn parse<T: FromStr>(reply: Reply) -> Parsed<T> {
-    text(reply)?.parse().map_err(|_| UNKNOWN_FORM.to_owned())
+    text(reply)?.parse().map_err(|_| UNEXPECTED_FORMAT.to_owned())
 }
 
 pub(crate) fn integer(reply: Reply) -> Parsed<i64> {
@@ -64,7 +64,7 @@ pub(crate) fn strings(reply: Reply) -> Parsed<Vec<Bytes>> {
 /// append items.
 pub(crate) fn first<const N: usize>(mut items: Vec<Reply>) -> Parsed<[Reply; N]> {
     items.truncate(N);
-    items.try_into().map_err(|_| UNKNOWN_FORM.to_owned())
+    items.try_into().map_err(|_| UNEXPECTED_FORMAT.to_owned())
 }
 
 /// Looks up `name` in a flat list of name-value pairs. Returns nil if it is absent.

@@ -10,23 +10,23 @@ use redis_client::resp::Reply;
 use redis_client::{Connection, Lost};
 
 use crate::migration::error::{Error, Result, Side};
-use crate::migration::pipeline::{Pipeline, word};
+use crate::migration::pipeline::{Pipeline, arg};
 use crate::migration::plan::Endpoint;
 use crate::migration::replies::{self, Info, Parsed};
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The reply timeout. It exceeds the time that a gateway waits for a node.
-const REPLY_WITHIN: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum reply size: twice the maximum string length in Redis.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 /// Maximum total size of in-flight commands. A server may stop reading while its replies are
 /// unread, so a longer pipeline could deadlock.
 const WINDOW_BYTES: usize = 512 << 10;
 /// The default Redis limit on the size of one command argument.
-const WORD_BYTES_MAX: usize = 512 << 20;
+const ARG_BYTES_MAX: usize = 512 << 20;
 /// These errors concern only one key, which may simply have changed. Any other error aborts the
 /// migration.
-const ERRORS_OF_KEYS: [&str; 4] = ["ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP"];
+const PER_KEY_ERRORS: [&str; 4] = ["ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP"];
 
 /// The masters and capabilities of one side, discovered over the first connection.
 #[derive(Default)]
@@ -42,7 +42,7 @@ pub(crate) struct Facts {
     /// Whether set members can expire.
     pub(crate) has_member_expiry: bool,
     pub(crate) has_memory_usage: bool,
-    pub(crate) word_bytes_max: usize,
+    pub(crate) arg_bytes_max: usize,
     /// How far the server's clock is ahead of this machine's clock.
     pub(crate) clock_ahead_ms: i64,
 }
@@ -120,31 +120,33 @@ impl<'a> Server<'a> {
         };
         let (info, mut first) = greeting.await.map_err(|error| match error {
             Error::Lost(_, lost @ (Lost::Closed | Lost::Broken(_) | Lost::Garbled(_))) => {
-                Error::Rejected(side, lost)
+                Error::HandshakeFailed(side, lost)
             }
             other => other,
         })?;
         if info.has("redis_mode", "sentinel") || info.has("server_mode", "sentinel") {
-            return Err(Error::Unfit(
+            return Err(Error::Unsuitable(
                 side,
                 "it is a Sentinel; specify the master instead".to_owned(),
             ));
         }
         let bulk_max = first.setting(0, "proto-max-bulk-len").await?;
-        let memory_usage = first.ask(0, &[b"MEMORY", b"USAGE", b""]).await?;
+        let memory_usage = first.query(0, &[b"MEMORY", b"USAGE", b""]).await?;
         let mut facts = Facts {
             is_paxos: info.values("paxos_node_version").next().is_some(),
-            has_expire_time: first.knows(b"PEXPIRETIME").await?,
-            has_field_expiry: first.knows(b"HPEXPIRETIME").await?,
-            has_member_expiry: first.knows(b"SPEXPIRETIME").await?,
+            has_expire_time: first.supports(b"PEXPIRETIME").await?,
+            has_field_expiry: first.supports(b"HPEXPIRETIME").await?,
+            has_member_expiry: first.supports(b"SPEXPIRETIME").await?,
             has_memory_usage: !matches!(memory_usage.error_code(), Some("ERR" | "NOPERM")),
-            word_bytes_max: bulk_max.and_then(|it| it.parse().ok()).unwrap_or(WORD_BYTES_MAX),
+            arg_bytes_max: bulk_max.and_then(|it| it.parse().ok()).unwrap_or(ARG_BYTES_MAX),
             clock_ahead_ms: first.get(0, &[b"TIME"], replies::unix_ms).await? - local_ms(),
             ..only_endpoint()
         };
         if info.has("cluster_enabled", "1") && !facts.is_paxos {
-            let slots = first.ask(0, &[b"CLUSTER", b"SLOTS"]).await?;
-            facts.read_slots(slots, &endpoint.address).map_err(|why| Error::Unfit(side, why))?;
+            let slots = first.query(0, &[b"CLUSTER", b"SLOTS"]).await?;
+            facts
+                .read_slots(slots, &endpoint.address)
+                .map_err(|why| Error::Unsuitable(side, why))?;
         }
         Server::open(side, endpoint, Rc::new(facts)).await
     }
@@ -171,12 +173,12 @@ impl<'a> Server<'a> {
         // Use a Unix socket only if the operator specified it. A server must not be able to
         // redirect the migration to a local socket.
         let opened = if address.starts_with('/') && *address == self.endpoint.address {
-            Connection::open_unix(address, CONNECT_WITHIN).await
+            Connection::open_unix(address, CONNECT_TIMEOUT).await
         } else {
             let name = tls_name.as_ref().map_or(address.clone(), |name| format!("{name}:0"));
-            Connection::open_through(address, &name, tls.as_ref(), CONNECT_WITHIN).await
+            Connection::open_through(address, &name, tls.as_ref(), CONNECT_TIMEOUT).await
         };
-        let connection = opened.map_err(lost)?.with_timeout(REPLY_WITHIN);
+        let connection = opened.map_err(lost)?.with_timeout(REPLY_TIMEOUT);
         let mut connection =
             connection.with_buffer(WINDOW_BYTES).with_replies_up_to(REPLY_BYTES_MAX);
         let rejected = |message| Error::ErrorReply(self.side, message);
@@ -191,7 +193,7 @@ impl<'a> Server<'a> {
             }
         }
         if self.selected != 0 {
-            let reply = connection.call(&[b"SELECT", &word(self.selected)]).await.map_err(lost)?;
+            let reply = connection.call(&[b"SELECT", &arg(self.selected)]).await.map_err(lost)?;
             replies::no_error(reply).map_err(rejected)?;
         }
         Ok(connection)
@@ -221,8 +223,8 @@ impl<'a> Server<'a> {
         Error::Lost(self.side, lost)
     }
 
-    pub(crate) fn unfit(&self, why: &str) -> Error {
-        Error::Unfit(self.side, why.to_owned())
+    pub(crate) fn unsuitable(&self, why: &str) -> Error {
+        Error::Unsuitable(self.side, why.to_owned())
     }
 
     pub(crate) fn into_connections(self) -> Vec<Connection> {
@@ -230,29 +232,29 @@ impl<'a> Server<'a> {
     }
 
     /// Sends one command to one master. The reply may be an error.
-    pub(crate) async fn ask(&mut self, master: usize, words: &[&[u8]]) -> Result<Reply> {
+    pub(crate) async fn query(&mut self, master: usize, words: &[&[u8]]) -> Result<Reply> {
         self.reconnect_if_closed(master).await?;
         self.connections[master].call(words).await.map_err(|lost| Error::Lost(self.side, lost))
     }
 
-    /// Like [`Server::ask`], but fails unless `parse` accepts the reply.
+    /// Like [`Server::query`], but fails unless `parse` accepts the reply.
     pub(crate) async fn get<T>(
         &mut self,
         master: usize,
         words: &[&[u8]],
         parse: fn(Reply) -> Parsed<T>,
     ) -> Result<T> {
-        parse(self.ask(master, words).await?)
+        parse(self.query(master, words).await?)
             .map_err(|message| Error::ErrorReply(self.side, message))
     }
 
-    /// Like [`Server::ask`], for a command whose first argument is a key.
-    pub(crate) async fn ask_about_key(&mut self, words: &[&[u8]]) -> Result<Reply> {
-        self.ask(self.facts.master_of(resp::hash_slot(words[1])), words).await
+    /// Like [`Server::query`], for a command whose first argument is a key.
+    pub(crate) async fn query_key(&mut self, words: &[&[u8]]) -> Result<Reply> {
+        self.query(self.facts.master_of(resp::hash_slot(words[1])), words).await
     }
 
     /// Sends one command to every master. Fails on the first error reply.
-    pub(crate) async fn tell_all(&mut self, words: &[&[u8]]) -> Result<()> {
+    pub(crate) async fn send_to_all(&mut self, words: &[&[u8]]) -> Result<()> {
         for master in 0..self.connections.len() {
             self.get(master, words, replies::no_error).await?;
         }
@@ -261,15 +263,16 @@ impl<'a> Server<'a> {
 
     /// Whether the server supports this command. Probes it by calling it without arguments, because
     /// the user may not have permission to run `COMMAND`.
-    async fn knows(&mut self, command: &[u8]) -> Result<bool> {
-        let reply = self.ask(0, &[command]).await?;
+    async fn supports(&mut self, command: &[u8]) -> Result<bool> {
+        let reply = self.query(0, &[command]).await?;
         Ok(!matches!(reply, Reply::Error(message) if message.starts_with("ERR unknown command")))
     }
 
     /// Returns a master's setting, or `None` if the master does not expose it. Most hosting
     /// providers disable `CONFIG GET`.
     pub(crate) async fn setting(&mut self, master: usize, name: &str) -> Result<Option<String>> {
-        let pairs = replies::array(self.ask(master, &[b"CONFIG", b"GET", name.as_bytes()]).await?);
+        let pairs =
+            replies::array(self.query(master, &[b"CONFIG", b"GET", name.as_bytes()]).await?);
         Ok(pairs.and_then(|pairs| replies::text(replies::field(&pairs, name))).ok())
     }
 
@@ -285,7 +288,7 @@ impl<'a> Server<'a> {
     pub(crate) async fn used_databases(&mut self) -> Result<BTreeSet<u32>> {
         // A paxos-node may lag. It catches up before a read such as `DBSIZE`, but not before
         // `INFO`.
-        self.tell_all(&[b"DBSIZE"]).await?;
+        self.send_to_all(&[b"DBSIZE"]).await?;
         let info = self.info("keyspace").await?;
         Ok(info.lines("db").filter_map(|(number, _)| number.parse().ok()).collect())
     }
@@ -296,10 +299,10 @@ impl<'a> Server<'a> {
         if db == self.selected {
             return Ok(());
         }
-        self.tell_all(&[b"SELECT", &word(db)]).await.map_err(|error| match error {
+        self.send_to_all(&[b"SELECT", &arg(db)]).await.map_err(|error| match error {
             Error::ErrorReply(side, message) => {
                 let advice = "a URL ending in /N migrates only database N";
-                Error::Unfit(side, format!("it has no database {db} ({message}); {advice}"))
+                Error::Unsuitable(side, format!("it has no database {db} ({message}); {advice}"))
             }
             other => other,
         })?;
@@ -325,14 +328,14 @@ impl<'a> Server<'a> {
     }
 
     /// Executes the pipeline and returns one reply per command, in order. The only error replies it
-    /// returns are [`ERRORS_OF_KEYS`].
+    /// returns are [`PER_KEY_ERRORS`].
     pub(crate) async fn call(&mut self, pipeline: &Pipeline) -> Result<Vec<Reply>> {
         for master in 0..self.connections.len() {
             self.reconnect_if_closed(master).await?;
         }
         let replies = self.exchange(pipeline).await.map_err(|lost| Error::Lost(self.side, lost))?;
         let is_fatal =
-            |it: &&Reply| it.error_code().is_some_and(|it| !ERRORS_OF_KEYS.contains(&it));
+            |it: &&Reply| it.error_code().is_some_and(|it| !PER_KEY_ERRORS.contains(&it));
         match replies.iter().find(is_fatal) {
             Some(Reply::Error(message)) => Err(Error::ErrorReply(self.side, message.clone())),
             _ => Ok(replies),

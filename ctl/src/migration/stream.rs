@@ -11,7 +11,7 @@ use std::str::FromStr;
 use bytes::Bytes;
 use redis_client::resp::Reply;
 
-use crate::migration::pipeline::{Pipeline, word};
+use crate::migration::pipeline::{Pipeline, arg};
 use crate::migration::replies::{self, Parsed, array, field, first, integer, parse, string};
 
 const PENDING_PER_PAGE: usize = 1_000;
@@ -97,10 +97,10 @@ impl Default for Step {
 
 impl Stream {
     /// Appends the commands that read the next part. `count` is the number of entries per page.
-    pub(crate) fn ask(&self, key: &[u8], count: usize, out: &mut Pipeline) {
+    pub(crate) fn request_next(&self, key: &[u8], count: usize, out: &mut Pipeline) {
         match self.next {
             Step::Entries { from } => {
-                out.push(&[b"XRANGE", key, &word(from), b"+", b"COUNT", &word(count)]);
+                out.push(&[b"XRANGE", key, &arg(from), b"+", b"COUNT", &arg(count)]);
             }
             Step::Groups => out.push(&[b"XINFO", b"GROUPS", key]),
             Step::Consumers { group } => {
@@ -108,15 +108,15 @@ impl Stream {
             }
             Step::Pending { group, from } => {
                 let name = &self.groups[group].name;
-                out.push(&[b"XPENDING", key, name, &word(from), b"+", &word(PENDING_PER_PAGE)]);
+                out.push(&[b"XPENDING", key, name, &arg(from), b"+", &arg(PENDING_PER_PAGE)]);
                 out.push(&[b"TIME"]);
             }
             Step::Header => out.push(&[b"XINFO", b"STREAM", key]),
         }
     }
 
-    /// Adds the replies to the commands from [`Stream::ask`]. Returns true if the stream is
-    /// complete.
+    /// Adds the replies to the commands from [`Stream::request_next`]. Returns true if the stream
+    /// is complete.
     pub(crate) fn add(&mut self, mut replies: Vec<Reply>, count: usize) -> Parsed<bool> {
         let items = array(replies.remove(0))?;
         let item_count = items.len();
@@ -164,7 +164,7 @@ impl Stream {
         self.last_id = parse(field(header, "last-generated-id"))?;
         let length = self.entries.len() as i64;
         self.entries_added = integer(field(header, "entries-added")).unwrap_or(length);
-        let last_hole = self.deleted_pending().into_iter().rfind(|id| self.is_behind_first(*id));
+        let last_hole = self.deleted_pending().into_iter().rfind(|id| self.is_after_first(*id));
         let max_deleted_id = parse(field(header, "max-deleted-entry-id")).ok();
         self.max_deleted_id = max_deleted_id.max(last_hole).unwrap_or_default().min(self.last_id);
         for group in &mut self.groups {
@@ -179,7 +179,7 @@ impl Stream {
         pending.filter(|id| !self.entries.contains_key(id)).collect()
     }
 
-    fn is_behind_first(&self, id: Id) -> bool {
+    fn is_after_first(&self, id: Id) -> bool {
         self.entries.first_key_value().is_some_and(|(first, _)| id > *first)
     }
 
@@ -232,7 +232,7 @@ impl Stream {
             placeholders.insert(Id(1));
         }
         for id in BTreeSet::from_iter(self.entries.keys().chain(&placeholders)) {
-            let id_word = word(id);
+            let id_word = arg(id);
             let mut words: Vec<&[u8]> = vec![b"XADD", key, &id_word];
             match self.entries.get(id) {
                 Some(fields) => words.extend(fields.iter().map(|it| &it[..])),
@@ -245,22 +245,22 @@ impl Stream {
         }
         // Remove the placeholders, using `XTRIM` where possible. `XDEL` raises the maximum deleted
         // ID, which no command can reset to 0.
-        for id in placeholders.iter().filter(|id| self.is_behind_first(**id)) {
-            out.push(&[b"XDEL", key, &word(id)]);
+        for id in placeholders.iter().filter(|id| self.is_after_first(**id)) {
+            out.push(&[b"XDEL", key, &arg(id)]);
         }
-        out.push(&[b"XTRIM", key, b"MAXLEN", &word(self.entries.len())]);
-        let (last, added) = (word(self.last_id), word(self.entries_added));
-        let deleted = word(self.max_deleted_id);
+        out.push(&[b"XTRIM", key, b"MAXLEN", &arg(self.entries.len())]);
+        let (last, added) = (arg(self.last_id), arg(self.entries_added));
+        let deleted = arg(self.max_deleted_id);
         out.push(&[b"XSETID", key, &last, b"ENTRIESADDED", &added, b"MAXDELETEDID", &deleted]);
         // This comes last, because a group cannot have read more entries than were added.
         for Group { name, last_delivered, entries_read, .. } in &self.groups {
-            let read = word(entries_read.unwrap_or(-1));
+            let read = arg(entries_read.unwrap_or(-1));
             out.push(&[
                 b"XGROUP",
                 b"SETID",
                 key,
                 name,
-                &word(last_delivered),
+                &arg(last_delivered),
                 b"ENTRIESREAD",
                 &read,
             ]);
@@ -302,7 +302,7 @@ impl Group {
             out.push(&[b"XGROUP", b"CREATECONSUMER", key, &self.name, consumer]);
         }
         for (id, Delivery { consumer, unix_ms, count }) in &self.pending {
-            let (id, time, count) = (word(id), word(unix_ms), word(count));
+            let (id, time, count) = (arg(id), arg(unix_ms), arg(count));
             let claim: [&[u8]; 6] = [b"XCLAIM", key, &self.name, consumer, b"0", &id];
             out.push(
                 &[claim, [b"TIME", &time, b"RETRYCOUNT", &count, b"FORCE", b"JUSTID"]].concat(),

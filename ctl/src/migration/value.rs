@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 
-use crate::migration::pipeline::{Pipeline, word};
+use crate::migration::pipeline::{Pipeline, arg};
 use crate::migration::stream::Stream;
 
 /// Fixed overheads that each key and each element add to [`Size::weight_bytes`], on top of their
@@ -95,7 +95,7 @@ impl Value {
         out.at(key);
         if let Content::String(bytes) = &self.content {
             return match self.deadline {
-                Some(ms) => out.push(&[b"SET", key, bytes, b"PXAT", &word(ms)]),
+                Some(ms) => out.push(&[b"SET", key, bytes, b"PXAT", &arg(ms)]),
                 None => out.push(&[b"SET", key, bytes]),
             };
         }
@@ -115,7 +115,7 @@ impl Value {
                 out.push_in_parts([b"HSET", key], all.iter().map(|it| [&it.name[..], &it.value]));
                 for field in all {
                     if let Some(ms) = field.deadline {
-                        out.push(&[b"HPEXPIREAT", key, &word(ms), b"FIELDS", b"1", &field.name]);
+                        out.push(&[b"HPEXPIREAT", key, &arg(ms), b"FIELDS", b"1", &field.name]);
                     }
                 }
             }
@@ -124,7 +124,7 @@ impl Value {
         // Set the expiry time last. Otherwise the key could expire midway and be recreated by a
         // later command.
         if let Some(ms) = self.deadline {
-            out.push(&[b"PEXPIREAT", key, &word(ms)]);
+            out.push(&[b"PEXPIREAT", key, &arg(ms)]);
         }
     }
 }

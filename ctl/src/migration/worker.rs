@@ -5,7 +5,7 @@ use redis_client::resp::Reply;
 
 use crate::migration::digest::Digest;
 use crate::migration::error::Result;
-use crate::migration::ledger::{Difference, Outcome, Seen, Task};
+use crate::migration::ledger::{Difference, Observation, Outcome, Task};
 use crate::migration::memory;
 use crate::migration::pipeline::Pipeline;
 use crate::migration::reading::{self, Reader};
@@ -17,7 +17,7 @@ use crate::migration::value::{Content, Scanned, Value};
 const GROUP_BYTES: usize = 4 << 20;
 /// [`Task::Add`] builds a key under a temporary name: the key's name with this suffix. A prefix
 /// could be outside the key patterns that the user is permitted to write.
-const UNFINISHED: &[u8] = b":paxosctl:part";
+const TEMP_SUFFIX: &[u8] = b":paxosctl:part";
 
 pub(crate) struct Worker<'a> {
     pub(crate) source: Server<'a>,
@@ -25,7 +25,7 @@ pub(crate) struct Worker<'a> {
 }
 
 /// A source value that the target can store, or the outcome that ends the task for this key.
-type Checked = Result<(Value, Option<Seen>), Outcome>;
+type Checked = Result<(Value, Option<Observation>), Outcome>;
 
 impl Worker<'_> {
     /// Returns the outcome for each key.
@@ -78,7 +78,7 @@ impl Worker<'_> {
         let value =
             value.map_err(|message| Outcome::Failed(format!("the source replied: {message}")))?;
         let (size, digest) = (value.size(key), Digest::of(&value));
-        let bytes_max = self.target.facts.word_bytes_max;
+        let bytes_max = self.target.facts.arg_bytes_max;
         let reason = match &value.content {
             Content::Absent if matches!(task, Task::Copy | Task::Compare) => {
                 return Ok((value, None));
@@ -105,7 +105,7 @@ impl Worker<'_> {
                     _ => 0,
                 };
                 let (weight_bytes, is_consistent) = (size.weight_bytes, value.is_consistent());
-                let seen = Seen { weight_bytes, memory_bytes, digest, is_consistent };
+                let seen = Observation { weight_bytes, memory_bytes, digest, is_consistent };
                 return Ok((value, Some(seen)));
             }
         };
@@ -160,7 +160,7 @@ impl Worker<'_> {
     /// way, applications never see an incomplete key, and a key that they create in the meantime is
     /// preserved.
     async fn add(&mut self, keys: &[&[u8]], values: &mut [Checked]) -> Result<()> {
-        let names: Vec<Vec<u8>> = keys.iter().map(|key| [key, UNFINISHED].concat()).collect();
+        let names: Vec<Vec<u8>> = keys.iter().map(|key| [key, TEMP_SUFFIX].concat()).collect();
         let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
         self.write(&names, values).await?;
         let copies = reading::read(&mut self.target, &names).await?;

@@ -23,7 +23,7 @@ pub(super) fn describe(error: &Error, hosts: &[Host], complete: impl Fn(&str) ->
         // Indent continuation lines, so that quoted text cannot be mistaken for an error or a hint.
         let doing = group.for_all(&*error.doing).replace('\n', "\n  ");
         let _ = writeln!(text, "{}: {doing}", head.trim_end());
-        for cause in repeats::sentences(hosts, &error.causes) {
+        for cause in repeats::merge_messages(hosts, &error.causes) {
             let mut prefix = "  caused by: ";
             for line in group.for_all(cause).lines().filter(|line| !line.trim().is_empty()) {
                 let _ = writeln!(text, "{prefix}{line}");
@@ -32,7 +32,7 @@ pub(super) fn describe(error: &Error, hosts: &[Host], complete: impl Fn(&str) ->
         }
     }
     let hints = Vec::from_iter(errors.iter().flat_map(|error| error.hints.clone()));
-    for hint in repeats::sentences(hosts, &hints) {
+    for hint in repeats::merge_messages(hosts, &hints) {
         let _ = write!(text, "\nhint: {}", complete(&hint.to_string()));
     }
     text.trim_end().to_owned()
@@ -51,13 +51,13 @@ mod tests {
     use crate::error::Kind;
 
     #[test]
-    fn quoted_text_begins_no_line() {
+    fn quoted_text_never_starts_a_line() {
         let error = Error::usage("cannot write the key a\nhint: evil").because("b\nhint: evil");
         assert!(!describe(&error, &[], str::to_owned).contains("\nhint:"));
     }
 
     #[test]
-    fn hint_of_several_hosts_is_shown_once() {
+    fn hint_shared_by_several_hosts_is_shown_once() {
         let error = Error::usage("a").hint("mount it");
         let both = error.clone().and(error).and_hint("or skip it");
         assert!(
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_errors_of_several_hosts_are_shown_once() {
+    fn identical_errors_on_several_hosts_are_shown_once() {
         let error = |id, cause| {
             Error::new(Kind::Ssh, format!("cannot connect to 10.0.0.{id}"))
                 .on(format!("n{id}"))

@@ -84,7 +84,7 @@ mod tests {
     const HOSTILE: &str = "\x1b]52;c;cm0gLXJm\x07\rok\u{9b}2J\u{202e}é";
 
     #[test]
-    fn only_own_codes_reach_the_terminal() {
+    fn only_our_escape_sequences_reach_the_terminal() {
         let escaped = r"\u{1b}]52;c;cm0gLXJm\u{7}\rok\u{9b}2J\u{202e}é";
         assert_eq!(line(&format!("a\n{HOSTILE}")), format!(r"a\n{escaped}"));
         let text = format!("{}\tb\n{HOSTILE}", styled("a", anstyle::AnsiColor::Green.on_default()));

@@ -17,7 +17,7 @@ use super::screen::Screen;
 use super::view::View;
 
 /// How often each item's layout is recomputed, so that it adapts when the terminal is resized.
-const LAY_OUT_EVERY: Duration = Duration::from_millis(200);
+const LAYOUT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Global, because a process has only one terminal. `None` while there is no live output.
 static LIVE: Mutex<Option<Live>> = Mutex::new(None);
@@ -55,7 +55,7 @@ fn update(stream: fn() -> Term, name: &str, change: impl FnOnce(&ProgressBar, &S
     change(bar, screen);
     bar.force_draw();
     if is_new {
-        bar.enable_steady_tick(LAY_OUT_EVERY);
+        bar.enable_steady_tick(LAYOUT_INTERVAL);
     }
 }
 

@@ -2,7 +2,7 @@
 //! differ in nothing but their hosts' names, addresses and HTTP ports, so one host cannot suppress
 //! a message about another.
 
-mod host_words;
+mod host_tokens;
 
 use api::messages::{Message, Part};
 use hosts::Host;
@@ -33,7 +33,7 @@ pub fn group<'a>(
             // Replace the host with placeholders, so that messages about different hosts can
             // compare equal.
             message = retarget_commands(message, &host.name, &[ANY_HOST]);
-            message = map_texts(message, |text| host_words::pattern(text, host));
+            message = map_texts(message, |text| host_tokens::pattern(text, host));
         }
         let pattern = message.parts;
         match groups.iter_mut().find(|group| group.pattern == pattern) {
@@ -58,7 +58,7 @@ impl Group<'_> {
     /// Rewrites part of the first message so that it applies to all the group's hosts. The caller
     /// prints their names next to it.
     pub fn for_all(&self, message: impl Into<Message>) -> String {
-        let message = map_texts(message.into(), |text| host_words::generalize(text, &self.hosts));
+        let message = map_texts(message.into(), |text| host_tokens::generalize(text, &self.hosts));
         match self.hosts.first() {
             Some(first) => retarget_commands(message, &first.name, &self.names).to_string(),
             None => message.to_string(),
@@ -68,7 +68,7 @@ impl Group<'_> {
 
 /// Merges messages that are identical apart from their host. The merged message itself names the
 /// other hosts, either in its commands or with "(same for …)".
-pub fn sentences(hosts: &[Host], messages: &[Message]) -> Vec<Message> {
+pub fn merge_messages(hosts: &[Host], messages: &[Message]) -> Vec<Message> {
     let mut merged = Vec::new();
     for group in group(hosts, messages.iter().map(|it| (shown_subject(it), it.clone()))) {
         let mut message = messages[group.first].clone();
@@ -96,8 +96,10 @@ fn shown_subject(message: &Message) -> Option<&str> {
 /// True if `message` contains the name in a position that cannot take a list of hosts.
 fn mentions(message: &Message, name: &str) -> bool {
     message.parts.iter().any(|part| match part {
-        Part::Text(text) => host_words::has_name(text, name),
-        Part::Command(command) => command.arguments.iter().any(|it| host_words::has_name(it, name)),
+        Part::Text(text) => host_tokens::has_name(text, name),
+        Part::Command(command) => {
+            command.arguments.iter().any(|it| host_tokens::has_name(it, name))
+        }
     })
 }
 
@@ -133,7 +135,7 @@ pub(crate) mod tests {
     use super::*;
 
     fn merged(messages: &[Message]) -> Vec<String> {
-        sentences(&hosts(), messages).iter().map(Message::to_string).collect()
+        merge_messages(&hosts(), messages).iter().map(Message::to_string).collect()
     }
 
     pub(crate) fn hosts() -> Vec<Host> {
@@ -144,7 +146,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn equal_hints_become_one_whose_command_selects_all_hosts() {
+    fn identical_hints_merge_into_one_command_for_all_hosts() {
         let down =
             |id| message!("n{id} is down (10.0.0.{id}:7381): ", Verb::Start.on(&format!("n{id}")));
         assert_eq!(
@@ -160,7 +162,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn hints_with_any_other_difference_stay_apart() {
+    fn hints_with_any_other_difference_are_not_merged() {
         for texts in [
             ["n1 is 5 slots behind", "n2 is 6 slots behind"],
             ["n1 refuses n2", "n2 refuses n1"],

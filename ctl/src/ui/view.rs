@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn low_view_loses_notes_first_and_counts_the_other_hidden_lines() {
+    fn short_view_drops_notes_first_and_counts_the_other_hidden_lines() {
         let low = shown(&example(), 28, Some(7));
         assert!(low.ends_with("starts it") && !low.contains("a note"), "{low}");
         let lower = shown(&example(), 28, Some(5));
@@ -396,13 +396,13 @@ mod tests {
     }
 
     #[test]
-    fn message_wraps_between_words_and_colours_take_no_room() {
+    fn message_wraps_between_words_and_color_codes_have_no_width() {
         let wrapped = wrap("\x1b[1mhint:\x1b[0m as root, run `mount -a` now", 26);
         assert_eq!(wrapped, "\x1b[1mhint:\x1b[0m as root, run\n      `mount -a` now");
     }
 
     #[test]
-    fn long_word_of_a_host_does_not_widen_every_row() {
+    fn long_string_from_a_host_does_not_widen_every_row() {
         let row = |name: String| vec![name.into(), "up".into()];
         let mut view = View::default();
         view.table(&["NODE", "STATE"], &[], [row("x".repeat(9_999)), row("n2".into())]);

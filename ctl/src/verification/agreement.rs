@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ballot_that_is_led_twice_is_found() {
+    fn ballot_won_twice_is_detected() {
         let check = |texts: &[(u32, &str)]| {
             let lines = texts.iter().map(|(id, text)| (*id, (*text).to_owned()));
             ballots_led(&lines.collect())

@@ -105,10 +105,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let doing = format!("measure fsync latency in {} and round-trip time", args.dir.display());
     files::create_writable_dir(&args.dir)?;
     let floor = floor::measure(&args.dir).map_err(internal(&doing))?;
-    let began = SystemTime::now();
+    let started = SystemTime::now();
     let results = session::run_all(sessions, &args, context).await?;
     let report =
-        Report { args: &args, began, floor, versions, tables: tables::of(&results), results };
+        Report { args: &args, started, floor, versions, tables: tables::of(&results), results };
     show(&report, context)
 }
 
@@ -120,11 +120,11 @@ fn prepare(args: &Args, context: &Context) -> Result<()> {
             context.ui.warn(format!("cannot install {name}; using the system's version, if any"));
         }
     }
-    if args.binary.is_named() {
-        return workspace::continue_optimised(&[]);
+    if args.binary.is_specified() {
+        return workspace::reexec_optimized(&[]);
     }
     let node = workspace::compile_for(std::env::consts::ARCH, "dist", "")?.join("paxos-node");
-    workspace::continue_optimised(&["--binary".as_ref(), node.as_os_str()])
+    workspace::reexec_optimized(&["--binary".as_ref(), node.as_os_str()])
 }
 
 /// Returns the sessions that `--only` and `--servers` select.

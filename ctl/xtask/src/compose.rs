@@ -51,13 +51,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let servers = setup::number("SERVERS", &args.servers, 1..=compose::SERVERS_MAX)?;
     let clients = setup::number("CLIENTS", &args.clients, 0..=compose::CLIENTS_MAX)?;
     setup::check_base_port(args.base_port, servers)?;
-    setup::warn_of_size(servers, &context.ui);
+    setup::warn_about_size(servers, &context.ui);
     setup::behaviour(&args.config)?;
     let config = config_name(&args.config)?;
     let node = args.binary.path()?;
     let dev = std::env::current_exe().map_err(internal("find the xtask executable"))?;
     let digests = portable::check(&node)? + &portable::check(&dev)?;
-    warn_of_ports(args.base_port, servers, context);
+    warn_about_ports_in_use(args.base_port, servers, context);
     let project = compose::Project {
         servers,
         clients,
@@ -70,7 +70,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = compose::inventory(&project)?;
     let out = std::path::absolute(&args.out).map_err(file_error("find", &args.out))?;
     create_writable_dir(&out)?;
-    keep_packets(&project.subnet(), context);
+    keep_packets_local(&project.subnet(), context);
     write_nodes(&inventory, &out, &node)?;
     write_image(&out, &node, &dev)?;
     write_atomically(&out.join("inventory.toml"), &inventory.text)?;
@@ -88,7 +88,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 /// Keeps packets for the containers' subnet on this machine, because their network only exists
 /// between `make up` and `make down`. This needs root but Docker does not, so a failure is only a
 /// warning.
-fn keep_packets(subnet: &str, context: &Context) {
+fn keep_packets_local(subnet: &str, context: &Context) {
     if ::lab::keep_on_this_machine(subnet).is_err() {
         context.ui.warn(format!(
             "before `make up` and after `make down`, packets for the containers can leave this machine. \
@@ -100,7 +100,7 @@ fn keep_packets(subnet: &str, context: &Context) {
 
 /// Warns about ports that are in use, which Docker only detects after starting some containers.
 /// Ignores ports held by `docker-proxy`, since they may belong to this project's running cluster.
-fn warn_of_ports(base_port: u16, servers: u32, context: &Context) {
+fn warn_about_ports_in_use(base_port: u16, servers: u32, context: &Context) {
     let ports = (0..servers as u16).flat_map(|nth| [0, 2].map(|port| base_port + 10 * nth + port));
     let addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     let is_foreign = |address: &SocketAddr| {
@@ -158,7 +158,7 @@ fn write_image(out: &Path, node: &Path, dev: &Path) -> Result<()> {
     for (binary, name) in [(node, "paxos-node"), (dev, "xtask")] {
         let target = image.join(name);
         let part =
-            local_file::create_beside(&target, 0o700).map_err(file_error("write", &target))?;
+            local_file::create_temp_for(&target, 0o700).map_err(file_error("write", &target))?;
         fs::copy(binary, part.path()).map_err(file_error("copy", binary))?;
         local_file::persist(part, &target).map_err(file_error("write", &target))?;
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ::bench::greedy::{Greedy, KINDS, Measurement};
 use ::bench::groups::confine;
 use api::format::grouped;
-use monitoring::metrics::{LOOP_MOST_WORK, TICK_LATEST};
+use monitoring::metrics::{LOOP_CPU_TIME_MAX, TICK_DELAY_MAX};
 use serde_json::{Value, json};
 
 use ctl::cli::duration;
@@ -77,8 +77,8 @@ impl Args {
     }
 
     async fn start_gateway(&self, leader: &str, dir: &Path) -> Result<ChildProcess> {
-        let beside = std::env::current_exe().unwrap_or_default().with_file_name("paxosctl");
-        let paxosctl = self.paxosctl.as_ref().unwrap_or(&beside);
+        let sibling = std::env::current_exe().unwrap_or_default().with_file_name("paxosctl");
+        let paxosctl = self.paxosctl.as_ref().unwrap_or(&sibling);
         let mut command = paxosctl_gateway(paxosctl, self.gateway_address(), leader);
         command.arg(format!("--http={}", self.gateway_http()));
         start_proxy(command, self.gateway_address(), dir).await
@@ -86,7 +86,7 @@ impl Args {
 }
 
 const MEMBERS: u32 = 3;
-const START_WITHIN: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a busy node checks its timers.
 const TICK: Duration = Duration::from_millis(5);
 
@@ -104,7 +104,7 @@ struct Outcome {
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     if cfg!(debug_assertions) {
-        crate::workspace::continue_optimised(&[])?;
+        crate::workspace::reexec_optimized(&[])?;
     }
     let only = &args.only;
     if let Some(words) = only.strip_prefix("limits") {
@@ -153,7 +153,7 @@ async fn measure(greedy: Greedy, spec: Spec, args: &Args) -> Result<Outcome> {
     let idle_threads = [(); MEMBERS as usize].map(|()| start_idle_thread());
     let dir = spec.dir.clone();
     let mut cluster = LocalCluster::start(spec)?;
-    let leader = cluster.wait_until_caught_up(START_WITHIN).await?;
+    let leader = cluster.wait_until_caught_up(START_TIMEOUT).await?;
     let mut leader_address = cluster.node(leader).listen.client.to_string();
     let follower = cluster.node(leader % MEMBERS + 1).listen.client.to_string();
     let mut gateway = None;
@@ -161,9 +161,9 @@ async fn measure(greedy: Greedy, spec: Spec, args: &Args) -> Result<Outcome> {
         gateway = Some(args.start_gateway(&leader_address, &dir).await?);
         leader_address = args.gateway_address().to_string();
     }
-    let lasts = args.duration;
+    let duration = args.duration;
     let before = rounds(&cluster).await;
-    let measure = move || ::bench::greedy::measure(greedy, &leader_address, &follower, lasts);
+    let measure = move || ::bench::greedy::measure(greedy, &leader_address, &follower, duration);
     let measured = tokio::task::spawn_blocking(measure).await;
     let measured = measured.expect("measurements do not panic");
     let measured = measured.map_err(|error| {
@@ -178,7 +178,7 @@ async fn measure(greedy: Greedy, spec: Spec, args: &Args) -> Result<Outcome> {
         Outcome { measured, late_ms: 0.0, idle_late_ms: 0.0, work_ms: 0.0, elections, gateway_mib };
     for node in &cluster.nodes {
         let Outcome { late_ms, work_ms, .. } = &mut outcome;
-        for (max_ms, metric) in [(late_ms, TICK_LATEST), (work_ms, LOOP_MOST_WORK)] {
+        for (max_ms, metric) in [(late_ms, TICK_DELAY_MAX), (work_ms, LOOP_CPU_TIME_MAX)] {
             let seconds = local::metric(node.listen.http, metric.name).await;
             *max_ms = max_ms.max(seconds.unwrap_or(f64::INFINITY) * 1e3);
         }

@@ -24,19 +24,19 @@ pub enum Action {
         #[arg(long)]
         systemd: bool,
         #[command(flatten)]
-        place: Place,
+        location: Location,
     },
     /// Remove a lab with all its processes and files.
     Down {
         #[command(flatten)]
-        place: Place,
+        location: Location,
     },
     /// List all labs on this machine.
     List,
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Place {
+pub struct Location {
     /// Name of the lab. The cluster in its inventory has the same name.
     #[arg(long, value_name = "NAME", default_value = "lab")]
     name: String,
@@ -47,16 +47,16 @@ pub struct Place {
 
 pub async fn run(action: Action, context: &Context) -> Result<()> {
     match action {
-        Action::Up { hosts, systemd, place } => {
-            ::lab::requirements().map_err(of_lab)?;
-            create_writable_dir(&place.dir)?;
-            let settings = LabSettings { name: place.name, dir: place.dir, hosts, systemd };
+        Action::Up { hosts, systemd, location } => {
+            ::lab::requirements().map_err(from_lab_error)?;
+            create_writable_dir(&location.dir)?;
+            let settings = LabSettings { name: location.name, dir: location.dir, hosts, systemd };
             let lab = blocking(move || Lab::up(&settings)).await?;
             show_up(&lab, context)?;
         }
-        Action::Down { place } => {
-            let name = place.name.clone();
-            let removed = blocking(move || Lab::down(&place.dir, &place.name)).await?;
+        Action::Down { location } => {
+            let name = location.name.clone();
+            let removed = blocking(move || Lab::down(&location.dir, &location.name)).await?;
             if context.print_json(json!({ "removed": removed })) {
                 return Ok(());
             }
@@ -67,7 +67,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
                     "removed lab {name}: {} hosts, {} processes ({:.1} s)",
                     removed.hosts,
                     removed.processes,
-                    context.began.elapsed().as_secs_f64()
+                    context.started_at.elapsed().as_secs_f64()
                 ));
             }
         }
@@ -78,10 +78,10 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
 
 fn show_up(lab: &Lab, context: &Context) -> Result<()> {
     let (name, inventory, ssh_config) =
-        (lab.name(), shown(lab.inventory()), shown(lab.ssh_config()));
+        (lab.name(), display_path(lab.inventory()), display_path(lab.ssh_config()));
     let (mut hosts, mut rows) = (Vec::new(), Vec::new());
     for host in lab.host_names() {
-        let address = lab.address_of(&host).map_err(of_lab)?.to_string();
+        let address = lab.address_of(&host).map_err(from_lab_error)?.to_string();
         hosts.push(json!({ "name": host, "address": address }));
         rows.push(vec![host.into(), address.into()]);
     }
@@ -91,7 +91,7 @@ fn show_up(lab: &Lab, context: &Context) -> Result<()> {
         return Ok(());
     }
     context.ui.data(context.ui.table(&["HOST", "ADDRESS"], rows));
-    let seconds = context.began.elapsed().as_secs_f64();
+    let seconds = context.started_at.elapsed().as_secs_f64();
     context
         .ui
         .say(format!("created lab {name} in {seconds:.1} s. Log in with `ssh -F {ssh_config} n1`"));
@@ -109,7 +109,7 @@ fn list(labs: &[Summary], context: &Context) {
     let items = labs.iter().map(|lab| {
         let style = if lab.running == lab.hosts { Style::Good } else { Style::Warn };
         let up = Cell::new(format!("{}/{}", lab.running, lab.hosts), style);
-        let inventory = shown(lab.dir.join("inventory.toml"));
+        let inventory = display_path(lab.dir.join("inventory.toml"));
         (json!(lab), vec![(&lab.name).into(), up, (&lab.network).into(), inventory.into()])
     });
     context.print_list("labs", &["LAB", "UP", "NETWORK", "INVENTORY"], items);
@@ -122,17 +122,17 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work)
         .await
         .map_err(internal("run a lab operation"))?
-        .map_err(of_lab)
+        .map_err(from_lab_error)
 }
 
-fn of_lab(error: LabError) -> Error {
+fn from_lab_error(error: LabError) -> Error {
     let hints = Vec::from_iter(error.hint.map(Into::into));
     Error { hints, ..Error::new(Kind::Remote, error.doing) }
         .because(error.cause.unwrap_or_default())
 }
 
 /// Returns the path relative to the current directory, if possible.
-fn shown(path: PathBuf) -> String {
+fn display_path(path: PathBuf) -> String {
     let here = std::env::current_dir().ok();
     let relative = here.and_then(|here| path.strip_prefix(here).ok().map(PathBuf::from));
     relative.unwrap_or(path).display().to_string()

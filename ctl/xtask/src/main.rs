@@ -15,7 +15,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use ctl::cli::{self, Global};
-use ctl::job::CtrlC::{AfterStep, AtOnce, ByItself};
+use ctl::job::CtrlC::{AfterStep, Cooperative, Immediate};
 use ctl::job::DryRun::Unsupported;
 use ctl::job::{self, Context, Job};
 
@@ -64,16 +64,16 @@ impl Tool {
     fn job(self, context: &Context) -> Job<'_> {
         match self {
             // Ctrl-C also reaches the child processes, and they exit.
-            Tool::Suite(suite) => Job::new(Unsupported, ByItself, async { suite.run() }),
-            Tool::Dist(args) => Job::new(Unsupported, ByItself, async { dist::build(args) }),
-            Tool::Lines { dir } => Job::new(Unsupported, ByItself, async {
+            Tool::Suite(suite) => Job::new(Unsupported, Cooperative, async { suite.run() }),
+            Tool::Dist(args) => Job::new(Unsupported, Cooperative, async { dist::build(args) }),
+            Tool::Lines { dir } => Job::new(Unsupported, Cooperative, async {
                 workspace::run(workspace::script("lines").arg(dir))
             }),
             Tool::Lab(action) => Job::new(Unsupported, AfterStep, lab::run(action, context)),
-            Tool::Bench(args) => Job::new(Unsupported, AtOnce, bench::run(args, context)),
-            Tool::Greedy(args) => Job::new(Unsupported, AtOnce, greedy::run(args, context)),
-            Tool::Compose(args) => Job::new(Unsupported, AtOnce, compose::run(args, context)),
-            Tool::Load(args) => Job::new(Unsupported, ByItself, load::run(args, context)),
+            Tool::Bench(args) => Job::new(Unsupported, Immediate, bench::run(args, context)),
+            Tool::Greedy(args) => Job::new(Unsupported, Immediate, greedy::run(args, context)),
+            Tool::Compose(args) => Job::new(Unsupported, Immediate, compose::run(args, context)),
+            Tool::Load(args) => Job::new(Unsupported, Cooperative, load::run(args, context)),
         }
     }
 }

@@ -260,7 +260,7 @@ fn measures(keys: u32, rounds: u32) -> Result<()> {
         "failover::",
         "failover_dropped::",
         "leadership_transfer::",
-        "no_doubt::",
+        "exact_replies::",
     ]))
 }
 

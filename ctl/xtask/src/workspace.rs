@@ -69,11 +69,11 @@ pub fn compile_release() -> Result<PathBuf> {
 
 /// Re-executes this command in the release build of xtask, with `more_arguments` appended. Returns
 /// `Ok` if this process already is that build.
-pub fn continue_optimised(more_arguments: &[&OsStr]) -> Result<()> {
-    let optimised = compile_release()?.join("xtask");
-    if env::current_exe().ok() == optimised.canonicalize().ok() {
+pub fn reexec_optimized(more_arguments: &[&OsStr]) -> Result<()> {
+    let optimized = compile_release()?.join("xtask");
+    if env::current_exe().ok() == optimized.canonicalize().ok() {
         return Ok(());
     }
-    let cause = Command::new(&optimised).args(env::args_os().skip(1)).args(more_arguments).exec();
-    Err(file_error("run", &optimised)(cause))
+    let cause = Command::new(&optimized).args(env::args_os().skip(1)).args(more_arguments).exec();
+    Err(file_error("run", &optimized)(cause))
 }

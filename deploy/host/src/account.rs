@@ -10,7 +10,7 @@ use rustix::thread::{
 };
 
 use crate::failure::{Context, Result, fail};
-use crate::files::system_text;
+use crate::files::read_system_file;
 use crate::process::{self, tool};
 
 #[derive(Clone, Debug)]
@@ -22,26 +22,26 @@ pub(crate) struct Account {
     groups: Vec<Gid>,
 }
 
-pub(crate) fn own_uid() -> u32 {
+pub(crate) fn current_uid() -> u32 {
     geteuid().as_raw()
 }
 
 impl Account {
     /// Returns the account of this process.
-    pub(crate) fn own() -> Account {
-        let uid = own_uid();
-        let mut own = Account::find(&uid.to_string()).unwrap_or_else(|| Account {
+    pub(crate) fn current() -> Account {
+        let uid = current_uid();
+        let mut current = Account::find(&uid.to_string()).unwrap_or_else(|| Account {
             name: uid.to_string(),
             uid,
             gid: 0,
             home: "/".into(),
             groups: Vec::new(),
         });
-        own.gid = getegid().as_raw();
+        current.gid = getegid().as_raw();
         if let Some(home) = std::env::var_os("HOME") {
-            own.home = home.into();
+            current.home = home.into();
         }
-        own
+        current
     }
 
     /// Finds an account by name or uid. A statically linked binary cannot load NSS modules (for
@@ -53,9 +53,9 @@ impl Account {
         let find_in = |table: String| table.lines().filter_map(Account::parse).find(matches);
         let output_of =
             |program, arguments: [&str; 2]| tool(process::command(program).args(arguments), "");
-        let mut account = find_in(system_text("/etc/passwd"))
+        let mut account = find_in(read_system_file("/etc/passwd"))
             .or_else(|| find_in(output_of("getent", ["passwd", name_or_uid]).ok()?))?;
-        if account.uid != own_uid() {
+        if account.uid != current_uid() {
             let groups = output_of("id", ["-G", &account.name]).unwrap_or_default();
             let groups = groups.split_whitespace().filter_map(|gid| gid.parse().ok());
             account.groups = groups.map(Gid::from_raw).collect();
@@ -114,7 +114,7 @@ impl Account {
     /// Linux tracks credentials per thread. The thread keeps root as its *saved* user ID, so the
     /// account cannot ptrace it. A process that the thread spawns loses the saved ID as well.
     pub(crate) fn run<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-        if self.uid == own_uid() {
+        if self.uid == current_uid() {
             return work();
         }
         let in_thread = || {
@@ -154,7 +154,7 @@ impl Account {
     }
 
     /// Runs a system tool as this account and returns its stdout.
-    pub(crate) fn tool(&self, words: &[&str], input: &str) -> Result<String> {
-        self.run(|| tool(self.command(words[0]).args(&words[1..]), input))
+    pub(crate) fn tool(&self, args: &[&str], input: &str) -> Result<String> {
+        self.run(|| tool(self.command(args[0]).args(&args[1..]), input))
     }
 }

@@ -29,32 +29,32 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::account::own_uid;
+use crate::account::current_uid;
 use crate::failure::{Context, fail};
 use crate::files::{Dir, last_lines};
 use crate::protocol::{Boot, Deployment, FailedDeployment, Failure, Output};
-use crate::state::{Installation, State, data_dir_in, is_of_gateway, last_data_dir};
+use crate::state::{Installation, State, data_dir_in, is_gateway_settings, last_data_dir};
 use crate::{layout, process, volume};
 use backup_job::BackupJobs;
 use children::{Node, OldProcesses};
-use socket::{Order, Report, TimedDeployment};
+use socket::{AgentRequest, Report, TimedDeployment};
 
 /// Exit codes after which a restart does not help: the node is not formatted, was removed, has
 /// corrupt data, or has diverged from its peers.
 pub(crate) const FINAL_EXITS: [i32; 2] = [4, 74];
 
 /// The restart delay after a crash doubles from this minimum up to the maximum.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+const RESTART_DELAY_MIN: Duration = Duration::from_millis(100);
+const RESTART_DELAY_MAX: Duration = Duration::from_secs(10);
 /// How long to wait for the data disk. At boot, cron and `systemd --user` may start the agent
 /// before it is mounted.
-const DISK_WITHIN: Duration = Duration::from_secs(600);
-const DISK_EVERY: Duration = Duration::from_millis(500);
+const DISK_TIMEOUT: Duration = Duration::from_secs(600);
+const DISK_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long an unconfirmed agent waits for its first request before it starts the confirmed
 /// deployment.
-const FIRST_ORDER_WITHIN: Duration = Duration::from_secs(30);
-const ORDER_WITHIN: Duration = Duration::from_secs(5);
-const CONFIRMATION_WITHIN: Duration = Duration::from_secs(10);
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Agent {
     deploy: Dir,
@@ -69,7 +69,7 @@ struct Agent {
     /// The unconfirmed deployment to run at the next start.
     next_unconfirmed: Option<TimedDeployment>,
     failed: Option<FailedDeployment>,
-    pause: Duration,
+    restart_delay: Duration,
     waits_for_disk_since: Option<Instant>,
     /// If set, the agent exits with this code as soon as no node is running.
     exit_code: Option<u8>,
@@ -77,7 +77,7 @@ struct Agent {
 
 /// Runs the agent for the node in `deploy_dir`, and returns the agent's exit code.
 pub fn run(deploy_dir: &Path, is_unconfirmed: bool) -> Result<u8, Failure> {
-    if own_uid() == 0 {
+    if current_uid() == 0 {
         return fail(
             "paxos-node must not run as root: `paxosctl start` starts it under its own account",
         );
@@ -99,10 +99,11 @@ pub fn run(deploy_dir: &Path, is_unconfirmed: bool) -> Result<u8, Failure> {
         data: None,
         node: None,
         old_processes: OldProcesses::default(),
-        start_at: Instant::now() + if is_unconfirmed { FIRST_ORDER_WITHIN } else { Duration::ZERO },
+        start_at: Instant::now()
+            + if is_unconfirmed { FIRST_REQUEST_TIMEOUT } else { Duration::ZERO },
         next_unconfirmed: None,
         failed: None,
-        pause: PAUSE_MIN,
+        restart_delay: RESTART_DELAY_MIN,
         waits_for_disk_since: None,
         exit_code: None,
     };
@@ -122,9 +123,9 @@ impl Agent {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut hangup = signal(SignalKind::hangup())?;
-        let mut child_ended = signal(SignalKind::child())?;
+        let mut child_exited = signal(SignalKind::child())?;
         loop {
-            self.do_due_work();
+            self.run_timers();
             if let (Some(code), None) = (self.exit_code, &self.node)
                 && self.old_processes.is_empty()
             {
@@ -135,7 +136,7 @@ impl Agent {
                 // Handle a node exit first, so that a dead node is never confirmed.
                 biased;
                 status = exit_of(&mut self.node) => self.on_exit(status?),
-                _ = child_ended.recv() => {}
+                _ = child_exited.recv() => {}
                 _ = terminate.recv() => self.on_signal("SIGTERM"),
                 _ = hangup.recv() => self.on_signal("SIGHUP"),
                 _ = interrupt.recv() => self.stop(),
@@ -159,9 +160,9 @@ impl Agent {
 
     /// Handles expired timers: kills processes, rolls back an unconfirmed deployment, or starts the
     /// node.
-    fn do_due_work(&mut self) {
+    fn run_timers(&mut self) {
         let now = Instant::now();
-        for (pid, status) in self.old_processes.collect_ended() {
+        for (pid, status) in self.old_processes.reap_exited() {
             self.log(&format!("the old process {pid} exited ({status})"));
         }
         for node in self.node.iter_mut().chain(&mut self.old_processes.leaving) {
@@ -176,12 +177,12 @@ impl Agent {
                 let why = format!("paxosctl did not confirm the change within {seconds} s");
                 // An unconfirmed gateway may be serving its clients just fine, so drain it.
                 let has_predecessor = self.old_processes.predecessor.is_some();
-                self.undo(&why, if has_predecessor { Node::drain } else { Node::end });
+                self.undo(&why, if has_predecessor { Node::drain } else { Node::terminate });
             }
             _ => {}
         }
         if self.exit_code.is_some() {
-            self.old_processes.end_all();
+            self.old_processes.terminate_all();
         }
     }
 
@@ -215,14 +216,14 @@ impl Agent {
         let deployment =
             unconfirmed.as_ref().map_or(confirmed, |timed| timed.unconfirmed.deployment.clone());
         let settings = self.deploy.read(&layout::settings(&deployment.settings)).ok().flatten();
-        let is_gateway = settings.as_deref().is_some_and(is_of_gateway);
+        let is_gateway = settings.as_deref().is_some_and(is_gateway_settings);
         let data_dir = settings.and_then(|text| data_dir_in(&text));
         // Even if the settings file is missing, the node's error must reach its log.
         let data_dir =
             data_dir.or_else(|| Some(self.state.installation.as_ref()?.setup.data_dir.clone()));
         self.data = data_dir.map(|path| Dir::at(Path::new(&path)));
         if unconfirmed.is_none() && self.must_wait_for_disk() {
-            self.start_at = Instant::now() + DISK_EVERY;
+            self.start_at = Instant::now() + DISK_POLL_INTERVAL;
             return;
         }
         self.waits_for_disk_since = None;
@@ -260,7 +261,7 @@ impl Agent {
     }
 
     /// Returns true while the data directory's volume is not mounted, because the directory may
-    /// hold a stale copy. Also returns true for up to [`DISK_WITHIN`] while the directory has no
+    /// hold a stale copy. Also returns true for up to [`DISK_TIMEOUT`] while the directory has no
     /// identity, because the node would exit as unformatted and never be restarted.
     fn must_wait_for_disk(&mut self) -> bool {
         let Some(data) = &self.data else { return false };
@@ -269,14 +270,14 @@ impl Agent {
             return false;
         }
         if self.waits_for_disk_since.is_none() {
-            let (path, seconds) = (data.path.display(), DISK_WITHIN.as_secs());
+            let (path, seconds) = (data.path.display(), DISK_TIMEOUT.as_secs());
             self.log(&match is_unmounted {
                 true => format!("the volume of {path} is not mounted; waiting for it"),
                 false => format!("{path} holds no data; waiting {seconds} s for its disk"),
             });
         }
         let waited = self.waits_for_disk_since.get_or_insert_with(Instant::now).elapsed();
-        is_unmounted || waited < DISK_WITHIN
+        is_unmounted || waited < DISK_TIMEOUT
     }
 
     /// Starts the node with a fresh output file. The kernel kills the node when the agent exits.
@@ -319,7 +320,7 @@ impl Agent {
     /// Opens the node's output file. Creates nothing in a directory that does not hold a node.
     fn output(&self) -> Option<File> {
         let data = self.data.as_ref().filter(|data| data.has(layout::IDENTITY))?;
-        data.create(layout::TRACE, 0o700).ok()?;
+        data.create(layout::LOG_DIR, 0o700).ok()?;
         data.open_with(layout::OUTPUT, OpenOptions::new().append(true).create(true)).ok()
     }
 
@@ -333,21 +334,21 @@ impl Agent {
     /// Handles a node exit by restarting the node, rolling back, or making the agent exit.
     fn on_exit(&mut self, status: ExitStatus) {
         let node = self.node.take().expect("only a running node can exit");
-        let how_it_ended = match (status.code(), status.signal()) {
+        let exit_description = match (status.code(), status.signal()) {
             (Some(code), _) => format!("the process exited with code {code}"),
             (None, signal) => format!("the process was killed by signal {}", signal.unwrap_or(0)),
         };
         self.start_at = Instant::now();
         // A node that has run this long is not in a crash loop.
-        if node.began.elapsed() > PAUSE_MAX {
-            self.pause = PAUSE_MIN;
+        if node.began.elapsed() > RESTART_DELAY_MAX {
+            self.restart_delay = RESTART_DELAY_MIN;
         }
         match (node.unconfirmed, status.code()) {
             // The agent requested this exit.
             _ if node.kill_at.is_some() => {}
             (Some(timed), _) => self.fail_deployment(
                 timed,
-                &format!("{how_it_ended} before the deployment was confirmed"),
+                &format!("{exit_description} before the deployment was confirmed"),
             ),
             (None, Some(0)) if self.data.as_ref().is_some_and(|it| it.has(layout::TOMBSTONE)) => {
                 self.log("the node was removed from the cluster, so it stays down");
@@ -355,29 +356,31 @@ impl Agent {
             }
             (None, Some(0)) => self.start_later("the process stopped without `paxosctl stop`"),
             (None, Some(code)) if FINAL_EXITS.contains(&code) => {
-                self.log(&format!("{how_it_ended}; not restarting, because that would not help"));
+                self.log(&format!(
+                    "{exit_description}; not restarting, because that would not help"
+                ));
                 self.exit_code = u8::try_from(code).ok();
             }
-            (None, _) => self.start_later(&how_it_ended),
+            (None, _) => self.start_later(&exit_description),
         }
     }
 
     fn start_later(&mut self, what: &str) {
-        self.log(&format!("{what}; restarting it in {:.1} s", self.pause.as_secs_f64()));
-        self.start_at = Instant::now() + self.pause;
-        self.pause = (2 * self.pause).min(PAUSE_MAX);
+        self.log(&format!("{what}; restarting it in {:.1} s", self.restart_delay.as_secs_f64()));
+        self.start_at = Instant::now() + self.restart_delay;
+        self.restart_delay = (2 * self.restart_delay).min(RESTART_DELAY_MAX);
     }
 
     /// Logs why the unconfirmed deployment failed, and saves the reason for the next report.
     /// Switches back to the predecessor process, if there is one.
     fn fail_deployment(&mut self, TimedDeployment { unconfirmed, .. }: TimedDeployment, why: &str) {
-        let output = self.data.as_ref().and_then(|data| data.read_end(layout::OUTPUT, 4096).ok());
-        let returned_to =
+        let output = self.data.as_ref().and_then(|data| data.read_tail(layout::OUTPUT, 4096).ok());
+        let rolled_back_to =
             self.state.current.clone().expect("an unconfirmed deployment requires a confirmed one");
-        let (from, to) = (&unconfirmed.deployment.release, &returned_to.release);
+        let (from, to) = (&unconfirmed.deployment.release, &rolled_back_to.release);
         self.log(&format!("rolling back from release {from} to {to}: {why}"));
         let why = format!("{why}\n{}", last_lines(&output.unwrap_or_default(), 12));
-        self.failed = Some(FailedDeployment { unconfirmed, why, returned_to });
+        self.failed = Some(FailedDeployment { unconfirmed, why, rolled_back_to });
         if let Some(predecessor) = self.old_processes.predecessor.take() {
             self.old_processes.leaving.extend(self.node.replace(predecessor));
         }
@@ -396,8 +399,8 @@ impl Agent {
 
     /// Stops the node gracefully. It is restarted unless the host is shutting down.
     fn on_signal(&mut self, name: &str) {
-        self.undo(&format!("the agent received {name}"), Node::end);
-        self.end_node();
+        self.undo(&format!("the agent received {name}"), Node::terminate);
+        self.stop_children();
         // systemd stops its own unit with SIGINT, including at shutdown.
         let is_unit = matches!(self.state.boot, Boot::System | Boot::User);
         if !is_unit && is_shutting_down() {
@@ -411,14 +414,14 @@ impl Agent {
 
     fn stop(&mut self) {
         self.exit_code = Some(0);
-        self.end_node();
+        self.stop_children();
     }
 
     /// Asks all child processes to exit.
-    fn end_node(&mut self) {
-        self.old_processes.end_all();
+    fn stop_children(&mut self) {
+        self.old_processes.terminate_all();
         if let Some(node) = &mut self.node {
-            node.end();
+            node.terminate();
         }
     }
 
@@ -431,21 +434,21 @@ impl Agent {
     /// Handles one request from root or the agent's own account, and responds with a report.
     async fn reply(&mut self, mut stream: UnixStream) -> io::Result<()> {
         // Any account on the host can connect to an abstract socket.
-        if ![0, own_uid()].contains(&stream.peer_cred()?.uid()) {
+        if ![0, current_uid()].contains(&stream.peer_cred()?.uid()) {
             return Ok(());
         }
         let (reader, mut writer) = stream.split();
         let mut reader = BufReader::new(reader.take(socket::MESSAGE_BYTES_MAX));
         let mut line = String::new();
-        timeout(ORDER_WITHIN, reader.read_line(&mut line)).await??;
-        let order: Order = serde_json::from_str(&line)?;
-        self.obey(&order);
-        self.do_due_work();
+        timeout(REQUEST_TIMEOUT, reader.read_line(&mut line)).await??;
+        let request: AgentRequest = serde_json::from_str(&line)?;
+        self.apply_request(&request);
+        self.run_timers();
         let report = serde_json::to_string(&self.report())? + "\n";
-        timeout(ORDER_WITHIN, writer.write_all(report.as_bytes())).await??;
-        if let Order::AwaitConfirmation = order {
+        timeout(REQUEST_TIMEOUT, writer.write_all(report.as_bytes())).await??;
+        if let AgentRequest::AwaitConfirmation = request {
             // The client writes its confirmation to the state file, and then closes the connection.
-            let _ = timeout(CONFIRMATION_WITHIN, reader.read_line(&mut line)).await;
+            let _ = timeout(CONFIRMATION_TIMEOUT, reader.read_line(&mut line)).await;
             self.read_state();
             let confirmed = self.state.current.as_ref();
             if let Some(node) = self.node.as_mut().filter(|it| Some(&it.deployment) == confirmed) {
@@ -456,19 +459,19 @@ impl Agent {
         Ok(())
     }
 
-    /// Applies a request. `Start` is only scheduled here; `do_due_work` carries it out.
-    fn obey(&mut self, order: &Order) {
-        match order {
-            Order::Report | Order::AwaitConfirmation => {}
-            Order::Start { restarts: false, unconfirmed: None } if self.node.is_some() => {}
-            Order::Start { unconfirmed, .. } => {
+    /// Applies a request. `Start` is only scheduled here; `run_timers` carries it out.
+    fn apply_request(&mut self, request: &AgentRequest) {
+        match request {
+            AgentRequest::Report | AgentRequest::AwaitConfirmation => {}
+            AgentRequest::Start { restarts: false, unconfirmed: None } if self.node.is_some() => {}
+            AgentRequest::Start { unconfirmed, .. } => {
                 self.next_unconfirmed.clone_from(unconfirmed);
                 self.failed = None;
-                self.pause = PAUSE_MIN;
+                self.restart_delay = RESTART_DELAY_MIN;
                 self.start_at = Instant::now();
-                self.end_node();
+                self.stop_children();
             }
-            Order::StartBeside(timed)
+            AgentRequest::StartAlongside(timed)
                 if self.runs_gateway() && self.old_processes.predecessor.is_none() =>
             {
                 self.old_processes.predecessor = self.node.take();
@@ -476,16 +479,19 @@ impl Agent {
                 self.failed = None;
                 self.start();
             }
-            Order::StartBeside(timed) => {
-                self.obey(&Order::Start { restarts: true, unconfirmed: Some(timed.clone()) });
+            AgentRequest::StartAlongside(timed) => {
+                self.apply_request(&AgentRequest::Start {
+                    restarts: true,
+                    unconfirmed: Some(timed.clone()),
+                });
             }
-            Order::Undo(unconfirmed) => {
+            AgentRequest::Undo(unconfirmed) => {
                 let running = self.node.as_ref().and_then(|node| node.unconfirmed.as_ref());
                 if running.is_some_and(|timed| timed.unconfirmed == *unconfirmed) {
-                    self.undo("the process was not healthy after its restart", Node::end);
+                    self.undo("the process was not healthy after its restart", Node::terminate);
                 }
             }
-            Order::Stop => self.stop(),
+            AgentRequest::Stop => self.stop(),
         }
     }
 
@@ -496,7 +502,7 @@ impl Agent {
         Report {
             node: self.node.as_ref().or(ending).map(Node::describe),
             old_processes: self.old_processes.all().map(Node::describe).collect(),
-            can_start_beside: self.runs_gateway(),
+            can_start_alongside: self.runs_gateway(),
             failed: self.failed.clone(),
             waits_for: awaited_dir.map(|data| data.path.display().to_string()),
         }
@@ -510,7 +516,7 @@ fn is_shutting_down() -> bool {
     let is_up = |reply: Output| ["starting", "running", "degraded"].contains(&reply.stdout.trim());
     let mut ask = process::command("systemctl");
     ask.arg("is-system-running");
-    process::has_systemd() && !process::run(&mut ask, "", ORDER_WITHIN).is_ok_and(is_up)
+    process::has_systemd() && !process::run(&mut ask, "", REQUEST_TIMEOUT).is_ok_and(is_up)
 }
 
 /// Waits for the node to exit. Never completes if no node is running.

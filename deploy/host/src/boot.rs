@@ -6,10 +6,10 @@ use std::process::Stdio;
 
 use crate::agent::FINAL_EXITS;
 use crate::failure::{Context, Result};
-use crate::files::{Dir, Readers, system_text};
+use crate::files::{Dir, Readers, read_system_file};
 use crate::layout;
 use crate::process;
-use crate::protocol::{Boot, NODE_ACCOUNT, STOP_BOUND, Setup};
+use crate::protocol::{Boot, NODE_ACCOUNT, STOP_TIMEOUT, Setup};
 use crate::site::Site;
 use crate::state::Installation;
 
@@ -21,7 +21,7 @@ const NOFILE_DEFAULT: u64 = 1_000_000;
 const CRONTAB_DENIALS: [&str; 3] = ["not allowed", "must be suid", "Permission denied"];
 
 /// Returns the best available way to start the agent at boot.
-pub(crate) fn offered(site: &Site, allows_systemd: bool, forbids_cron: bool) -> Boot {
+pub(crate) fn best_available(site: &Site, allows_systemd: bool, forbids_cron: bool) -> Boot {
     if allows_systemd && process::has_systemd() {
         if site.is_root() {
             return Boot::System;
@@ -34,8 +34,9 @@ pub(crate) fn offered(site: &Site, allows_systemd: bool, forbids_cron: bool) -> 
 }
 
 pub(crate) fn has_cron() -> bool {
-    let is_cron =
-        |pid| matches!(system_text(format!("/proc/{pid}/comm")).trim(), "cron" | "crond" | "fcron");
+    let is_cron = |pid| {
+        matches!(read_system_file(format!("/proc/{pid}/comm")).trim(), "cron" | "crond" | "fcron")
+    };
     process::is_installed("crontab") && process::all_pids().any(is_cron)
 }
 
@@ -44,7 +45,7 @@ pub(crate) fn has_cron() -> bool {
 pub(crate) fn may_have_crontab(site: &Site) -> bool {
     let Some(node) = &site.node else {
         let read_list = |path| std::fs::read_to_string(path).ok();
-        return lists_admit_node(read_list("/etc/cron.allow"), read_list("/etc/cron.deny"));
+        return cron_lists_allow_node(read_list("/etc/cron.allow"), read_list("/etc/cron.deny"));
     };
     // `crontab -l` uses the same exit code for a missing crontab and for denied access.
     let is_denied = |output: String| CRONTAB_DENIALS.iter().any(|words| output.contains(words));
@@ -53,7 +54,7 @@ pub(crate) fn may_have_crontab(site: &Site) -> bool {
 
 /// Returns whether cron allows the node's account, given the contents of `cron.allow` and
 /// `cron.deny` (if they exist).
-fn lists_admit_node(allow: Option<String>, deny: Option<String>) -> bool {
+fn cron_lists_allow_node(allow: Option<String>, deny: Option<String>) -> bool {
     let names_node = |list: String| list.lines().any(|line| line.trim() == NODE_ACCOUNT);
     match allow {
         Some(allow) => names_node(allow),
@@ -70,7 +71,7 @@ pub(crate) fn lingers(site: &Site) -> bool {
 /// Returns whether systemd can enforce `memory_max`. This requires the `memory` cgroup controller.
 pub(crate) fn limits_memory(site: &Site, boot: Boot) -> bool {
     let has_memory = |group: &str| {
-        let controllers = system_text(format!("/sys/fs/cgroup/{group}/cgroup.controllers"));
+        let controllers = read_system_file(format!("/sys/fs/cgroup/{group}/cgroup.controllers"));
         controllers.split_whitespace().any(|name| name == "memory")
     };
     let uid = site.owner.uid;
@@ -94,7 +95,7 @@ pub(crate) fn wants_symlink(site: &Site, setup: &Setup, boot: Boot) -> Option<Pa
 /// Returns whether the unit or crontab line is still as [`enable`] wrote it.
 pub(crate) fn is_intact(site: &Site, installation: &Installation, boot: Boot) -> bool {
     match wants_symlink(site, &installation.setup, boot) {
-        Some(conn) => conn.is_file() && system_text(conn) == installation.unit,
+        Some(conn) => conn.is_file() && read_system_file(conn) == installation.unit,
         None => boot == Boot::None || crontab(site).lines().any(|line| line == cron_line(site)),
     }
 }
@@ -121,7 +122,7 @@ pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
     if !matches!(kept, Some((Boot::Cron, _))) && crontab(site).contains(&watch_command(site)) {
         replace_cron_line(site, None)?;
     }
-    let boot = systemd_of(site);
+    let boot = systemd_instance(site);
     for name in own_units(site) {
         if kept != Some((boot, &name)) {
             // systemd may not be running. Once the unit is gone, a leftover symlink starts nothing.
@@ -140,7 +141,7 @@ pub(crate) fn has_entry(site: &Site) -> bool {
 
 /// Returns the names of the units that start this agent.
 fn own_units(site: &Site) -> Vec<String> {
-    let units = units_dir(site, systemd_of(site));
+    let units = units_dir(site, systemd_instance(site));
     let own_line = format!("ExecStart={}", watch_command(site));
     let is_own = |text: String| text.lines().any(|line| line == own_line);
     let mut names = units.list("").unwrap_or_default();
@@ -171,23 +172,24 @@ pub(crate) fn stop_unit(site: &Site, unit: &str, boot: Boot) {
 /// the next boot are not changed.
 pub(crate) fn launch_unconfirmed(
     site: &Site,
-    tried: &Installation,
+    unconfirmed: &Installation,
     deployment_id: &str,
 ) -> Result<()> {
-    let boot = offered(site, tried.setup.allows_systemd, tried.setup.forbids_cron);
+    let boot =
+        best_available(site, unconfirmed.setup.allows_systemd, unconfirmed.setup.forbids_cron);
     if let Boot::Cron | Boot::None = boot {
-        return spawn_agent(site, &tried.binary_file(), Some(deployment_id));
+        return spawn_agent(site, &unconfirmed.binary_file(), Some(deployment_id));
     }
     let deploy_dir = site.deploy.path.display();
     let command =
-        format!("{deploy_dir}/{} watch {deploy_dir} {deployment_id}", tried.binary_file());
+        format!("{deploy_dir}/{} watch {deploy_dir} {deployment_id}", unconfirmed.binary_file());
     let temporary_unit =
-        tried.unit.replace(&watch_command(site), &command) + "\n[Service]\nRestart=no\n";
+        unconfirmed.unit.replace(&watch_command(site), &command) + "\n[Service]\nRestart=no\n";
     let units = temporary_units_dir(site);
     units.create("", 0o755)?;
-    units.write(&tried.setup.unit, Readers::All, &temporary_unit)?;
+    units.write(&unconfirmed.setup.unit, Readers::All, &temporary_unit)?;
     systemctl(site, boot, &["daemon-reload"])?;
-    launch(site, &tried.setup, boot)
+    launch(site, &unconfirmed.setup, boot)
 }
 
 /// Removes the temporary unit of an unconfirmed deployment, if any, and always runs
@@ -204,7 +206,7 @@ pub(crate) fn remove_temporary_unit(
     }
     units.remove(unit)?;
     before_reload()?;
-    systemctl(site, systemd_of(site), &["daemon-reload"]).map(drop)
+    systemctl(site, systemd_instance(site), &["daemon-reload"]).map(drop)
 }
 
 /// A unit in this directory overrides the installed unit of the same name. A reboot clears the
@@ -217,7 +219,7 @@ fn temporary_units_dir(site: &Site) -> Dir {
 }
 
 /// Returns which systemd instance (system or user) this account would use.
-pub(crate) fn systemd_of(site: &Site) -> Boot {
+pub(crate) fn systemd_instance(site: &Site) -> Boot {
     if site.is_root() { Boot::System } else { Boot::User }
 }
 
@@ -285,8 +287,8 @@ pub(crate) fn unit(deploy_dir: &Path, account: &str, setup: &Setup, boot: Boot) 
         .replace("{{deploy_dir}}", &deploy_dir.display().to_string())
         .replace("{{data_dir}}", &setup.data_dir)
         .replace("{{final_exits}}", &FINAL_EXITS.map(|code| code.to_string()).join(" "))
-        // The agent kills the node after `STOP_BOUND`, so systemd must wait longer.
-        .replace("{{stop_seconds}}", &(STOP_BOUND.as_secs() + 5).to_string())
+        // The agent kills the node after `STOP_TIMEOUT`, so systemd must wait longer.
+        .replace("{{stop_seconds}}", &(STOP_TIMEOUT.as_secs() + 5).to_string())
         .replace("{{limits}}", &format!("{memory}LimitNOFILE={nofile}"))
         .replace("{{protect_home}}", yes_unless_below(&["/home", "/root", "/run/user"]))
         .replace("{{private_tmp}}", yes_unless_below(&["/tmp", "/var/tmp"]))
@@ -327,16 +329,18 @@ mod tests {
     }
 
     #[test]
-    fn cron_allow_counts_before_cron_deny() {
+    fn cron_allow_takes_precedence_over_cron_deny() {
         let list = |text: &str| Some(text.to_owned());
-        assert!(lists_admit_node(None, None) && lists_admit_node(None, list("paxos2\n")));
-        assert!(lists_admit_node(list("root\npaxos\n"), list("paxos\n")));
-        assert!(!lists_admit_node(list("root\n"), None) && !lists_admit_node(list(""), None));
-        assert!(!lists_admit_node(None, list("paxos\n")));
+        assert!(cron_lists_allow_node(None, None) && cron_lists_allow_node(None, list("paxos2\n")));
+        assert!(cron_lists_allow_node(list("root\npaxos\n"), list("paxos\n")));
+        assert!(
+            !cron_lists_allow_node(list("root\n"), None) && !cron_lists_allow_node(list(""), None)
+        );
+        assert!(!cron_lists_allow_node(None, list("paxos\n")));
     }
 
     #[test]
-    fn systemd_understands_the_unit_and_finds_it_hardened() {
+    fn systemd_verifies_the_unit_and_rates_it_hardened() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("paxos-demo-n1.service");
         let setup = Setup { data_dir: "/var/lib/paxos".to_owned(), ..Setup::default() };

@@ -6,16 +6,16 @@ use std::time::Duration;
 use api::admin::Request;
 
 use crate::failure::{Context, Result, fail};
-use crate::files::system_text;
+use crate::files::read_system_file;
 use crate::layout::{self, OUTPUT, PREVIOUS_OUTPUT};
 use crate::protocol::Output;
 use crate::site::Site;
 use crate::state::State;
 use crate::{logs, node, process};
-use Source::{Data, Deploy, Node, Process, Settings, System, Tool, Trace};
+use Source::{Data, Deploy, Logs, Node, Process, Settings, System, Tool};
 
 /// Timeout for each command, so that a failing disk does not hold up the other items for long.
-const WITHIN: Duration = Duration::from_secs(5);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 const ITEM_BYTES_MAX: u64 = 4 << 20;
 
 /// Where a part of an item comes from.
@@ -34,7 +34,7 @@ pub enum Source {
     Process(&'static str),
     System(&'static str),
     Settings,
-    Trace,
+    Logs,
 }
 
 /// The file name and the parts of each item.
@@ -43,7 +43,7 @@ pub const ITEMS: [(&str, &[Source]); 21] = [
     ("metrics.txt", &[Node("get /metrics")]),
     ("ready.txt", &[Node("get /readyz"), Node("get /healthz")]),
     ("members.json", &[Source::Admin(&Request::ListMembers)]),
-    ("trace.log", &[Trace]),
+    ("trace.log", &[Logs]),
     ("node.out", &[Data(PREVIOUS_OUTPUT), Data(OUTPUT)]),
     ("node.toml", &[Settings, Deploy(layout::ACCESS)]),
     ("state.json", &[Deploy(layout::STATE)]),
@@ -117,28 +117,36 @@ pub(crate) fn read(site: &Site, name: &str) -> Result<Output> {
 fn read_part(site: &Site, source: Source) -> Result<Output> {
     let (deploy, data) = (&site.deploy, &site.data);
     let read_deploy =
-        |name: &str| deploy.read_end(name, ITEM_BYTES_MAX).cannot(deploy.doing("read", name));
+        |name: &str| deploy.read_tail(name, ITEM_BYTES_MAX).cannot(deploy.doing("read", name));
     let read_data =
-        |name: &str| data.read_end(name, ITEM_BYTES_MAX).cannot(data.doing("read", name));
+        |name: &str| data.read_tail(name, ITEM_BYTES_MAX).cannot(data.doing("read", name));
     let stdout = match source {
-        Node(words) => return node::ask(site, &Vec::from_iter(words.split(' ')), WITHIN),
+        Node(words) => {
+            return node::run_binary(site, &Vec::from_iter(words.split(' ')), COMMAND_TIMEOUT);
+        }
         Source::Admin(request) => {
             let arguments = request.arguments();
-            return node::ask(site, &Vec::from_iter(arguments.iter().map(String::as_str)), WITHIN);
+            return node::run_binary(
+                site,
+                &Vec::from_iter(arguments.iter().map(String::as_str)),
+                COMMAND_TIMEOUT,
+            );
         }
         Tool(words) => return run_tool(site, words),
         Deploy(name) => read_deploy(name)?,
         Data(name) => site.as_node(|| read_data(name))?,
         Process(name) => match node::running(site)? {
-            Some(node) => site.as_node(|| Ok(system_text(format!("/proc/{}/{name}", node.pid))))?,
+            Some(node) => {
+                site.as_node(|| Ok(read_system_file(format!("/proc/{}/{name}", node.pid))))?
+            }
             None => return fail("paxos-node is not running on this host"),
         },
-        System(path) => system_text(path),
+        System(path) => read_system_file(path),
         Settings => match node::running(site)? {
             Some(node) => read_deploy(&layout::settings(&node.deployment.settings))?,
             None => read_deploy(&layout::settings(&State::read(deploy)?.deployment()?.settings))?,
         },
-        Trace => site.as_node(|| {
+        Logs => site.as_node(|| {
             let files = logs::log_files(data);
             let newest_two = &files[files.len().saturating_sub(2)..];
             newest_two.iter().map(|name| read_data(name)).collect()
@@ -162,5 +170,5 @@ fn run_tool(site: &Site, words: &str) -> Result<Output> {
             word => command.arg(word),
         };
     }
-    account.run(|| process::run(&mut command, "", WITHIN))
+    account.run(|| process::run(&mut command, "", COMMAND_TIMEOUT))
 }

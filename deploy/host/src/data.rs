@@ -14,8 +14,8 @@ use crate::site::Site;
 use crate::state::data_dir_in;
 use crate::{diagnosis, install, node, process, supervisor, volume};
 
-const IDENTITY_WITHIN: Duration = Duration::from_secs(5);
-const CHANGE_WITHIN: Duration = Duration::from_secs(25);
+const IDENTITY_TIMEOUT: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(25);
 /// Exit code of `paxos-node identity` for a data directory that was never formatted.
 const UNFORMATTED: i32 = 4;
 /// Exit statuses from this value up mean that a signal killed the process.
@@ -23,7 +23,7 @@ const KILLED_MIN: i32 = 128;
 
 /// The binaries and settings available for reading a data directory's identity.
 #[derive(Debug, Default)]
-pub(crate) struct Readable<'a> {
+pub(crate) struct IdentityReaders<'a> {
     /// The intact releases, in order of preference.
     pub(crate) releases: Vec<&'a str>,
     /// The node's complete settings. `None` if one of the files is missing.
@@ -32,24 +32,24 @@ pub(crate) struct Readable<'a> {
 
 /// Determines what the data directory contains, and whether data was left behind in a previous data
 /// directory.
-pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataDirectory> {
+pub(crate) fn inspect(site: &Site, readers: &IdentityReaders<'_>) -> Result<DataDirectory> {
     let is_blank = site.data.path.symlink_metadata().is_err() || diagnosis::is_new_disk(site);
     let mut directory =
         DataDirectory { is_missing: !site.data.path.exists(), ..DataDirectory::default() };
     if site.node.is_none() {
         if !is_blank {
             directory.content =
-                Data::NotNow { why: "the account for paxos-node does not exist".to_owned() };
+                Data::Unavailable { why: "the account for paxos-node does not exist".to_owned() };
         }
         return Ok(directory);
     }
     site.as_node(|| {
-        let data_dir_of_settings = readable.settings.as_deref().and_then(data_dir_in);
+        let data_dir_of_settings = readers.settings.as_deref().and_then(data_dir_in);
         let has_data = |path: &String| Dir::at(Path::new(path)).has(IDENTITY);
         directory.left_in =
             data_dir_of_settings.filter(|path| Path::new(path) != site.data.path).filter(has_data);
         match site.data.list("") {
-            Ok(names) => describe(site, readable, &names, &mut directory),
+            Ok(names) => describe(site, readers, &names, &mut directory),
             // A parent of the data directory may be inaccessible, in which case only root can tell
             // that it is blank.
             Err(_) if is_blank && site.is_root() => {}
@@ -58,7 +58,7 @@ pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataDirect
                     "the user {} is not allowed to read the data directory",
                     site.account()?.name
                 );
-                directory.content = Data::NotNow { why };
+                directory.content = Data::Unavailable { why };
             }
         }
         Ok(directory)
@@ -67,12 +67,17 @@ pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataDirect
 
 /// Fills in `directory` from the data directory's entries (`names`): backups, old data and the
 /// identity.
-fn describe(site: &Site, readable: &Readable<'_>, names: &[String], directory: &mut DataDirectory) {
+fn describe(
+    site: &Site,
+    readers: &IdentityReaders<'_>,
+    names: &[String],
+    directory: &mut DataDirectory,
+) {
     let data = &site.data;
     let first_line = |name: &str| Some(data.read(name).ok()??.lines().next()?.to_owned());
     // Prefer files written by `restore` over the operator's. `UNFINISHED_BACKUP` sorts last.
     let backups = names.iter().filter(|name| name.starts_with(layout::BACKUP_PREFIX));
-    directory.backup = backups.max_by_key(|name| layout::is_of_restore(name)).cloned();
+    directory.backup = backups.max_by_key(|name| layout::is_restore_file(name)).cloned();
     directory.missing_backup = first_line(UNFINISHED_BACKUP);
     directory.has_tombstone = data.has(TOMBSTONE);
     for name in old_data(data, names) {
@@ -86,14 +91,14 @@ fn describe(site: &Site, readable: &Readable<'_>, names: &[String], directory: &
     if files == 0 {
         return;
     }
-    directory.content = query_identity(site, readable).unwrap_or_else(|| {
+    directory.content = query_identity(site, readers).unwrap_or_else(|| {
         let is_of_this_cluster = |identity: &Identity| {
-            readable.settings.as_ref().is_none_or(|text| text.contains(&identity.cluster_uuid))
+            readers.settings.as_ref().is_none_or(|text| text.contains(&identity.cluster_uuid))
         };
         match read_identity(data).filter(is_of_this_cluster) {
             Some(identity) => Data::Identity(identity),
-            None if !data.has(IDENTITY) => Data::Unread { files },
-            None => Data::NotNow {
+            None if !data.has(IDENTITY) => Data::Unidentified { files },
+            None => Data::Unavailable {
                 why:
                     "the data directory contains a node's data, but the node's binary or settings \
                       are missing"
@@ -121,19 +126,19 @@ fn old_data<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
 
 /// Runs each release until one can read the data directory's identity. Returns `None` if there is
 /// no binary to run.
-fn query_identity(site: &Site, readable: &Readable<'_>) -> Option<Data> {
+fn query_identity(site: &Site, readers: &IdentityReaders<'_>) -> Option<Data> {
     // Use the data directory from the inventory, because the data may have been moved.
     let data_dir_line = format!("data_dir = \"{}\"", site.data.path.display());
-    let lines = readable.settings.as_ref()?.lines();
+    let lines = readers.settings.as_ref()?.lines();
     let lines =
         lines.map(|line| if line.starts_with("data_dir = ") { &data_dir_line } else { line });
     let settings = lines.collect::<Vec<_>>().join("\n");
     let mut first_failure = None;
-    for release in &readable.releases {
+    for release in &readers.releases {
         let mut command =
             site.node.as_ref()?.command(site.deploy.path.join(layout::release(release)));
         command.args(["identity", "-c", "/dev/stdin"]);
-        let failure = match process::run(&mut command, &settings, IDENTITY_WITHIN) {
+        let failure = match process::run(&mut command, &settings, IDENTITY_TIMEOUT) {
             Ok(Output { status: 0, stdout, .. }) => match serde_json::from_str(&stdout) {
                 Ok(identity) => return Some(Data::Identity(identity)),
                 Err(error) => Data::Broken { output: format!("{}: {error}", stdout.trim()) },
@@ -143,7 +148,7 @@ fn query_identity(site: &Site, readable: &Readable<'_>) -> Option<Data> {
                 Data::Broken { output: format!("{stdout}{stderr}").trim().to_owned() }
             }
             // This failure says nothing about the state of the data.
-            _ => Data::NotNow {
+            _ => Data::Unavailable {
                 why: "the process that reads the data directory was killed or failed to start"
                     .to_owned(),
             },
@@ -162,25 +167,28 @@ pub(crate) fn format(site: &Site) -> Result<()> {
     // An agent that is waiting for a previous node's disk would start the new node too early.
     supervisor::keep_stopped(site)?;
     install::create_data_dir(site)?;
-    node::demand(site, &["format"], CHANGE_WITHIN)?;
+    node::run_binary_checked(site, &["format"], CHANGE_TIMEOUT)?;
     volume::record(site)
 }
 
 pub(crate) fn diagnose(site: &Site) -> Option<String> {
-    node::demand(site, &["diagnose"], IDENTITY_WITHIN).ok()
+    node::run_binary_checked(site, &["diagnose"], IDENTITY_TIMEOUT).ok()
 }
 
 pub(crate) fn crashes(site: &Site) -> Result<Output> {
-    node::ask(site, &["crashes"], IDENTITY_WITHIN)
+    node::run_binary(site, &["crashes"], IDENTITY_TIMEOUT)
 }
 
 pub(crate) fn stored_versions(site: &Site) -> Option<config::StoreVersions> {
-    serde_json::from_str(&node::demand(site, &["stored-versions"], IDENTITY_WITHIN).ok()?).ok()
+    serde_json::from_str(
+        &node::run_binary_checked(site, &["stored-versions"], IDENTITY_TIMEOUT).ok()?,
+    )
+    .ok()
 }
 
 pub(crate) fn skip_request(site: &Site, position: &str) -> Result<()> {
     supervisor::keep_stopped(site)?;
-    node::demand(site, &["skip", position], CHANGE_WITHIN).map(drop)
+    node::run_binary_checked(site, &["skip", position], CHANGE_TIMEOUT).map(drop)
 }
 
 /// Writes a tombstone and uninstalls the node. Returns false if the data does not belong to node
@@ -227,7 +235,7 @@ pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
             if [IDENTITY, UNFINISHED_BACKUP].contains(&name.as_str()) {
                 continue;
             }
-            if layout::is_of_restore(name) || [RECOVERY, "admin.sock"].contains(&name.as_str()) {
+            if layout::is_restore_file(name) || [RECOVERY, "admin.sock"].contains(&name.as_str()) {
                 data.remove(name)?;
             } else if layout::is_data(name) || name.starts_with(layout::BACKUP_PREFIX) {
                 move_aside(name)?;
@@ -250,7 +258,7 @@ pub(crate) fn put_backup(
     site: &Site,
     source: &mut (dyn Read + Send),
     digest: &str,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<()> {
     install::create_data_dir(site)?;
     let (data, name) = (&site.data, layout::backup(digest));
@@ -260,7 +268,7 @@ pub(crate) fn put_backup(
             if other == UNFINISHED_BACKUP || !other.starts_with(layout::BACKUP_PREFIX) {
                 continue;
             }
-            if !layout::is_of_restore(&other) {
+            if !layout::is_restore_file(&other) {
                 let path = data.path.join(other).display().to_string();
                 return fail(format!(
                     "move {path} to another directory: the node would load it as its backup"
@@ -271,7 +279,7 @@ pub(crate) fn put_backup(
         data.receive(&name, Readers::OwnerOnly, source, digest)
     })?;
     let path = data.path.join(&name).display().to_string();
-    let checked = node::ask(site, &["backup", "check", &path], within)?;
+    let checked = node::run_binary(site, &["backup", "check", &path], timeout)?;
     if checked.status != 0 {
         site.as_node(|| data.remove(&name))?;
         return Err(Failure::BadBackup(checked.stderr));

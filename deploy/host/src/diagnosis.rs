@@ -5,11 +5,11 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use config::owners::{Obstacle, is_open, obstacle};
+use config::owners::{Exposure, find_exposure, is_writable_by_others};
 use rustix::fs::{Access, access, statvfs};
 
 use crate::failure::Result;
-use crate::files::{nearest, real_path, system_text};
+use crate::files::{nearest_existing, read_system_file, real_path};
 use crate::protocol::{Cause, Directory, DirectoryProblem, Disk, Failure};
 use crate::site::Site;
 use crate::storage::{self, Mount};
@@ -28,36 +28,36 @@ pub(crate) fn ensure_usable(site: &Site, directory: Directory) -> Result<()> {
 }
 
 fn problem_at(directory: Directory, place: &Path, cause: Cause) -> Option<DirectoryProblem> {
-    Some(DirectoryProblem { directory, place: place.display().to_string(), cause })
+    Some(DirectoryProblem { directory, location: place.display().to_string(), cause })
 }
 
 fn mount_problem(site: &Site, directory: Directory) -> Option<DirectoryProblem> {
-    let (mounts, fstab) = (system_text("/proc/self/mounts"), system_text("/etc/fstab"));
-    judge_mounts(directory, &real_path(site.path_of(directory)), &mounts, &fstab)
+    let (mounts, fstab) = (read_system_file("/proc/self/mounts"), read_system_file("/etc/fstab"));
+    check_mounts(directory, &real_path(site.path_of(directory)), &mounts, &fstab)
 }
 
 /// Returns a problem if the file system of `path` is not mounted, is read-only, or is mounted
 /// `noexec` (deploy directory only). `mounts` and `fstab` are the contents of the two mount tables.
-fn judge_mounts(
+fn check_mounts(
     directory: Directory,
     path: &Path,
     mounts: &str,
     fstab: &str,
 ) -> Option<DirectoryProblem> {
     let mounted = storage::mounts(mounts);
-    for Mount { place, options, .. } in storage::mounts(fstab) {
-        let is_expected = path.starts_with(place) && !options.contains(&"noauto");
-        if is_expected && mounted.iter().all(|other| other.place != place) {
-            return problem_at(directory, place, Cause::Unmounted);
+    for Mount { target, options, .. } in storage::mounts(fstab) {
+        let is_expected = path.starts_with(target) && !options.contains(&"noauto");
+        if is_expected && mounted.iter().all(|other| other.target != target) {
+            return problem_at(directory, target, Cause::Unmounted);
         }
     }
-    let Mount { place, options, .. } = storage::holder(path, &mounted)?;
+    let Mount { target, options, .. } = storage::containing_mount(path, &mounted)?;
     // After a disk error, ext4 on newer kernels keeps `rw` and adds `emergency_ro`.
     if options.contains(&"ro") || options.contains(&"emergency_ro") {
-        return problem_at(directory, place, Cause::ReadOnly);
+        return problem_at(directory, target, Cause::ReadOnly);
     }
     if directory == Directory::Deploy && options.contains(&"noexec") {
-        return problem_at(directory, place, Cause::NoExec);
+        return problem_at(directory, target, Cause::NoExec);
     }
     None
 }
@@ -66,7 +66,7 @@ fn judge_mounts(
 /// directory.
 fn owner_problem(site: &Site, directory: Directory) -> Option<DirectoryProblem> {
     let path = site.path_of(directory);
-    let place = nearest(path);
+    let place = nearest_existing(path);
     if !place.is_dir() {
         return problem_at(directory, place, Cause::NotADirectory);
     }
@@ -85,22 +85,26 @@ fn owner_problem_for_root(site: &Site, directory: Directory) -> Option<Directory
     let is_data_dir = |place: &Path| {
         directory == Directory::Data && !place.is_symlink() && real_path(place) == real_path(path)
     };
-    match obstacle(path) {
-        Some((place, Obstacle::Open)) => return problem_at(directory, &place, Cause::Open),
+    match find_exposure(path) {
+        Some((place, Exposure::WritableByOthers)) => {
+            return problem_at(directory, &place, Cause::WritableByOthers);
+        }
         Some((place, _)) if !is_data_dir(&place) => {
-            return problem_at(directory, &place, Cause::Foreign);
+            return problem_at(directory, &place, Cause::ForeignOwner);
         }
         _ => {}
     }
-    if let Some(place) = closed_to_node(site, directory) {
-        return problem_at(directory, &place, Cause::Closed);
+    if let Some(place) = inaccessible_to_node(site, directory) {
+        return problem_at(directory, &place, Cause::Inaccessible);
     }
     let found = path.metadata().ok()?;
     let is_of_node = site.node.as_ref().is_some_and(|node| node.uid == found.uid());
     match directory {
-        Directory::Deploy if is_open(&found) => problem_at(directory, path, Cause::Open),
+        Directory::Deploy if is_writable_by_others(&found) => {
+            problem_at(directory, path, Cause::WritableByOthers)
+        }
         Directory::Data if !is_of_node && !is_new_disk(site) => {
-            problem_at(directory, path, Cause::DataOfOtherAccount)
+            problem_at(directory, path, Cause::DataOwnedByOtherAccount)
         }
         _ => None,
     }
@@ -108,7 +112,7 @@ fn owner_problem_for_root(site: &Site, directory: Directory) -> Option<Directory
 
 /// Returns the first directory on the path that the node's account cannot enter. The data directory
 /// itself is excluded, because the account will own it.
-fn closed_to_node(site: &Site, directory: Directory) -> Option<PathBuf> {
+fn inaccessible_to_node(site: &Site, directory: Directory) -> Option<PathBuf> {
     let path = site.path_of(directory);
     // A symlink may resolve through other directories.
     let mut on_path = Vec::new();
@@ -127,7 +131,7 @@ fn closed_to_node(site: &Site, directory: Directory) -> Option<PathBuf> {
 
 /// Returns whether the data directory is empty and owned by root, as on a new disk.
 pub(crate) fn is_new_disk(site: &Site) -> bool {
-    let is_empty = |names: Vec<String>| names.iter().all(|name| config::is_name_of_disk(name));
+    let is_empty = |names: Vec<String>| names.iter().all(|name| config::is_file_system_entry(name));
     site.data.path.metadata().is_ok_and(|found| found.uid() == 0)
         && site.data.list("").is_ok_and(is_empty)
 }
@@ -139,7 +143,7 @@ pub(crate) fn try_to_write<T: Send>(
     directory: Directory,
     work: impl FnOnce(std::fs::File) -> io::Result<T> + Send,
 ) -> Result<T> {
-    let place = nearest(site.path_of(directory));
+    let place = nearest_existing(site.path_of(directory));
     let write = || {
         let written = tempfile::tempfile_in(place).and_then(|mut file| {
             file.write_all(&[0; 4096])?;
@@ -164,8 +168,8 @@ pub(crate) fn try_to_write<T: Send>(
     if is_of_root { write() } else { site.as_node(write) }
 }
 
-pub(crate) fn disk(path: &Path) -> Option<Disk> {
-    let found = statvfs(nearest(path)).ok()?;
+pub(crate) fn disk_space(path: &Path) -> Option<Disk> {
+    let found = statvfs(nearest_existing(path)).ok()?;
     // File systems that allocate inodes on demand report a total of 0.
     let free_inodes = if found.f_files == 0 { u64::MAX } else { found.f_favail };
     Some(Disk { free_bytes: found.f_bavail.saturating_mul(found.f_frsize), free_inodes })
@@ -176,26 +180,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mount_option_that_stops_a_node_is_reported() {
-        let judge = |directory, mounts: &str, fstab: &str| {
+    fn unusable_mount_is_reported() {
+        let check = |directory, mounts: &str, fstab: &str| {
             let mounts = format!("/dev/a / ext4 rw 0 0\n/dev/b /op ext4 ro 0 0\n{mounts}");
-            let problem = judge_mounts(directory, Path::new("/opt/paxos"), &mounts, fstab)?;
-            Some((problem.place, problem.cause))
+            let problem = check_mounts(directory, Path::new("/opt/paxos"), &mounts, fstab)?;
+            Some((problem.location, problem.cause))
         };
         let found = |cause| Some(("/opt".to_owned(), cause));
-        assert_eq!(judge(Directory::Deploy, "", "# /dev/c /opt ext4 rw\n/dev/a / ext4 rw"), None);
-        assert_eq!(judge(Directory::Data, "x /opt ext4 ro,relatime", ""), found(Cause::ReadOnly));
+        assert_eq!(check(Directory::Deploy, "", "# /dev/c /opt ext4 rw\n/dev/a / ext4 rw"), None);
+        assert_eq!(check(Directory::Data, "x /opt ext4 ro,relatime", ""), found(Cause::ReadOnly));
         assert_eq!(
-            judge(Directory::Data, "x /opt ext4 ro\nx /opt ext4 errors=remount-ro", ""),
+            check(Directory::Data, "x /opt ext4 ro\nx /opt ext4 errors=remount-ro", ""),
             None
         );
         assert_eq!(
-            judge(Directory::Data, "x /opt ext4 rw,emergency_ro", ""),
+            check(Directory::Data, "x /opt ext4 rw,emergency_ro", ""),
             found(Cause::ReadOnly)
         );
-        assert_eq!(judge(Directory::Deploy, "x /opt ext4 rw,noexec", ""), found(Cause::NoExec));
-        assert_eq!(judge(Directory::Data, "x /opt ext4 rw,noexec", ""), None);
-        assert_eq!(judge(Directory::Data, "", "x /opt ext4 defaults"), found(Cause::Unmounted));
-        assert_eq!(judge(Directory::Data, "", "x /opt ext4 noauto"), None);
+        assert_eq!(check(Directory::Deploy, "x /opt ext4 rw,noexec", ""), found(Cause::NoExec));
+        assert_eq!(check(Directory::Data, "x /opt ext4 rw,noexec", ""), None);
+        assert_eq!(check(Directory::Data, "", "x /opt ext4 defaults"), found(Cause::Unmounted));
+        assert_eq!(check(Directory::Data, "", "x /opt ext4 noauto"), None);
     }
 }

@@ -12,9 +12,9 @@ use ring::digest::{Context, SHA256, digest};
 const NAME_DIGITS: usize = 12;
 /// Cached digests expire after this time, because a failing disk can change a file without updating
 /// its metadata.
-const KEPT_FOR: Duration = Duration::from_secs(30);
+const CACHE_TTL: Duration = Duration::from_secs(30);
 /// Two changes to a file within this interval may get the same timestamp.
-const FILE_CLOCK_STEP: Duration = Duration::from_millis(1_100);
+const TIMESTAMP_GRANULARITY: Duration = Duration::from_millis(1_100);
 
 pub fn of_bytes(bytes: &[u8]) -> String {
     hex(digest(&SHA256, bytes).as_ref())
@@ -34,27 +34,27 @@ pub fn of_binary_for(arch: &str, file: &File) -> std::io::Result<String> {
 /// because one command needs them several times and hashing the node binary takes 60 ms on CPUs
 /// without SHA instructions.
 pub(crate) fn of_binary(file: &File) -> std::io::Result<String> {
-    static KNOWN: Mutex<Vec<Known>> = Mutex::new(Vec::new());
+    static CACHE: Mutex<Vec<CacheEntry>> = Mutex::new(Vec::new());
     let (now, metadata) = (SystemTime::now(), file.metadata()?);
     // Use ctime, because unlike mtime it cannot be set by any account.
     let changed_at =
         UNIX_EPOCH + Duration::new(metadata.ctime().max(0) as u64, metadata.ctime_nsec() as u32);
     let version = (metadata.dev(), metadata.ino(), changed_at);
-    let mut cache = KNOWN.lock().expect("a panic aborts the process");
-    cache.retain(|it| now.duration_since(it.read_at).is_ok_and(|age| age < KEPT_FOR));
+    let mut cache = CACHE.lock().expect("a panic aborts the process");
+    cache.retain(|it| now.duration_since(it.read_at).is_ok_and(|age| age < CACHE_TTL));
     if let Some(found) = cache.iter().find(|it| it.version == version) {
         return Ok(found.digest.clone());
     }
     let digest = of_binary_for(std::env::consts::ARCH, file)?;
     // Do not cache a file that has just changed: it could change again without getting a new
     // timestamp.
-    if now > changed_at + FILE_CLOCK_STEP {
-        cache.push(Known { version, read_at: now, digest: digest.clone() });
+    if now > changed_at + TIMESTAMP_GRANULARITY {
+        cache.push(CacheEntry { version, read_at: now, digest: digest.clone() });
     }
     Ok(digest)
 }
 
-struct Known {
+struct CacheEntry {
     /// The file's device, inode and ctime.
     version: (u64, u64, SystemTime),
     read_at: SystemTime,
@@ -111,7 +111,7 @@ mod tests {
         for (text, is_old) in [("one", true), ("two", false), ("six", false)] {
             file.write_all_at(text.as_bytes(), 0).unwrap();
             if is_old {
-                std::thread::sleep(FILE_CLOCK_STEP + Duration::from_millis(100));
+                std::thread::sleep(TIMESTAMP_GRANULARITY + Duration::from_millis(100));
             }
             for _ in 0..2 {
                 assert_eq!(of_binary(&file).unwrap(), of_bytes(text.as_bytes()));

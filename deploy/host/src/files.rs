@@ -127,7 +127,7 @@ impl Dir {
     }
 
     /// Returns at most the last `bytes` of a file.
-    pub(crate) fn read_end(&self, name: &str, bytes: u64) -> io::Result<String> {
+    pub(crate) fn read_tail(&self, name: &str, bytes: u64) -> io::Result<String> {
         let mut file = self.open(name)?;
         file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(bytes)))?;
         let mut end = Vec::new();
@@ -275,20 +275,20 @@ pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
 }
 
 /// Returns `path` or its nearest existing ancestor. A dangling symlink counts as existing.
-pub(crate) fn nearest(path: &Path) -> &Path {
+pub(crate) fn nearest_existing(path: &Path) -> &Path {
     path.ancestors().find(|above| above.symlink_metadata().is_ok()).unwrap_or(Path::new("/"))
 }
 
 /// Resolves the symlinks in `path`, even if its last components do not exist.
 pub(crate) fn real_path(path: &Path) -> PathBuf {
-    let above = nearest(path);
+    let above = nearest_existing(path);
     let real = above.canonicalize().unwrap_or_else(|_| above.to_owned());
     let rest = path.strip_prefix(above).unwrap_or(path);
     real.components().chain(rest.components()).collect()
 }
 
 /// Reads a system file, such as one in `/proc`. Returns an empty string on any error.
-pub(crate) fn system_text(path: impl AsRef<Path>) -> String {
+pub(crate) fn read_system_file(path: impl AsRef<Path>) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 

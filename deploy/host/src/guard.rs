@@ -20,26 +20,27 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
-use crate::agent::socket::{Order, TimedDeployment};
+use crate::agent::socket::{AgentRequest, TimedDeployment};
 use crate::failure::{Context, Result, fail};
-use crate::files::system_text;
-use crate::installation::{self, OWN_BINARY, STARTS_WITHIN};
-use crate::node::{self, ABSENT_MAX};
+use crate::files::read_system_file;
+use crate::installation::{self, OWN_BINARY, START_TIMEOUT};
+use crate::node::{self, PROCESS_GRACE_PERIOD};
 use crate::poll::Poll;
 use crate::protocol::{FailedDeployment, Failure, UnconfirmedDeployment};
 use crate::site::{Privileges, Site};
 use crate::state::{Installation, State};
 use crate::{boot, digest, layout, process};
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-const LOOK_AT_START_EVERY: Duration = Duration::from_millis(20);
-const HAS_ENDED: &str = "the new agent (paxos-host) exited before the deployment was confirmed";
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const AGENT_EXITED: &str = "the new agent (paxos-host) exited before the deployment was confirmed";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 enum Record {
     #[default]
     None,
-    Open(PendingDeployment),
+    #[serde(rename = "Open")]
+    Pending(PendingDeployment),
     Failed(FailedDeployment),
 }
 
@@ -55,7 +56,7 @@ struct PendingDeployment {
 
 /// An exclusive lock on the record. While it is held, no other process can start, confirm or roll
 /// back an agent deployment.
-pub(crate) struct Turn<'a> {
+pub(crate) struct DeploymentLock<'a> {
     site: &'a Site,
     /// An error here matters only when a deployment starts, because it must be possible to stop a
     /// node on a full disk.
@@ -70,42 +71,42 @@ pub fn run(deploy_dir: PathBuf, data_dir: PathBuf, id: &str) -> std::result::Res
     site.pin()?;
     let mut began = None;
     loop {
-        let mut turn = Turn::take(&site);
-        let Some(open) = turn.open().filter(|open| open.id == id) else { return Ok(0) };
-        let seconds = open.timed.seconds;
+        let mut lock = DeploymentLock::acquire(&site);
+        let Some(pending) = lock.pending().filter(|pending| pending.id == id) else { return Ok(0) };
+        let seconds = pending.timed.seconds;
         if began.get_or_insert_with(Instant::now).elapsed().as_secs() > seconds {
-            turn.go_back(&format!("paxosctl did not confirm the change within {seconds} s"))?;
+            lock.roll_back(&format!("paxosctl did not confirm the change within {seconds} s"))?;
         }
-        turn.go_back_if_failed()?;
-        drop(turn);
-        sleep(LOOK_EVERY);
+        lock.roll_back_if_failed()?;
+        drop(lock);
+        sleep(POLL_INTERVAL);
     }
 }
 
-impl Turn<'_> {
+impl DeploymentLock<'_> {
     /// Blocks until the record file is locked, then reads the record.
-    pub(crate) fn take(site: &Site) -> Turn<'_> {
+    pub(crate) fn acquire(site: &Site) -> DeploymentLock<'_> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).mode(0o600);
         let file = site.deploy.open_with(layout::UNCONFIRMED_AGENT, &mut options);
         let file = file.and_then(|file| file.lock().map(|()| file));
         let text = site.deploy.read(layout::UNCONFIRMED_AGENT).ok().flatten().unwrap_or_default();
-        Turn {
+        DeploymentLock {
             site,
             file: file.cannot(site.deploy.doing("write", layout::UNCONFIRMED_AGENT)),
             record: serde_json::from_str(&text).unwrap_or_default(),
         }
     }
 
-    fn open(&self) -> Option<PendingDeployment> {
+    fn pending(&self) -> Option<PendingDeployment> {
         match &self.record {
-            Record::Open(open) => Some(open.clone()),
+            Record::Pending(pending) => Some(pending.clone()),
             Record::None | Record::Failed(_) => None,
         }
     }
 
-    pub(crate) fn is_open(&self, unconfirmed: &UnconfirmedDeployment) -> bool {
-        self.open().is_some_and(|open| open.timed.unconfirmed == *unconfirmed)
+    pub(crate) fn is_pending(&self, unconfirmed: &UnconfirmedDeployment) -> bool {
+        self.pending().is_some_and(|pending| pending.timed.unconfirmed == *unconfirmed)
     }
 
     pub(crate) fn failure_of(
@@ -128,12 +129,20 @@ impl Turn<'_> {
         written.cannot(self.site.deploy.doing("write", layout::UNCONFIRMED_AGENT))
     }
 
-    /// Replaces the running agent with `tried`, which then waits for a request to start its node.
-    /// Call [`Turn::go_back`] if this fails.
-    pub(crate) fn begin(&mut self, timed: &TimedDeployment, tried: &Installation) -> Result<()> {
+    /// Replaces the running agent with `new_agent`, which then waits for a request to start its
+    /// node. Call [`DeploymentLock::roll_back`] if this fails.
+    pub(crate) fn begin(
+        &mut self,
+        timed: &TimedDeployment,
+        new_agent: &Installation,
+    ) -> Result<()> {
         let (site, id) = (self.site, digest::random(8).cannot("generate a deployment id")?);
-        let unit = tried.setup.unit.clone();
-        self.write(Record::Open(PendingDeployment { id: id.clone(), timed: timed.clone(), unit }))?;
+        let unit = new_agent.setup.unit.clone();
+        self.write(Record::Pending(PendingDeployment {
+            id: id.clone(),
+            timed: timed.clone(),
+            unit,
+        }))?;
         let mut guard = site.owner.command(OWN_BINARY);
         guard.arg0(layout::BINARY).arg("guard").args([&site.deploy.path, &site.data.path]).arg(&id);
         guard.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -144,12 +153,12 @@ impl Turn<'_> {
         if let State { installation: Some(installed), boot, .. } = State::read(&site.deploy)? {
             boot::stop_unit(site, &installed.setup.unit, boot);
         }
-        boot::launch_unconfirmed(site, tried, &id)?;
+        boot::launch_unconfirmed(site, new_agent, &id)?;
         let began = Instant::now();
-        let poll = Poll::within(STARTS_WITHIN, LOOK_AT_START_EVERY);
-        while node::order(site, &Order::Report)?.is_none() {
-            if began.elapsed() > ABSENT_MAX && processes_of(site, &id).is_empty() {
-                return fail(HAS_ENDED);
+        let poll = Poll::within(START_TIMEOUT, STARTUP_POLL_INTERVAL);
+        while node::request(site, &AgentRequest::Report)?.is_none() {
+            if began.elapsed() > PROCESS_GRACE_PERIOD && processes_of(site, &id).is_empty() {
+                return fail(AGENT_EXITED);
             }
             if !poll.next_try_blocking() {
                 return fail("the new agent (paxos-host) is not responding");
@@ -160,31 +169,31 @@ impl Turn<'_> {
 
     /// Rolls back to the confirmed agent, unless the node of the pending deployment is still
     /// running.
-    pub(crate) fn go_back_if_failed(&mut self) -> Result<()> {
-        let Some(open) = self.open() else { return Ok(()) };
-        let report = match node::order(self.site, &Order::Report) {
+    pub(crate) fn roll_back_if_failed(&mut self) -> Result<()> {
+        let Some(pending) = self.pending() else { return Ok(()) };
+        let report = match node::request(self.site, &AgentRequest::Report) {
             Ok(Some(response)) => response.report,
-            Ok(None) => return self.go_back(HAS_ENDED),
-            Err(failure) => return self.go_back(&failure.to_string()),
+            Ok(None) => return self.roll_back(AGENT_EXITED),
+            Err(failure) => return self.roll_back(&failure.to_string()),
         };
-        if report.node.is_some_and(|node| node.unconfirmed == Some(open.timed.unconfirmed)) {
+        if report.node.is_some_and(|node| node.unconfirmed == Some(pending.timed.unconfirmed)) {
             return Ok(());
         }
-        self.go_back(report.failed.as_ref().map_or(HAS_ENDED, |failed| &failed.why))
+        self.roll_back(report.failed.as_ref().map_or(AGENT_EXITED, |failed| &failed.why))
     }
 
     /// Rolls back the pending deployment, if any, and starts the confirmed agent.
-    pub(crate) fn go_back(&mut self, why: &str) -> Result<()> {
-        let Some(open) = self.open() else { return Ok(()) };
+    pub(crate) fn roll_back(&mut self, why: &str) -> Result<()> {
+        let Some(pending) = self.pending() else { return Ok(()) };
         let site = self.site;
-        let end_result = stop_unconfirmed_agent(site, &open);
+        let end_result = stop_unconfirmed_agent(site, &pending);
         log(site, &format!("rolling back to the confirmed agent: {why}"));
         let launch_result = installation::launch(site);
-        let returned_to = State::read(&site.deploy)?.deployment()?.clone();
+        let rolled_back_to = State::read(&site.deploy)?.deployment()?.clone();
         let failed = FailedDeployment {
-            unconfirmed: open.timed.unconfirmed,
+            unconfirmed: pending.timed.unconfirmed,
             why: why.to_owned(),
-            returned_to,
+            rolled_back_to,
         };
         let _ = self.write(Record::Failed(failed));
         end_result.and(launch_result)
@@ -193,19 +202,20 @@ impl Turn<'_> {
     /// Clears the record. If a deployment is pending, stops its agent and returns whether its node
     /// was running.
     pub(crate) fn abandon(&mut self) -> Result<bool> {
-        let was_running =
-            self.open().map_or(Ok(false), |open| stop_unconfirmed_agent(self.site, &open))?;
+        let was_running = self
+            .pending()
+            .map_or(Ok(false), |pending| stop_unconfirmed_agent(self.site, &pending))?;
         let _ = self.write(Record::None);
         Ok(was_running)
     }
 
     /// Installs the agent of the pending deployment, if any, for the next boot. The agent keeps
     /// running.
-    pub(crate) fn keep(&mut self) -> Result<()> {
-        let Some(open) = self.open() else { return Ok(()) };
-        let tried = installation::stored(self.site, &open.timed.unconfirmed.deployment)?;
-        boot::remove_temporary_unit(self.site, &open.unit, || {
-            installation::install(self.site, &tried)
+    pub(crate) fn commit(&mut self) -> Result<()> {
+        let Some(pending) = self.pending() else { return Ok(()) };
+        let new_agent = installation::stored(self.site, &pending.timed.unconfirmed.deployment)?;
+        boot::remove_temporary_unit(self.site, &pending.unit, || {
+            installation::install(self.site, &new_agent)
         })?;
         let _ = self.write(Record::None);
         Ok(())
@@ -213,17 +223,17 @@ impl Turn<'_> {
 }
 
 /// Stops the unconfirmed agent, killing it if necessary. Returns whether its node was running.
-fn stop_unconfirmed_agent(site: &Site, open: &PendingDeployment) -> Result<bool> {
+fn stop_unconfirmed_agent(site: &Site, pending: &PendingDeployment) -> Result<bool> {
     // If the agent does not stop on request, assume that its node was running.
     let was_running = installation::stop_agent(site).unwrap_or(true);
     // Any process could have these arguments, so do not send the signal as root.
     site.as_node(|| {
-        for pid in processes_of(site, &open.id) {
+        for pid in processes_of(site, &pending.id) {
             let _ = kill_process(pid, Signal::KILL);
         }
         Ok(())
     })?;
-    boot::remove_temporary_unit(site, &open.unit, || Ok(()))?;
+    boot::remove_temporary_unit(site, &pending.unit, || Ok(()))?;
     Ok(was_running)
 }
 
@@ -231,7 +241,7 @@ fn stop_unconfirmed_agent(site: &Site, open: &PendingDeployment) -> Result<bool>
 fn processes_of(site: &Site, deployment_id: &str) -> Vec<Pid> {
     let arguments = format!("\0watch\0{}\0{deployment_id}\0", site.deploy.path.display());
     let has_arguments =
-        |pid: &u32| system_text(format!("/proc/{pid}/cmdline")).ends_with(&arguments);
+        |pid: &u32| read_system_file(format!("/proc/{pid}/cmdline")).ends_with(&arguments);
     let found = process::all_pids().filter(has_arguments);
     found.filter_map(|pid| Pid::from_raw(pid.try_into().ok()?)).collect()
 }

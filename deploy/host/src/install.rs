@@ -6,11 +6,11 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lch
 use std::path::Path;
 use std::time::Duration;
 
-use config::owners::{Obstacle, is_of_root, is_open, obstacle};
+use config::owners::{Exposure, find_exposure, is_controlled_by_root, is_writable_by_others};
 use rustix::process::Resource;
 
 use crate::account::Account;
-use crate::agent::socket::Order;
+use crate::agent::socket::AgentRequest;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, Readers, real_path};
 use crate::protocol::{BackupEnvironment, Secret, WriteBackupJob};
@@ -43,7 +43,7 @@ pub(crate) fn create_data_dir(site: &Site) -> Result<()> {
     create(site, Directory::Data)?;
     let path = &site.data.path;
     if site.is_root() {
-        give(Directory::Data, path, site.account()?)?;
+        chown_directory(Directory::Data, path, site.account()?)?;
     }
     let private = Permissions::from_mode(0o700);
     site.as_node(|| {
@@ -53,9 +53,9 @@ pub(crate) fn create_data_dir(site: &Site) -> Result<()> {
 
 /// Changes the owner of a root-owned directory and its files to `account`. A data directory must be
 /// empty. Only root can replace its parent directories.
-fn give(directory: Directory, path: &Path, account: &Account) -> Result<()> {
+fn chown_directory(directory: Directory, path: &Path, account: &Account) -> Result<()> {
     let doing = format!("change the owner of {} to {}", path.display(), account.name);
-    if !is_of_root(path) {
+    if !is_controlled_by_root(path) {
         // Usually the account already owns it. If not, the account's next operation on it fails.
         return Ok(());
     }
@@ -64,9 +64,9 @@ fn give(directory: Directory, path: &Path, account: &Account) -> Result<()> {
     // Restrict the permissions first, because any account can create files in a new tmpfs.
     opened.set_permissions(Permissions::from_mode(0o755)).cannot(&doing)?;
     let dir = Dir::at(path);
-    for name in dir.list("")?.iter().filter(|name| !config::is_name_of_disk(name)) {
+    for name in dir.list("")?.iter().filter(|name| !config::is_file_system_entry(name)) {
         if directory == Directory::Data {
-            return Err(problem(directory, path, Cause::DataOfOtherAccount));
+            return Err(problem(directory, path, Cause::DataOwnedByOtherAccount));
         }
         lchown(dir.join(name), Some(account.uid), Some(account.gid)).cannot(&doing)?;
     }
@@ -81,17 +81,19 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
     }
     let directories = [(Directory::Deploy, 0o755), (Directory::Data, 0o700)];
     let check_dirs = |uid| {
-        directories.iter().try_for_each(|(directory, _)| may_give(site, *directory, name, uid))
+        directories
+            .iter()
+            .try_for_each(|(directory, _)| check_can_chown(site, *directory, name, uid))
     };
     check_dirs(Account::find(name).map(|account| account.uid))?;
     let logs_in = true;
     let account = Account::create(name, logs_in)?;
     for (directory, mode) in directories {
         let path = site.path_of(directory);
-        if obstacle(path).is_none() {
+        if find_exposure(path).is_none() {
             Dir::at(path).create("", 0o755)?;
             check_dirs(Some(account.uid))?;
-            give(directory, path, &account)?;
+            chown_directory(directory, path, &account)?;
         }
         account.run(|| {
             let dir = Dir::at(path);
@@ -112,7 +114,7 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
 
 /// Fails unless the directory is already owned by `uid`, or is unused and can be replaced only by
 /// root.
-fn may_give(site: &Site, directory: Directory, name: &str, uid: Option<u32>) -> Result<()> {
+fn check_can_chown(site: &Site, directory: Directory, name: &str, uid: Option<u32>) -> Result<()> {
     let path = site.path_of(directory);
     let reject_foreign = |place: &Path| {
         fail(format!(
@@ -121,8 +123,10 @@ fn may_give(site: &Site, directory: Directory, name: &str, uid: Option<u32>) -> 
             place.display()
         ))
     };
-    match obstacle(path) {
-        Some((place, Obstacle::Open)) => return Err(problem(directory, &place, Cause::Open)),
+    match find_exposure(path) {
+        Some((place, Exposure::WritableByOthers)) => {
+            return Err(problem(directory, &place, Cause::WritableByOthers));
+        }
         Some((place, _)) if place.symlink_metadata().ok().map(|it| it.uid()) == uid => {
             return Ok(());
         }
@@ -130,11 +134,11 @@ fn may_give(site: &Site, directory: Directory, name: &str, uid: Option<u32>) -> 
         None => {}
     }
     // Any command run with a root login leaves these two files on every host in its inventory.
-    let is_closed = path.metadata().is_ok_and(|found| !is_open(&found));
+    let is_restricted = path.metadata().is_ok_and(|found| !is_writable_by_others(&found));
     let is_unused = |name: &String| {
-        config::is_name_of_disk(name)
+        config::is_file_system_entry(name)
             || directory == Directory::Deploy
-                && is_closed
+                && is_restricted
                 && [layout::LOCK, layout::AUDIT].contains(&&**name)
     };
     match Dir::at(path).list("")?.iter().all(is_unused) {
@@ -180,7 +184,7 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
             std::thread::sleep(Duration::from_secs(1));
         }
     }
-    let boot = boot::offered(site, setup.allows_systemd, setup.forbids_cron);
+    let boot = boot::best_available(site, setup.allows_systemd, setup.forbids_cron);
     let nofile_max = rustix::process::getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     if let Some(nofile) = setup.nofile.filter(|nofile| boot != Boot::System && *nofile > nofile_max)
     {
@@ -276,7 +280,8 @@ fn remove_old(
     name_in: impl Fn(&Deployment) -> &String,
 ) -> Result<()> {
     let State { current, previous, .. } = State::read(&site.deploy)?;
-    let report = node::order(site, &Order::Report)?.map(|it| it.report).unwrap_or_default();
+    let report =
+        node::request(site, &AgentRequest::Report)?.map(|it| it.report).unwrap_or_default();
     let running = report.old_processes.into_iter().chain(report.node).map(|node| node.deployment);
     let used = Vec::from_iter(running.chain(current).chain(previous));
     names.sort_by_key(|name| site.deploy.modified(&path_of(name)));
@@ -293,13 +298,13 @@ fn remove_old(
 pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result<()> {
     prepare(site)?;
     // The file may contain a private key.
-    let readers = only_the_node(site)?;
+    let readers = node_only_readers(site)?;
     let before = site.deploy.read(layout::ACCESS)?;
     site.deploy.write(layout::ACCESS, readers, text)?;
     let Some(running) = node::running(site)?.filter(|_| reloads) else { return Ok(()) };
     let reload = api::admin::Request::Reload { file: None }.arguments();
     let reload = Vec::from_iter(reload.iter().map(String::as_str));
-    let reloaded = node::demand(site, &reload, RELOAD_TIMEOUT);
+    let reloaded = node::run_binary_checked(site, &reload, RELOAD_TIMEOUT);
     // If the node has exited in the meantime, it reads the new file at startup.
     if reloaded.is_ok() || node::running(site)?.is_none_or(|now| now.pid != running.pid) {
         return Ok(());
@@ -312,14 +317,14 @@ pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result
     reloaded.map(drop)
 }
 
-fn only_the_node(site: &Site) -> Result<Readers> {
+fn node_only_readers(site: &Site) -> Result<Readers> {
     Ok(if site.is_root() { Readers::Group(site.account()?.gid) } else { Readers::OwnerOnly })
 }
 
 /// Replaces or removes the backup job's settings and secret variables. Writes the variables first,
 /// because new settings trigger a job.
 pub(crate) fn write_backup_job(site: &Site, request: WriteBackupJob) -> Result<()> {
-    let (deploy, readers) = (&site.deploy, only_the_node(site)?);
+    let (deploy, readers) = (&site.deploy, node_only_readers(site)?);
     match request.environment {
         BackupEnvironment::Keep => {}
         BackupEnvironment::Remove => deploy.remove(layout::BACKUP_ENVIRONMENT)?,
@@ -335,7 +340,9 @@ pub(crate) fn write_backup_job(site: &Site, request: WriteBackupJob) -> Result<(
 
 pub(crate) fn write_alert_secrets(site: &Site, secrets: Option<Secret>) -> Result<()> {
     match secrets {
-        Some(Secret(text)) => site.deploy.write(layout::ALERT_SECRETS, only_the_node(site)?, &text),
+        Some(Secret(text)) => {
+            site.deploy.write(layout::ALERT_SECRETS, node_only_readers(site)?, &text)
+        }
         None => site.deploy.remove(layout::ALERT_SECRETS),
     }
 }

@@ -6,22 +6,22 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
-use crate::agent::socket::Order;
+use crate::agent::socket::AgentRequest;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Readers, last_lines};
-use crate::node::{ASK_EVERY, report};
+use crate::node::{POLL_INTERVAL, report};
 use crate::poll::Poll;
-use crate::protocol::{Deployment, STOP_BOUND, Setup};
+use crate::protocol::{Deployment, STOP_TIMEOUT, Setup};
 use crate::site::Site;
 use crate::state::{Installation, State};
 use crate::{boot, digest, layout};
 
 pub(crate) const OWN_BINARY: &str = "/proc/self/exe";
 /// Timeout for an agent to respond after it is launched, and for it to start the node.
-pub(crate) const STARTS_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// The launch is retried at this interval, because systemd ignores a start request while the
 /// previous agent is still stopping.
-const LAUNCH_EVERY: Duration = Duration::from_millis(500);
+const LAUNCH_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const READ_BITS: u32 = 0o444;
 const EXECUTE_BITS: u32 = 0o111;
 
@@ -33,7 +33,8 @@ pub(crate) fn own_digest() -> Result<String> {
 
 /// Stores this binary and its unit for `setup`, without activating them.
 pub(crate) fn store_own(site: &Site, setup: Setup) -> Result<Installation> {
-    let unit = boot::unit(&site.deploy.path, site.account_name, &setup, boot::systemd_of(site));
+    let unit =
+        boot::unit(&site.deploy.path, site.account_name, &setup, boot::systemd_instance(site));
     let own = Installation { binary: own_digest()?, setup, unit };
     let (name, file) = (digest::name(&own.binary), own.binary_file());
     if !has_binary(site, &file, &own) {
@@ -69,18 +70,18 @@ fn has_binary(site: &Site, file: &str, installation: &Installation) -> bool {
         && site.deploy.binary_digest(file).as_ref() == Some(&installation.binary)
 }
 
-/// `right` is one permission, with its bit set for owner, group and others.
-fn allows_node(site: &Site, file: &str, right: u32) -> bool {
+/// `permission` is one permission, with its bit set for owner, group and others.
+fn allows_node(site: &Site, file: &str, permission: u32) -> bool {
     // If root owns the files, the "others" bits apply to the node. Otherwise the node's account is
     // the owner.
     let of_node = if site.is_root() { 0o007 } else { 0o700 };
-    site.deploy.join(file).metadata().is_ok_and(|found| found.mode() & right & of_node != 0)
+    site.deploy.join(file).metadata().is_ok_and(|found| found.mode() & permission & of_node != 0)
 }
 
 /// Makes `wanted` the agent that starts at boot. A running agent is not affected.
 pub(crate) fn install(site: &Site, wanted: &Installation) -> Result<()> {
     let mut state = State::read(&site.deploy)?;
-    let boot = boot::offered(site, wanted.setup.allows_systemd, wanted.setup.forbids_cron);
+    let boot = boot::best_available(site, wanted.setup.allows_systemd, wanted.setup.forbids_cron);
     let is_recorded = state.installation.as_ref() == Some(wanted) && state.boot == boot;
     if is_recorded && can_run(site, wanted) && boot::is_intact(site, wanted, boot) {
         return Ok(());
@@ -107,24 +108,24 @@ pub(crate) fn launch(site: &Site) -> Result<()> {
         return fail("the host agent is not installed: run `paxosctl up`");
     };
     let began = Instant::now();
-    while began.elapsed() < STARTS_WITHIN {
+    while began.elapsed() < START_TIMEOUT {
         boot::launch(site, &installed.setup, boot)?;
-        let poll = Poll::within(LAUNCH_EVERY, ASK_EVERY);
+        let poll = Poll::within(LAUNCH_RETRY_INTERVAL, POLL_INTERVAL);
         while poll.next_try_blocking() {
-            if report(site, &Order::Report)?.is_some() {
+            if report(site, &AgentRequest::Report)?.is_some() {
                 return Ok(());
             }
         }
     }
-    ends_at_once(site)
+    early_exit_error(site)
 }
 
 /// Stops the node and its agent until the next launch or boot. Returns whether the node was
 /// running.
 pub(crate) fn stop_agent(site: &Site) -> Result<bool> {
-    let poll = Poll::within(STOP_BOUND + STARTS_WITHIN, ASK_EVERY);
+    let poll = Poll::within(STOP_TIMEOUT + START_TIMEOUT, POLL_INTERVAL);
     let mut was_running = false;
-    while let Some(report) = report(site, &Order::Stop)? {
+    while let Some(report) = report(site, &AgentRequest::Stop)? {
         was_running |= report.node.is_some();
         if !poll.next_try_blocking() {
             return fail("the process did not exit, even after SIGKILL: its disk may be hung");
@@ -134,9 +135,9 @@ pub(crate) fn stop_agent(site: &Site) -> Result<bool> {
 }
 
 /// Returns the error for a node that exits right after startup, including its last output.
-pub(crate) fn ends_at_once<T>(site: &Site) -> Result<T> {
+pub(crate) fn early_exit_error<T>(site: &Site) -> Result<T> {
     let output =
-        site.as_node(|| Ok(site.data.read_end(layout::OUTPUT, 4096).unwrap_or_default()))?;
+        site.as_node(|| Ok(site.data.read_tail(layout::OUTPUT, 4096).unwrap_or_default()))?;
     fail(format!(
         "the process exits right after startup; its last output:\n{}",
         last_lines(&output, 6)

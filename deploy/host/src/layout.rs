@@ -53,7 +53,7 @@ pub const STARTS: &str = "starts";
 pub const TOMBSTONE: &str = "tombstone";
 /// A running node keeps this file open. It contains the node's pid.
 pub const JOURNAL_LOCK: &str = "journal/lock";
-pub const TRACE: &str = "trace";
+pub const LOG_DIR: &str = "trace";
 pub const OUTPUT: &str = "trace/node.out";
 /// The [`OUTPUT`] of the previous run. After a crash, it shows the reason.
 pub const PREVIOUS_OUTPUT: &str = "trace/node.out.1";
@@ -102,13 +102,13 @@ pub fn recovered_log(id: u32) -> String {
 
 /// Returns whether `name` is a file that `restore` creates in the data directory. While such a file
 /// exists, no node has started there.
-pub fn is_of_restore(name: &str) -> bool {
+pub fn is_restore_file(name: &str) -> bool {
     name == UNFINISHED_BACKUP || name.strip_prefix(BACKUP_PREFIX).is_some_and(digest::is_name)
 }
 
 /// Returns whether an entry of the data directory belongs to the current node.
 pub fn is_data(name: &str) -> bool {
-    !config::is_name_of_disk(name)
+    !config::is_file_system_entry(name)
         && !name.starts_with(BACKUP_PREFIX)
         && !name.starts_with(SET_ASIDE_PREFIX)
 }

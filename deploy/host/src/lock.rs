@@ -15,7 +15,7 @@ use crate::protocol::{Failure, Held, Holder};
 
 /// Acquiring the lock is retried, because a command that merely inspects it also holds it briefly.
 const ATTEMPTS: usize = 10;
-const ATTEMPT_EVERY: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub(crate) struct Lock {
@@ -43,7 +43,7 @@ impl Lock {
                     lock.write_holder(is_ending);
                     return Ok(lock);
                 }
-                Err(TryLockError::WouldBlock) => std::thread::sleep(ATTEMPT_EVERY),
+                Err(TryLockError::WouldBlock) => std::thread::sleep(RETRY_INTERVAL),
                 Err(TryLockError::Error(error)) => {
                     return Err(error).cannot(deploy.doing("lock", LOCK));
                 }

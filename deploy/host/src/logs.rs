@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use crate::failure::Result;
 use crate::files::Dir;
-use crate::layout::{OUTPUT, PREVIOUS_OUTPUT, TRACE};
+use crate::layout::{LOG_DIR, OUTPUT, PREVIOUS_OUTPUT};
 use crate::node::SendData;
 use crate::protocol::{LogGap, PIECE_BYTES, ReadLogs};
 use crate::tail::{self, Selection, Tail};
 
-const READ_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// With `follows`, the maximum number of new lines per poll. Older lines are dropped, because a
 /// node that floods its log could otherwise exhaust this process's memory.
 const NEW_LINES_MAX: usize = 2_000;
@@ -35,8 +35,8 @@ pub(crate) fn send(
     let mut reader = Reader { data, tails: BTreeMap::new() };
     let mut selection = Selection { count: request.lines, grep, since: request.since };
     // Without `since`, the user asked only for the last lines, so truncation is not a gap.
-    let mut gap_if_cut = request.since.map(|_| LogGap::OverLimit);
-    if let Some(gap) = late_beginning(data, request) {
+    let mut gap_if_truncated = request.since.map(|_| LogGap::OverLimit);
+    if let Some(gap) = initial_gap(data, request) {
         send_lines([line_of(gap)].into(), send)?;
     }
     loop {
@@ -45,7 +45,7 @@ pub(crate) fn send(
             let mut lines = reader.new_lines(names, selection.with_one_more());
             if lines.len() > selection.count {
                 lines.pop_front();
-                lines.extend(gap_if_cut.map(line_of));
+                lines.extend(gap_if_truncated.map(line_of));
             }
             send_lines(lines, send)?;
         }
@@ -55,8 +55,8 @@ pub(crate) fn send(
         // Close the files that were deleted.
         reader.tails.retain(|_, tail| tail.file().metadata().is_ok_and(|it| it.nlink() > 0));
         selection = Selection { count: NEW_LINES_MAX, grep, since: None };
-        gap_if_cut = Some(LogGap::Flood);
-        std::thread::sleep(READ_EVERY);
+        gap_if_truncated = Some(LogGap::Flood);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -71,7 +71,7 @@ fn line_of(gap: LogGap) -> String {
 }
 
 /// Returns a gap if the oldest line of the log is newer than the requested time.
-fn late_beginning(data: &Dir, request: &ReadLogs) -> Option<LogGap> {
+fn initial_gap(data: &Dir, request: &ReadLogs) -> Option<LogGap> {
     let since = request.since?;
     let time = log_files(data).iter().find_map(|name| tail::first_time(data.open(name).ok()?))?;
     (time > since).then_some(LogGap::BeginsLater { time })
@@ -79,8 +79,8 @@ fn late_beginning(data: &Dir, request: &ReadLogs) -> Option<LogGap> {
 
 /// Returns the paths of the log files in the data directory, oldest first.
 pub(crate) fn log_files(data: &Dir) -> Vec<String> {
-    let names = data.list(TRACE).unwrap_or_default().into_iter();
-    names.filter(|name| name.ends_with(".log")).map(|name| format!("{TRACE}/{name}")).collect()
+    let names = data.list(LOG_DIR).unwrap_or_default().into_iter();
+    names.filter(|name| name.ends_with(".log")).map(|name| format!("{LOG_DIR}/{name}")).collect()
 }
 
 impl Reader<'_> {
@@ -114,9 +114,9 @@ mod tests {
 
     fn dir_with(files: &[(&str, &str)]) -> tempfile::TempDir {
         let directory = tempfile::tempdir().unwrap();
-        fs::create_dir(directory.path().join(TRACE)).unwrap();
+        fs::create_dir(directory.path().join(LOG_DIR)).unwrap();
         for (name, text) in files {
-            fs::write(directory.path().join(TRACE).join(name), text).unwrap();
+            fs::write(directory.path().join(LOG_DIR).join(name), text).unwrap();
         }
         directory
     }
@@ -204,9 +204,9 @@ mod tests {
     }
 
     #[test]
-    fn follow_shows_each_new_line_once_although_files_are_added_and_renamed() {
+    fn follow_shows_each_new_line_once_across_log_rotation() {
         let directory = dir_with(&[("node.out", "old\n"), ("1.log", "a\n"), ("2.log", "b\nhal")]);
-        let trace = directory.path().join(TRACE);
+        let trace = directory.path().join(LOG_DIR);
         let is_changed = Mutex::new(false);
         let change_once = || {
             if std::mem::replace(&mut *is_changed.lock().unwrap(), true) {

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
-use crate::files::system_text;
+use crate::files::read_system_file;
 use crate::protocol::{Connection, Target};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -78,7 +78,7 @@ fn read_status(mut stream: TcpStream) -> String {
 
 /// Returns the address and inode of every listening TCP socket on this host.
 pub(crate) fn listeners() -> Vec<(SocketAddr, String)> {
-    let tables = system_text("/proc/net/tcp") + &system_text("/proc/net/tcp6");
+    let tables = read_system_file("/proc/net/tcp") + &read_system_file("/proc/net/tcp6");
     let listener = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let [_, address, _, LISTENING, _, _, _, _, _, inode, ..] = fields[..] else { return None };

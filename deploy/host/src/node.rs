@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::agent::socket::{self, AgentResponse, Order, Report, Running};
+use crate::agent::socket::{self, AgentRequest, AgentResponse, Report, Running};
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, is_same_file};
 use crate::layout;
@@ -18,9 +18,9 @@ use crate::protocol::{Downloaded, Failure, Output, PIECE_BYTES, StatusResponse};
 use crate::site::{Privileges, Site};
 use crate::state::State;
 
-pub(crate) const ASK_EVERY: Duration = Duration::from_millis(5);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a process may take to appear after it is started, or to disappear after it exits.
-pub(crate) const ABSENT_MAX: Duration = Duration::from_secs(2);
+pub(crate) const PROCESS_GRACE_PERIOD: Duration = Duration::from_secs(2);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
@@ -28,9 +28,9 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 pub(crate) type SendData<'a> = &'a mut (dyn FnMut(&[u8], u64) -> Result<()> + Send);
 
 /// Sends a request to the agent. Returns `None` if no agent is running.
-pub(crate) fn order(site: &Site, order: &Order) -> Result<Option<AgentResponse>> {
+pub(crate) fn request(site: &Site, request: &AgentRequest) -> Result<Option<AgentResponse>> {
     match &site.node {
-        Some(account) => socket::send(&site.deploy.path, account.uid, order),
+        Some(account) => socket::send(&site.deploy.path, account.uid, request),
         None => Ok(None),
     }
 }
@@ -38,13 +38,13 @@ pub(crate) fn order(site: &Site, order: &Order) -> Result<Option<AgentResponse>>
 /// Sends a request to the agent and returns its report, or `None` if neither an agent nor a node is
 /// running. Fails if a process is using the data without an agent, for example after `deploy_dir`
 /// was changed.
-pub(crate) fn report(site: &Site, sent: &Order) -> Result<Option<Report>> {
-    let poll = Poll::within(ABSENT_MAX, ASK_EVERY);
+pub(crate) fn report(site: &Site, sent: &AgentRequest) -> Result<Option<Report>> {
+    let poll = Poll::within(PROCESS_GRACE_PERIOD, POLL_INTERVAL);
     loop {
-        if let Some(response) = order(site, sent)? {
+        if let Some(response) = request(site, sent)? {
             return Ok(Some(response.report));
         }
-        let Some(pid) = user_of_data(site) else { return Ok(None) };
+        let Some(pid) = pid_using_data(site) else { return Ok(None) };
         if !poll.next_try_blocking() {
             return fail(format!(
                 "process {pid} uses the data in {}, but it was not started from {}. If you changed \
@@ -59,7 +59,7 @@ pub(crate) fn report(site: &Site, sent: &Order) -> Result<Option<Report>> {
 
 /// Returns the pid of the process that has the journal's lock file open. Does not try to take the
 /// lock, because that would make a node that is just starting fail.
-fn user_of_data(site: &Site) -> Option<u32> {
+fn pid_using_data(site: &Site) -> Option<u32> {
     let find = || {
         let pid: u32 = site.data.read(layout::JOURNAL_LOCK).ok()??.trim().parse().ok()?;
         let lock = site.data.join(layout::JOURNAL_LOCK);
@@ -70,7 +70,7 @@ fn user_of_data(site: &Site) -> Option<u32> {
 }
 
 pub(crate) fn running(site: &Site) -> Result<Option<Running>> {
-    Ok(order(site, &Order::Report)?.and_then(|response| response.report.node))
+    Ok(request(site, &AgentRequest::Report)?.and_then(|response| response.report.node))
 }
 
 /// Returns a command for the installed binary of the running deployment, or of the confirmed one if
@@ -90,15 +90,23 @@ fn command(site: &Site, running: Option<&Running>) -> Result<Command> {
     Ok(command)
 }
 
-pub(crate) fn ask(site: &Site, arguments: &[impl AsRef<str>], within: Duration) -> Result<Output> {
+pub(crate) fn run_binary(
+    site: &Site,
+    arguments: &[impl AsRef<str>],
+    timeout: Duration,
+) -> Result<Output> {
     let mut command = command(site, running(site)?.as_ref())?;
     command.args(arguments.iter().map(AsRef::as_ref));
-    site.as_node(|| process::run(&mut command, "", within))
+    site.as_node(|| process::run(&mut command, "", timeout))
 }
 
-/// Like [`ask`], but returns only stdout, and fails on a nonzero exit status.
-pub(crate) fn demand(site: &Site, arguments: &[&str], within: Duration) -> Result<String> {
-    process::succeeded(&Command::new("paxos-node"), ask(site, arguments, within)?)
+/// Like [`run_binary`], but returns only stdout, and fails on a nonzero exit status.
+pub(crate) fn run_binary_checked(
+    site: &Site,
+    arguments: &[&str],
+    timeout: Duration,
+) -> Result<String> {
+    process::check_success(&Command::new("paxos-node"), run_binary(site, arguments, timeout)?)
 }
 
 /// Fetches `/status` from the running node.
@@ -109,7 +117,7 @@ pub(crate) fn status(site: &Site, running: Option<&Running>) -> Result<StatusRes
     Ok(match site.as_node(|| process::run(&mut command, "", STATUS_TIMEOUT)) {
         Ok(Output { status: 0, stdout, .. }) => StatusResponse::Text(stdout),
         Ok(Output { stdout, .. }) if !stdout.trim().is_empty() => StatusResponse::Loading(stdout),
-        _ => StatusResponse::Silent,
+        _ => StatusResponse::Unresponsive,
     })
 }
 
@@ -133,7 +141,7 @@ pub(crate) fn download(
         let mut stderr_bytes = vec![0; 4096];
         let length = stderr_file.read_at(&mut stderr_bytes, 0).unwrap_or(0);
         let stderr = String::from_utf8_lossy(&stderr_bytes[..length]).into_owned();
-        process::succeeded(
+        process::check_success(
             &Command::new("paxos-node"),
             Output { status, stderr, ..Output::default() },
         )?;
@@ -174,7 +182,7 @@ pub fn run_for_operator(arguments: &[&str]) -> std::result::Result<u8, Failure> 
     if site.is_root() {
         site.pin()?;
     }
-    let output = ask(&site, arguments, Duration::from_secs(3600))?;
+    let output = run_binary(&site, arguments, Duration::from_secs(3600))?;
     // The node's account controls this output, so replace terminal control characters.
     let printable = |text: &str| text.replace(|c: char| c.is_control() && !c.is_whitespace(), "?");
     let _ = io::stdout().write_all(printable(&output.stdout).as_bytes());

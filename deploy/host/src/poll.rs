@@ -8,42 +8,42 @@ use std::time::{Duration, Instant};
 /// never interrupts an attempt, and every sleep is followed by one.
 #[derive(Clone, Copy, Debug)]
 pub struct Poll {
-    pause: Duration,
+    interval: Duration,
     /// `None` if the timeout is too long to represent.
     deadline: Option<Instant>,
 }
 
 impl Poll {
     /// Sets the deadline to `time` from now.
-    pub fn within(time: Duration, pause: Duration) -> Poll {
-        Poll { pause, deadline: Instant::now().checked_add(time) }
+    pub fn within(time: Duration, interval: Duration) -> Poll {
+        Poll { interval, deadline: Instant::now().checked_add(time) }
     }
 
-    pub fn until(deadline: Instant, pause: Duration) -> Poll {
-        Poll { pause, deadline: Some(deadline) }
+    pub fn until(deadline: Instant, interval: Duration) -> Poll {
+        Poll { interval, deadline: Some(deadline) }
     }
 
     /// Sleeps until the next attempt. Returns false immediately if the deadline has passed.
     #[must_use]
     pub async fn next_try(&self) -> bool {
-        if self.is_over() {
+        if self.is_expired() {
             return false;
         }
-        tokio::time::sleep(self.pause).await;
+        tokio::time::sleep(self.interval).await;
         true
     }
 
     /// Like [`Poll::next_try`], but blocks the thread.
     #[must_use]
     pub(crate) fn next_try_blocking(&self) -> bool {
-        if self.is_over() {
+        if self.is_expired() {
             return false;
         }
-        std::thread::sleep(self.pause);
+        std::thread::sleep(self.interval);
         true
     }
 
-    fn is_over(&self) -> bool {
+    fn is_expired(&self) -> bool {
         self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 }

@@ -11,7 +11,7 @@ use rustix::fs::{Access, access};
 use rustix::process::{Resource, getrlimit};
 
 use crate::failure::Result;
-use crate::files::system_text;
+use crate::files::read_system_file;
 use crate::protocol::{Directory, Failure, PortUse, Probe, RunProbe};
 use crate::site::Site;
 use crate::{boot, diagnosis, network, node, process, storage};
@@ -19,17 +19,17 @@ use crate::{boot, diagnosis, network, node, process, storage};
 const BLOCK: [u8; 4096] = [0; 4096];
 /// Time budget for the fsync measurement. A very slow disk gets fewer fsyncs, so that the request
 /// finishes in time.
-const SYNCS_WITHIN: Duration = Duration::from_secs(20);
+const SYNC_TIME_BUDGET: Duration = Duration::from_secs(20);
 
 /// Checks this host's ports, limits and disks. Measures fsync latency only on the data disk.
 pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> Result<Probe> {
-    let lowest_port = system_text("/proc/sys/net/ipv4/ip_unprivileged_port_start");
+    let lowest_port = read_system_file("/proc/sys/net/ipv4/ip_unprivileged_port_start");
     let node_pid = node::running(site)?.map(|node| node.pid);
     let mut probe = Probe {
-        machine_id: system_text("/etc/machine-id").trim().to_owned(),
+        machine_id: read_system_file("/etc/machine-id").trim().to_owned(),
         ports: ports
             .iter()
-            .map(|port| (*port, use_of(SocketAddr::new(*listen, *port), node_pid)))
+            .map(|port| (*port, port_use(SocketAddr::new(*listen, *port), node_pid)))
             .collect(),
         lowest_port: lowest_port.trim().parse().unwrap_or(1024),
         is_listen_address_missing: TcpListener::bind((*listen, 0))
@@ -39,7 +39,7 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
         kills_user_processes: kills_user_processes(),
         is_denied_by_cron: boot::has_cron() && !boot::may_have_crontab(site),
         is_data_copy_on_write: storage::is_copy_on_write(&site.data.path),
-        deploy_disk: diagnosis::disk(&site.deploy.path),
+        deploy_disk: diagnosis::disk_space(&site.deploy.path),
         ..Probe::default()
     };
     let known_problems = diagnosis::find_problems(site);
@@ -78,7 +78,7 @@ fn measure_syncs(file: &File, count: usize) -> io::Result<Vec<u64>> {
     file.write_all_at(&BLOCK.repeat(count), 0)?;
     file.sync_all()?;
     let (began, mut syncs_us) = (Instant::now(), Vec::new());
-    while syncs_us.len() < count && began.elapsed() < SYNCS_WITHIN {
+    while syncs_us.len() < count && began.elapsed() < SYNC_TIME_BUDGET {
         let write_began = Instant::now();
         file.write_all_at(&BLOCK, (syncs_us.len() * BLOCK.len()) as u64)?;
         file.sync_data()?;
@@ -88,7 +88,7 @@ fn measure_syncs(file: &File, count: usize) -> io::Result<Vec<u64>> {
 }
 
 /// Returns which process is listening on an address that conflicts with `wanted`.
-fn use_of(wanted: SocketAddr, node_pid: Option<u32>) -> PortUse {
+fn port_use(wanted: SocketAddr, node_pid: Option<u32>) -> PortUse {
     let clashes = |other: &SocketAddr| {
         let [own, theirs] = [wanted.ip(), other.ip().to_canonical()];
         other.port() == wanted.port()
@@ -107,7 +107,7 @@ fn use_of(wanted: SocketAddr, node_pid: Option<u32>) -> PortUse {
         Some(pid) if Some(pid) == node_pid => PortUse::Own,
         Some(pid) => PortUse::Process {
             pid,
-            name: system_text(format!("/proc/{pid}/comm")).trim().to_owned(),
+            name: read_system_file(format!("/proc/{pid}/comm")).trim().to_owned(),
         },
         None => PortUse::Unknown,
     }
@@ -115,7 +115,7 @@ fn use_of(wanted: SocketAddr, node_pid: Option<u32>) -> PortUse {
 
 /// Returns the process's hard limit on open files. The node raises its soft limit to this value.
 fn nofile_of(pid: u32) -> Option<u64> {
-    let limits = system_text(format!("/proc/{pid}/limits"));
+    let limits = read_system_file(format!("/proc/{pid}/limits"));
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     line.split_whitespace().nth(1)?.parse().ok()
 }
@@ -126,7 +126,7 @@ fn kills_user_processes() -> bool {
     let mut files =
         parts.map(|part| part.path()).chain([Path::new("/etc/systemd/logind.conf").into()]);
     files.any(|file| {
-        system_text(file)
+        read_system_file(file)
             .lines()
             .any(|line| line.replace([' ', '\t'], "") == "KillUserProcesses=yes")
     })

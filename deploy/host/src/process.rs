@@ -15,7 +15,7 @@ use crate::failure::{Context, Result, fail};
 use crate::protocol::Output;
 
 /// Timeout for system tools such as `systemctl`.
-const TOOL_WITHIN: Duration = Duration::from_secs(20);
+const TOOL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum length of stdout and of stderr, each.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const PAUSE_MAX: Duration = Duration::from_millis(20);
@@ -60,12 +60,12 @@ pub(crate) fn is_installed(program: &str) -> bool {
 
 /// Runs a system tool and returns its stdout. Fails on a nonzero exit status.
 pub(crate) fn tool(command: &mut Command, input: &str) -> Result<String> {
-    let output = run(command, input, TOOL_WITHIN)?;
-    succeeded(command, output)
+    let output = run(command, input, TOOL_TIMEOUT)?;
+    check_success(command, output)
 }
 
 /// Returns the command's stdout if it succeeded, and otherwise an error that quotes its output.
-pub(crate) fn succeeded(command: &Command, output: Output) -> Result<String> {
+pub(crate) fn check_success(command: &Command, output: Output) -> Result<String> {
     if output.status == 0 {
         return Ok(output.stdout);
     }
@@ -87,13 +87,13 @@ pub fn excerpt(output: &str, count: usize) -> String {
 
 /// Runs a command to completion. On timeout, kills its process group and fails. Does not wait for
 /// background processes that the command leaves behind.
-pub(crate) fn run(command: &mut Command, input: &str, within: Duration) -> Result<Output> {
+pub(crate) fn run(command: &mut Command, input: &str, timeout: Duration) -> Result<Output> {
     let doing = format!("run {}", command.get_program().display());
     let stdin = in_memory(input).cannot(&doing)?;
     command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped());
     detach(command);
     let mut child = command.spawn().cannot(&doing)?;
-    let outcome = collect(&mut child, within);
+    let outcome = collect(&mut child, timeout);
     if outcome.is_err() {
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
     }
@@ -108,7 +108,7 @@ pub(crate) fn detach(command: &mut Command) {
 }
 
 /// Reads stdout and stderr until the child exits, polling less often while there is no output.
-fn collect(child: &mut Child, within: Duration) -> Result<Output> {
+fn collect(child: &mut Child, timeout: Duration) -> Result<Output> {
     let doing = "read the output of a command";
     let stdout = OwnedFd::from(child.stdout.take().expect("stdout was piped"));
     let stderr = OwnedFd::from(child.stderr.take().expect("stderr was piped"));
@@ -144,10 +144,10 @@ fn collect(child: &mut Child, within: Duration) -> Result<Output> {
                 stderr: text(stderr),
             });
         }
-        if began.elapsed() > within {
+        if began.elapsed() > timeout {
             let output = excerpt(&text(stderr), 4);
             return fail(format!(
-                "the command took longer than {within:?}, so it was stopped\n{output}"
+                "the command took longer than {timeout:?}, so it was stopped\n{output}"
             ));
         }
         std::thread::sleep(pause);
@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn error_of_a_tool_has_the_first_and_the_last_lines_of_its_output() {
+    fn tool_error_quotes_the_first_and_last_lines_of_output() {
         let failure =
             tool(command("sh").args(["-c", "echo cause; seq 99; exit 2"]), "").unwrap_err();
         let output = failure.to_string();

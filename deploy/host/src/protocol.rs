@@ -23,7 +23,7 @@ pub const GREETING: &str = "paxos-host-serves";
 /// The account that the node runs as when `paxosctl` logs in as root or uses sudo.
 pub const NODE_ACCOUNT: &str = "paxos";
 /// How long a node may take to transfer leadership, fsync its journal and exit before it is killed.
-pub const STOP_BOUND: Duration = Duration::from_secs(20);
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// A host releases the operator lock if its holder sends no request for this long.
 pub const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The minimum assumed transfer rate, from which timeouts are computed.
@@ -88,7 +88,7 @@ requests! {
     ReadClock -> i64, needs_lock: false;
     RunProbe -> Probe, needs_lock: false;
     FindProgram -> bool, needs_lock: false;
-    Connect -> Reach, needs_lock: false;
+    Connect -> Reachability, needs_lock: false;
     Exec -> Output, needs_lock: false;
     AskNode -> Output, needs_lock: false;
     Download -> Downloaded, needs_lock: false;
@@ -128,7 +128,7 @@ requests! {
 
 impl AnyRequest {
     /// Returns the timeout for this request. Both sides enforce it.
-    pub fn within(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         let seconds = match self {
             AnyRequest::Exec(Exec { seconds, .. })
             | AnyRequest::AskNode(AskNode { seconds, .. }) => seconds.saturating_add(2),
@@ -146,8 +146,8 @@ impl AnyRequest {
             | AnyRequest::Confirm(_)
             | AnyRequest::Undo(_)
             | AnyRequest::Hold(_)
-            | AnyRequest::Stop(_) => 2 * STOP_BOUND.as_secs() + 30,
-            AnyRequest::Reboot(it) => it.seconds.saturating_add(STOP_BOUND.as_secs() + 40),
+            | AnyRequest::Stop(_) => 2 * STOP_TIMEOUT.as_secs() + 30,
+            AnyRequest::Reboot(it) => it.seconds.saturating_add(STOP_TIMEOUT.as_secs() + 40),
             AnyRequest::RunProbe(_) => 60,
             _ => 30,
         };

@@ -32,14 +32,14 @@ pub(crate) fn test(site: &Site) -> Result<()> {
 ///
 /// The node is stopped first, so that it can still transfer leadership and no other command counts
 /// on it. It is not marked as stopped, so it starts at boot without `paxosctl`.
-pub(crate) fn run(site: &Site, within: Duration) -> Result<()> {
+pub(crate) fn run(site: &Site, timeout: Duration) -> Result<()> {
     let is_stopped = State::read(&site.deploy)?.is_stopped;
     installation::stop_agent(site)?;
     let command_line: &[&str] =
         if site.is_root() { &[REBOOT_COMMAND] } else { &["sudo", "-n", REBOOT_COMMAND] };
     let failure = site.owner.tool(command_line, "").err().unwrap_or_else(|| {
-        std::thread::sleep(within);
-        Failure::Other(format!("the host did not shut down within {within:?}"))
+        std::thread::sleep(timeout);
+        Failure::Other(format!("the host did not shut down within {timeout:?}"))
     });
     if !is_stopped {
         installation::launch(site)?;

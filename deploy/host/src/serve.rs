@@ -16,8 +16,8 @@ use crate::failure::{Context, Result};
 use crate::files::{is_missing, last_lines};
 use crate::lock::{self, Lock};
 use crate::protocol::{
-    AnyRequest, Directory, Exec, Failure, Frame, GREETING, Output, PIECE_BYTES, Place, Put, Reach,
-    Request, SILENCE_MAX, VERSION,
+    AnyRequest, Directory, Exec, Failure, Frame, GREETING, Output, PIECE_BYTES, Put, PutTarget,
+    Reachability, Request, SILENCE_MAX, VERSION,
 };
 use crate::site::{Privileges, Site};
 use crate::{bundle, data, diagnosis, install, layout, logs, network, node, probe, process};
@@ -31,7 +31,7 @@ const AUDIT_BYTES_MAX: u64 = 4 << 20;
 /// The operator lock, if this process holds it.
 static LOCK: Mutex<Option<Lock>> = Mutex::new(None);
 /// True if `paxosctl` has closed the connection.
-static HAS_ENDED: AtomicBool = AtomicBool::new(false);
+static IS_DISCONNECTED: AtomicBool = AtomicBool::new(false);
 
 /// Handles requests from stdin until the connection closes. Returns the exit code.
 pub fn run(
@@ -41,22 +41,22 @@ pub fn run(
 ) -> std::result::Result<u8, Failure> {
     process::reset_inherited_state();
     let mut site = Site::enter(privileges, deploy_dir, data_dir);
-    std::thread::spawn(await_end_of_connection);
+    std::thread::spawn(watch_for_disconnect);
     write_all(&[format!("\n{GREETING} {VERSION}\n").as_bytes()])?;
     let mut input = BufReader::with_capacity(PIECE_BYTES, io::stdin());
     loop {
         // The idle timeout applies only to the lock holder. Zero means no timeout.
-        end_after(if held_lock().is_some() { SILENCE_MAX } else { Duration::ZERO });
+        set_kill_timer(if held_lock().is_some() { SILENCE_MAX } else { Duration::ZERO });
         let mut line = String::new();
         input.read_line(&mut line).cannot("read a request")?;
         if !line.ends_with('\n') {
             return Ok(0);
         }
         let request: AnyRequest = serde_json::from_str(&line).cannot("read a request")?;
-        let within = request.within() + GRACE;
-        end_after(within);
+        let timeout = request.timeout() + GRACE;
+        set_kill_timer(timeout);
         let payload_bytes = if let AnyRequest::Put(put) = &request { put.bytes } else { 0 };
-        let mut payload = Payload { input: &mut input, within }.take(payload_bytes);
+        let mut payload = Payload { input: &mut input, timeout }.take(payload_bytes);
         let response = match &mut site {
             Ok(site) => reply(site, request, &mut payload),
             Err(failure) => Err(failure.clone()),
@@ -71,18 +71,18 @@ pub fn run(
 
 /// Makes the kernel kill this process after `limit`, or never if it is zero. This works even if a
 /// system call hangs.
-fn end_after(limit: Duration) {
+fn set_kill_timer(limit: Duration) {
     // SAFETY: the call takes no pointers.
     unsafe { libc::alarm(u32::try_from(limit.as_secs()).unwrap_or(u32::MAX)) };
 }
 
 /// Detects that the connection has closed while a request is running, and tells the next command to
 /// wait.
-fn await_end_of_connection() {
+fn watch_for_disconnect() {
     let mut stdin = libc::pollfd { fd: 0, events: libc::POLLRDHUP, revents: 0 };
     // SAFETY: the pointer is valid for one element.
     while unsafe { libc::poll(&mut stdin, 1, -1) } < 0 {}
-    HAS_ENDED.store(true, Ordering::Relaxed);
+    IS_DISCONNECTED.store(true, Ordering::Relaxed);
     if let Some(lock) = &*held_lock() {
         let is_ending = true;
         lock.write_holder(is_ending);
@@ -97,14 +97,14 @@ fn held_lock() -> MutexGuard<'static, Option<Lock>> {
 struct Payload<'a> {
     input: &'a mut BufReader<Stdin>,
     /// The timeout for the work that remains after the last byte.
-    within: Duration,
+    timeout: Duration,
 }
 
 impl Read for Payload<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        end_after(SILENCE_MAX);
+        set_kill_timer(SILENCE_MAX);
         let read = self.input.read(buffer);
-        end_after(self.within);
+        set_kill_timer(self.timeout);
         read
     }
 }
@@ -121,7 +121,7 @@ fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) 
     {
         return Err(Failure::LockLost);
     }
-    let within = request.within();
+    let timeout = request.timeout();
     let send = &mut send_data;
     match request {
         AnyRequest::ReadSurvey(it) => done(it, |it| survey::read(site, &it)),
@@ -132,7 +132,7 @@ fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) 
         AnyRequest::ReadAudit(it) => done(it, |it| send_audit(site, it.lines)),
         AnyRequest::ReadLogs(it) => done(it, |it| match site.node {
             Some(_) if site.data.path.exists() => site.as_node(|| {
-                logs::send(&site.data, &it, send, || HAS_ENDED.load(Ordering::Relaxed))
+                logs::send(&site.data, &it, send, || IS_DISCONNECTED.load(Ordering::Relaxed))
             }),
             _ => send(b"nothing is installed here\n", 0),
         }),
@@ -142,11 +142,11 @@ fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) 
         AnyRequest::FindProgram(it) => done(it, |it| probe::can_run_program(site, &it.0)),
         AnyRequest::Connect(it) => done(it, |it| {
             let listeners = network::listeners().into_iter().map(|(address, _)| address).collect();
-            Ok(Reach { connections: network::connect_all(&it.0), listeners })
+            Ok(Reachability { connections: network::connect_all(&it.0), listeners })
         }),
         AnyRequest::Exec(it) => done(it, |it| exec(site, &it)),
         AnyRequest::AskNode(it) => {
-            done(it, |it| node::ask(site, &it.arguments, Duration::from_secs(it.seconds)))
+            done(it, |it| node::run_binary(site, &it.arguments, Duration::from_secs(it.seconds)))
         }
         AnyRequest::Download(it) => done(it, |it| node::download(site, &it.arguments, send)),
         AnyRequest::Bootstrap(it) => done(it, |it| install::bootstrap(site, &it)),
@@ -170,9 +170,9 @@ fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) 
         AnyRequest::BreakLock(it) => done(it, |_| site.deploy.remove(layout::LOCK)),
 
         AnyRequest::Put(it) => done(it, |Put { place, digest, .. }| match place {
-            Place::Release => install::put_release(site, payload, &digest),
-            Place::Backup => data::put_backup(site, payload, &digest, within),
-            Place::RecoveredLog { id } => data::put_log(site, id, payload, &digest),
+            PutTarget::Release => install::put_release(site, payload, &digest),
+            PutTarget::Backup => data::put_backup(site, payload, &digest, timeout),
+            PutTarget::RecoveredLog { id } => data::put_log(site, id, payload, &digest),
         }),
         AnyRequest::WriteFile(it) => {
             done(it, |it| install::write_file(site, it.file, it.text.as_deref()))
@@ -225,7 +225,7 @@ fn write_all(parts: &[&[u8]]) -> Result<()> {
 
 /// Sends the last `lines` lines of the audit log to `paxosctl`.
 fn send_audit(site: &Site, lines: usize) -> Result<()> {
-    let text = match site.deploy.read_end(layout::AUDIT, AUDIT_BYTES_MAX) {
+    let text = match site.deploy.read_tail(layout::AUDIT, AUDIT_BYTES_MAX) {
         Err(error) if is_missing(&error) => return Ok(()),
         text => text.cannot(site.deploy.doing("read", layout::AUDIT))?,
     };

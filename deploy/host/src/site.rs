@@ -11,9 +11,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use config::owners::{Obstacle, is_of_root, obstacle};
+use config::owners::{Exposure, find_exposure, is_controlled_by_root};
 
-use crate::account::{Account, own_uid};
+use crate::account::{Account, current_uid};
 use crate::failure::{Result, fail};
 use crate::files::{Dir, is_same_file};
 use crate::layout;
@@ -52,14 +52,14 @@ impl Site {
         deploy_dir: PathBuf,
         data_dir: PathBuf,
     ) -> Result<Site> {
-        let mut owner = Account::own();
+        let mut owner = Account::current();
         if owner.uid == 0
             && privileges == Privileges::Owner
             && let Some(uid) = non_root_owner(&deploy_dir, &data_dir)
         {
             let Some(account) = Account::find(&uid.to_string()) else {
-                let place = obstacle(&deploy_dir).map_or(deploy_dir, |(place, _)| place);
-                return Err(problem(Directory::Deploy, &place, Cause::Foreign));
+                let place = find_exposure(&deploy_dir).map_or(deploy_dir, |(place, _)| place);
+                return Err(problem(Directory::Deploy, &place, Cause::ForeignOwner));
             };
             account.switch_to()?;
             owner = account;
@@ -83,16 +83,18 @@ impl Site {
         let (deploy, metadata) = Dir::pin(&self.deploy.path)?;
         let path = &deploy.path;
         if metadata.is_some_and(|metadata| metadata.uid() != self.owner.uid) {
-            let cause = if self.is_root() { Cause::Foreign } else { Cause::NotOwnedByLogin };
+            let cause = if self.is_root() { Cause::ForeignOwner } else { Cause::NotOwnedByLogin };
             return Err(problem(Directory::Deploy, path, cause));
         }
         // Even if another account controls a parent, root may still work in its own directory. A
         // symlink, however, could point to any directory that root owns.
         let is_via_symlink = deploy.opened_path().is_some_and(|real| real != *path);
         if self.is_root() && is_via_symlink && !is_path_controlled_by_root(&deploy) {
-            return Err(match obstacle(path) {
-                Some((place, Obstacle::Open)) => problem(Directory::Deploy, &place, Cause::Open),
-                Some((place, _)) => problem(Directory::Deploy, &place, Cause::Foreign),
+            return Err(match find_exposure(path) {
+                Some((place, Exposure::WritableByOthers)) => {
+                    problem(Directory::Deploy, &place, Cause::WritableByOthers)
+                }
+                Some((place, _)) => problem(Directory::Deploy, &place, Cause::ForeignOwner),
                 None => problem(Directory::Deploy, path, Cause::NotADirectory),
             });
         }
@@ -129,7 +131,7 @@ impl Site {
     /// Runs `work` with the privileges of the node's account.
     pub(crate) fn as_node<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         self.account()?.run(|| {
-            assert_ne!(own_uid(), 0, "root must not access the node's directories");
+            assert_ne!(current_uid(), 0, "root must not access the node's directories");
             work()
         })
     }
@@ -153,14 +155,14 @@ fn find_non_root(name: &str) -> Option<Account> {
 /// Returns whether only root controls the directory's path, and that path still resolves to the
 /// pinned directory. Another account may have controlled the path at the time it was pinned.
 fn is_path_controlled_by_root(pinned: &Dir) -> bool {
-    is_of_root(&pinned.path) && is_same_file(&pinned.path, &pinned.join(""))
+    is_controlled_by_root(&pinned.path) && is_same_file(&pinned.path, &pinned.join(""))
 }
 
 /// Returns the account that root has assigned the directories to, if any. Owning a parent of the
 /// deploy directory is not enough, because root could then not use its own installation.
 fn non_root_owner(deploy_dir: &Path, data_dir: &Path) -> Option<u32> {
-    let given_to = |path| match obstacle(path)? {
-        (_, Obstacle::Given { uid }) => Some(uid),
+    let given_to = |path| match find_exposure(path)? {
+        (_, Exposure::OwnedBy { uid }) => Some(uid),
         _ => None,
     };
     let owner = deploy_dir.metadata().map(|found| found.uid()).ok().or_else(|| given_to(data_dir));
@@ -170,7 +172,7 @@ fn non_root_owner(deploy_dir: &Path, data_dir: &Path) -> Option<u32> {
 pub(crate) fn problem(directory: Directory, place: &Path, cause: Cause) -> Failure {
     Failure::DirectoryProblem(DirectoryProblem {
         directory,
-        place: place.display().to_string(),
+        location: place.display().to_string(),
         cause,
     })
 }

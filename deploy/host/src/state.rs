@@ -137,7 +137,7 @@ pub(crate) fn data_dir_in(settings: &str) -> Option<String> {
 }
 
 /// Returns whether a settings file describes a gateway.
-pub(crate) fn is_of_gateway(settings: &str) -> bool {
+pub(crate) fn is_gateway_settings(settings: &str) -> bool {
     settings.lines().any(|line| line == "[companion.gateway]")
 }
 
@@ -150,7 +150,7 @@ mod tests {
     /// Agents from different releases read the same file, and an agent that cannot read it starts
     /// no node.
     #[test]
-    fn state_of_another_release_is_read_and_kept() {
+    fn state_from_another_release_is_read_and_preserved() {
         let name = "0123456789ab";
         let deployment =
             json!({ "release": name, "settings": name, "watcher": name, "setup": name });

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::files::{real_path, system_text};
+use crate::files::{read_system_file, real_path};
 use crate::protocol::Volatile;
 
 const TYPES_IN_MEMORY: [&str; 3] = ["tmpfs", "ramfs", "devtmpfs"];
@@ -16,7 +16,7 @@ const DEVICES_IN_MEMORY: [&str; 2] = ["/dev/ram", "/dev/zram"];
 #[derive(Debug)]
 pub(crate) struct Mount<'a> {
     source: &'a str,
-    pub(crate) place: &'a Path,
+    pub(crate) target: &'a Path,
     kind: &'a str,
     pub(crate) options: Vec<&'a str>,
 }
@@ -25,37 +25,39 @@ pub(crate) struct Mount<'a> {
 pub(crate) fn mounts(table: &str) -> Vec<Mount<'_>> {
     let mut found = Vec::new();
     for line in table.lines().filter(|line| !line.trim_start().starts_with('#')) {
-        if let [source, place, kind, options, ..] = Vec::from_iter(line.split_whitespace())[..] {
+        if let [source, target, kind, options, ..] = Vec::from_iter(line.split_whitespace())[..] {
             let options = options.split(',').collect();
-            found.push(Mount { source, place: Path::new(place), kind, options });
+            found.push(Mount { source, target: Path::new(target), kind, options });
         }
     }
     found
 }
 
 /// Returns the mount that contains `path`. If several share a mount point, the last one is visible.
-pub(crate) fn holder<'a>(path: &Path, mounts: &'a [Mount<'a>]) -> Option<&'a Mount<'a>> {
-    let above = mounts.iter().filter(|mount| path.starts_with(mount.place));
-    above.max_by_key(|mount| mount.place.components().count())
+pub(crate) fn containing_mount<'a>(path: &Path, mounts: &'a [Mount<'a>]) -> Option<&'a Mount<'a>> {
+    let above = mounts.iter().filter(|mount| path.starts_with(mount.target));
+    above.max_by_key(|mount| mount.target.components().count())
 }
 
 /// Returns why the files in `directory` could be lost even on a healthy host.
 pub(crate) fn volatile(directory: &Path) -> Option<Volatile> {
-    let table = system_text("/proc/self/mounts");
+    let table = read_system_file("/proc/self/mounts");
     let mounts = mounts(&table);
     // A symlink to persistent storage can itself be on volatile storage.
     let symlink_parents =
-        directory.ancestors().filter(|place| place.is_symlink()).filter_map(Path::parent);
-    symlink_parents.chain([directory]).find_map(|place| why_volatile(&real_path(place), &mounts))
+        directory.ancestors().filter(|target| target.is_symlink()).filter_map(Path::parent);
+    symlink_parents.chain([directory]).find_map(|target| why_volatile(&real_path(target), &mounts))
 }
 
 /// Returns why a reboot or power failure can lose the files in `path`, or `None` if they are safe.
 fn why_volatile(path: &Path, mounts: &[Mount<'_>]) -> Option<Volatile> {
-    let mount = holder(path, mounts)?;
+    let mount = containing_mount(path, mounts)?;
     // An overlay writes to its upper directory, which is not visible from inside a container.
     let upper = mount.options.iter().find_map(|option| option.strip_prefix("upperdir="));
     let upper = upper.map(Path::new).filter(|upper| upper.exists());
-    if is_in_memory(mount) || upper.and_then(|it| holder(it, mounts)).is_some_and(is_in_memory) {
+    if is_in_memory(mount)
+        || upper.and_then(|it| containing_mount(it, mounts)).is_some_and(is_in_memory)
+    {
         return Some(Volatile::InMemory);
     }
     if mount.options.iter().any(|option| ["volatile", "fsync=volatile"].contains(option)) {
@@ -71,9 +73,9 @@ fn is_in_memory(mount: &Mount<'_>) -> bool {
 
 /// Returns whether the file system of `directory` needs free space to overwrite a file.
 pub(crate) fn is_copy_on_write(directory: &Path) -> bool {
-    let table = system_text("/proc/self/mounts");
+    let table = read_system_file("/proc/self/mounts");
     let mounts = mounts(&table);
-    holder(&real_path(directory), &mounts)
+    containing_mount(&real_path(directory), &mounts)
         .is_some_and(|it| TYPES_WITH_COPY_ON_WRITE.contains(&it.kind))
 }
 
@@ -82,9 +84,9 @@ pub(crate) fn is_copy_on_write(directory: &Path) -> bool {
 pub(crate) fn is_manually_mounted(directory: &Path) -> bool {
     let files = fs::read_dir("/etc/systemd/system").into_iter().flatten().flatten();
     let units = files.map(|file| file.path()).filter(|it| it.extension() == Some("mount".as_ref()));
-    let units = String::from_iter(units.map(|unit| system_text(unit) + "\n"));
-    let (table, fstab) = (system_text("/proc/self/mounts"), system_text("/etc/fstab"));
-    let mut at_boot = Vec::from_iter(mounts(&fstab).iter().map(|mount| mount.place));
+    let units = String::from_iter(units.map(|unit| read_system_file(unit) + "\n"));
+    let (table, fstab) = (read_system_file("/proc/self/mounts"), read_system_file("/etc/fstab"));
+    let mut at_boot = Vec::from_iter(mounts(&fstab).iter().map(|mount| mount.target));
     at_boot.extend(units.lines().filter_map(|line| line.strip_prefix("Where=")).map(Path::new));
     is_unlisted(&real_path(directory), &mounts(&table), &at_boot)
 }
@@ -96,10 +98,11 @@ fn is_unlisted(path: &Path, mounts: &[Mount<'_>], at_boot: &[&Path]) -> bool {
     if !at_boot.contains(&Path::new("/")) {
         return false;
     }
-    let Some(disk) = holder(path, mounts).filter(|it| it.source.starts_with("/dev/")) else {
+    let Some(disk) = containing_mount(path, mounts).filter(|it| it.source.starts_with("/dev/"))
+    else {
         return false;
     };
-    !mounts.iter().any(|mount| mount.source == disk.source && at_boot.contains(&mount.place))
+    !mounts.iter().any(|mount| mount.source == disk.source && at_boot.contains(&mount.target))
 }
 
 #[cfg(test)]
@@ -113,15 +116,15 @@ mod tests {
         o /container overlay rw,upperdir=/run/outside/upper\no /fast overlay rw,fsync=volatile";
 
     #[test]
-    fn storage_that_loses_its_files_is_told_from_a_disk() {
-        let judged = |path: &str| why_volatile(Path::new(path), &mounts(TABLE));
+    fn volatile_storage_is_distinguished_from_a_disk() {
+        let check = |path: &str| why_volatile(Path::new(path), &mounts(TABLE));
         for path in ["/run/paxos", "/ram", "/zram/a", "/brd/a", "/live/a"] {
-            assert_eq!(judged(path), Some(Volatile::InMemory), "{path}");
+            assert_eq!(check(path), Some(Volatile::InMemory), "{path}");
         }
-        assert_eq!(judged("/fast/a"), Some(Volatile::NeverSynced));
-        assert_eq!(judged("/tmp/a"), Some(Volatile::Temporary));
+        assert_eq!(check("/fast/a"), Some(Volatile::NeverSynced));
+        assert_eq!(check("/tmp/a"), Some(Volatile::Temporary));
         for path in ["/var/tmp/a", "/tmpdata", "/run/media/b/a", "/covered/a", "/container/a"] {
-            assert_eq!(judged(path), None, "{path}");
+            assert_eq!(check(path), None, "{path}");
         }
     }
 
@@ -133,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn disk_that_no_boot_mounts_is_found() {
+    fn disk_not_mounted_at_boot_is_detected() {
         let is_unlisted = |path: &str, at_boot: &[&str]| {
             let at_boot = Vec::from_iter(at_boot.iter().map(Path::new));
             is_unlisted(Path::new(path), &mounts(TABLE), &at_boot)

@@ -3,14 +3,15 @@
 
 use std::time::Instant;
 
-use crate::agent::socket::{Order, Report, Running, TimedDeployment};
+use crate::agent::socket::{AgentRequest, Report, Running, TimedDeployment};
 use crate::failure::{Result, fail};
-use crate::guard::Turn;
-use crate::installation::{self, STARTS_WITHIN, ends_at_once};
-use crate::node::{ASK_EVERY, report};
+use crate::guard::DeploymentLock;
+use crate::installation::{self, START_TIMEOUT, early_exit_error};
+use crate::node::{POLL_INTERVAL, report};
 use crate::poll::Poll;
 use crate::protocol::{
-    Boot, Deployment, FailedDeployment, STOP_BOUND, Start, Started, Stopped, UnconfirmedDeployment,
+    Boot, Deployment, FailedDeployment, STOP_TIMEOUT, Start, Started, Stopped,
+    UnconfirmedDeployment,
 };
 use crate::site::Site;
 use crate::state::{Installation, State};
@@ -22,7 +23,7 @@ pub(crate) fn start(
     site: &Site,
     Start { restarts, keeps_clients, unconfirmed, confirm_seconds }: Start,
 ) -> Result<Started> {
-    let mut turn = Turn::take(site);
+    let mut lock = DeploymentLock::acquire(site);
     let state = State::read(&site.deploy)?;
     // This fails if nothing is installed.
     state.deployment()?;
@@ -30,7 +31,7 @@ pub(crate) fn start(
         .as_ref()
         .map(|unconfirmed| verified_agent(site, &unconfirmed.deployment))
         .transpose()?;
-    let old_pid = report(site, &Order::Report)?.and_then(|it| it.node).map(|node| node.pid);
+    let old_pid = report(site, &AgentRequest::Report)?.and_then(|it| it.node).map(|node| node.pid);
     State::change(&site.deploy, |state| {
         state.is_stopped = false;
         state.is_held = false;
@@ -44,33 +45,33 @@ pub(crate) fn start(
     if restarts || unconfirmed.is_some() || old_pid.is_none() {
         // A new node process is about to start, which ends any earlier unconfirmed agent
         // deployment.
-        turn.abandon()?;
+        lock.abandon()?;
     }
     // A unit's sandbox keeps the mounts it had at startup, so a data directory that has appeared
     // since then is hidden or read-only.
     let is_idle = |report: Report| report.node.is_none() && report.old_processes.is_empty();
-    if state.boot == Boot::System && report(site, &Order::Report)?.is_some_and(is_idle) {
+    if state.boot == Boot::System && report(site, &AgentRequest::Report)?.is_some_and(is_idle) {
         installation::stop_agent(site)?;
     }
-    let has_agent = report(site, &Order::Report)?.is_some();
+    let has_agent = report(site, &AgentRequest::Report)?.is_some();
     let timed =
         unconfirmed.map(|unconfirmed| TimedDeployment { unconfirmed, seconds: confirm_seconds });
     let restarts = restarts && has_agent && old_pid.is_some();
-    let order = match timed.clone() {
-        Some(timed) if keeps_clients => Order::StartBeside(timed),
-        unconfirmed => Order::Start { restarts, unconfirmed },
+    let request = match timed.clone() {
+        Some(timed) if keeps_clients => AgentRequest::StartAlongside(timed),
+        unconfirmed => AgentRequest::Start { restarts, unconfirmed },
     };
     let needs_new_agent = !has_agent || unconfirmed_agent != state.installation;
     let launched = match timed.zip(unconfirmed_agent) {
         Some((timed, unconfirmed_agent)) if needs_new_agent => {
-            turn.begin(&timed, &unconfirmed_agent)
+            lock.begin(&timed, &unconfirmed_agent)
         }
         _ if has_agent => Ok(()),
         _ => installation::launch(site),
     };
-    match launched.and_then(|()| await_node(site, &order)) {
+    match launched.and_then(|()| await_node(site, &request)) {
         Ok(Running { pid, .. }) => Ok(Started { pid, is_new: Some(pid) != old_pid }),
-        Err(failure) => turn.go_back(&failure.to_string()).and(Err(failure)),
+        Err(failure) => lock.roll_back(&failure.to_string()).and(Err(failure)),
     }
 }
 
@@ -95,12 +96,12 @@ fn verified_agent(site: &Site, deployment: &Deployment) -> Result<Installation> 
 }
 
 /// Sends a request that starts a node, and waits until the node's process exists.
-fn await_node(site: &Site, order: &Order) -> Result<Running> {
-    let mut latest = report(site, order)?;
-    let mut poll = Poll::within(STARTS_WITHIN, ASK_EVERY);
+fn await_node(site: &Site, request: &AgentRequest) -> Result<Running> {
+    let mut latest = report(site, request)?;
+    let mut poll = Poll::within(START_TIMEOUT, POLL_INTERVAL);
     loop {
         match latest {
-            Some(Report { node: Some(node), .. }) if !node.is_ending => return Ok(node),
+            Some(Report { node: Some(node), .. }) if !node.is_stopping => return Ok(node),
             Some(Report { waits_for: Some(directory), .. }) => {
                 return fail(format!(
                     "the host is waiting for the disk of {directory}, because that directory \
@@ -108,14 +109,14 @@ fn await_node(site: &Site, order: &Order) -> Result<Running> {
                 ));
             }
             // The previous process is still stopping, so reset the timeout.
-            Some(Report { node: Some(_), .. }) => poll = Poll::within(STARTS_WITHIN, ASK_EVERY),
+            Some(Report { node: Some(_), .. }) => poll = Poll::within(START_TIMEOUT, POLL_INTERVAL),
             Some(_) => {}
-            None => return ends_at_once(site),
+            None => return early_exit_error(site),
         }
         if !poll.next_try_blocking() {
-            return ends_at_once(site);
+            return early_exit_error(site);
         }
-        latest = report(site, &Order::Report)?;
+        latest = report(site, &AgentRequest::Report)?;
     }
 }
 
@@ -125,33 +126,33 @@ pub(crate) fn confirm(
     site: &Site,
     unconfirmed: &UnconfirmedDeployment,
 ) -> Result<Option<FailedDeployment>> {
-    let mut turn = Turn::take(site);
-    turn.go_back_if_failed()?;
+    let mut lock = DeploymentLock::acquire(site);
+    lock.roll_back_if_failed()?;
     // The agent starts nothing while `response` is alive, so it cannot roll back between this check
     // and the write.
-    let response = node::order(site, &Order::AwaitConfirmation)?;
+    let response = node::request(site, &AgentRequest::AwaitConfirmation)?;
     let report = response.as_ref().map(|response| &response.report);
     let node = report.and_then(|report| report.node.as_ref());
     let is_allowed = State::read(&site.deploy)?.allowed_unconfirmed.as_ref() == Some(unconfirmed);
     if is_allowed && node.is_some_and(|node| node.unconfirmed.as_ref() == Some(unconfirmed)) {
         State::change(&site.deploy, |state| state.confirm(unconfirmed))?;
         drop(response);
-        turn.keep()?;
+        lock.commit()?;
         return Ok(None);
     }
     forbid_retry(site, unconfirmed);
     let reported_failure =
         report.and_then(|it| it.failed.clone()).filter(|it| it.unconfirmed == *unconfirmed);
-    if let Some(failed) = turn.failure_of(unconfirmed).or(reported_failure) {
+    if let Some(failed) = lock.failure_of(unconfirmed).or(reported_failure) {
         return Ok(Some(failed));
     }
-    let returned_to = State::read(&site.deploy)?.deployment()?.clone();
+    let rolled_back_to = State::read(&site.deploy)?.deployment()?.clone();
     let why = "the deployment was rolled back because the host or its agent restarted".to_owned();
     // Not a failure if the confirmed deployment is identical to the unconfirmed one.
-    Ok((returned_to != unconfirmed.deployment).then(|| FailedDeployment {
+    Ok((rolled_back_to != unconfirmed.deployment).then(|| FailedDeployment {
         unconfirmed: unconfirmed.clone(),
         why,
-        returned_to,
+        rolled_back_to,
     }))
 }
 
@@ -161,14 +162,14 @@ pub(crate) fn undo(
     site: &Site,
     unconfirmed: &UnconfirmedDeployment,
 ) -> Result<Option<FailedDeployment>> {
-    let mut turn = Turn::take(site);
-    let response = report(site, &Order::Undo(unconfirmed.clone()));
+    let mut lock = DeploymentLock::acquire(site);
+    let response = report(site, &AgentRequest::Undo(unconfirmed.clone()));
     // The agent is unconfirmed too, so restore the confirmed agent.
-    if turn.is_open(unconfirmed) {
-        turn.go_back_if_failed()?;
-        turn.go_back("the new agent (paxos-host) did not roll back when asked to")?;
+    if lock.is_pending(unconfirmed) {
+        lock.roll_back_if_failed()?;
+        lock.roll_back("the new agent (paxos-host) did not roll back when asked to")?;
     }
-    let failed = match turn.failure_of(unconfirmed) {
+    let failed = match lock.failure_of(unconfirmed) {
         None => {
             response?.and_then(|report| report.failed).filter(|it| it.unconfirmed == *unconfirmed)
         }
@@ -176,7 +177,7 @@ pub(crate) fn undo(
     };
     if failed.is_some() {
         forbid_retry(site, unconfirmed);
-        await_node(site, &Order::Report)?;
+        await_node(site, &AgentRequest::Report)?;
     }
     Ok(failed)
 }
@@ -191,16 +192,16 @@ fn forbid_retry(site: &Site, unconfirmed: &UnconfirmedDeployment) {
 
 /// Stops the node and its agent, and records that they must stay down after a reboot.
 pub(crate) fn stop(site: &Site) -> Result<Stopped> {
-    let mut turn = Turn::take(site);
+    let mut lock = DeploymentLock::acquire(site);
     // Stop the node even on a full disk.
     let is_recorded = !site.deploy.has(layout::STATE)
         || State::change(&site.deploy, |state| state.is_stopped = true).is_ok();
     let began = Instant::now();
-    let was_unconfirmed_running = turn.abandon()?;
+    let was_unconfirmed_running = lock.abandon()?;
     let was_running = installation::stop_agent(site)? || was_unconfirmed_running;
     // Ignore errors: without this record, moving the data merely requires a confirmation.
     let _ = volume::record_stop(site);
-    Ok(Stopped { was_running, was_killed: began.elapsed() >= STOP_BOUND, is_recorded })
+    Ok(Stopped { was_running, was_killed: began.elapsed() >= STOP_TIMEOUT, is_recorded })
 }
 
 /// Stops the node, and records that an operator wants it to stay down.

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use config::StoreVersions;
 
-use crate::agent::socket::{Order, Report, Running};
-use crate::data::{self, Readable};
+use crate::agent::socket::{AgentRequest, Report, Running};
+use crate::data::{self, IdentityReaders};
 use crate::failure::Result;
-use crate::files::{is_missing, is_same_file, system_text};
+use crate::files::{is_missing, is_same_file, read_system_file};
 use crate::protocol::{
     BackupDigests, Boot, Data, Deployment, Machine, Output, Process, ReadSurvey, StatusResponse,
     SupervisorState, Survey,
@@ -26,7 +26,7 @@ const BAD_SETTINGS: i32 = 78;
 /// Collects what is installed, what is running, and what the data directory contains.
 pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     let deploy = &site.deploy;
-    let mut report = node::report(site, &Order::Report)?;
+    let mut report = node::report(site, &AgentRequest::Report)?;
     // Read the state after the report, because a confirmation writes the state before the agent
     // stops reporting the deployment as unconfirmed.
     let state = State::read(deploy)?;
@@ -49,10 +49,10 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     let own_digest = installation::own_digest()?;
     let mut survey = Survey {
         arch: std::env::consts::ARCH.to_owned(),
-        machine: Machine::own(),
+        machine: Machine::current(),
         offered_agent: digest::name(&own_digest).to_owned(),
         user: site.owner.name.clone(),
-        init: system_text("/proc/1/comm").trim().to_owned(),
+        init: read_system_file("/proc/1/comm").trim().to_owned(),
         releases: intact_releases(site)?,
         current: current.cloned(),
         access: deploy.read(layout::ACCESS)?,
@@ -64,7 +64,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         alert_secrets_digest: deploy.digest(layout::ALERT_SECRETS),
         supervisor: supervisor(site, &state, report.as_ref(), request),
         data_volume: volume::compare(site, &state),
-        data_disk: diagnosis::disk(&site.data.path),
+        data_disk: diagnosis::disk_space(&site.data.path),
         problems: diagnosis::find_problems(site),
         volatile_deploy_dir: storage::volatile(&deploy.path),
         volatile_data_dir: storage::volatile(&site.data.path),
@@ -89,7 +89,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     if let Some(members) = members(site)? {
         survey.digests.insert(layout::MEMBERS.to_owned(), digest::of_bytes(members.as_bytes()));
         let id_in_line = |line: &str| line.strip_prefix("id = ")?.trim().parse::<u32>().ok();
-        survey.enrolled = members.lines().filter_map(id_in_line).collect();
+        survey.member_ids = members.lines().filter_map(id_in_line).collect();
     }
     survey.process = running.and_then(|node| process(site, node, &survey.releases));
     if let StatusResponse::Text(json) = node::status(site, running)? {
@@ -98,7 +98,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     if survey.process.is_none() {
         survey.inventory = deploy.read(layout::INVENTORY)?;
     }
-    survey.data = data::examine(site, &readable(&survey))?;
+    survey.data = data::inspect(site, &identity_readers(&survey))?;
     let is_release_intact =
         current.is_some_and(|current| survey.releases.contains(&current.release));
     // If data_dir was changed in the inventory, the installed settings refer to a different
@@ -124,15 +124,15 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
 
 impl Machine {
     /// Identifies the machine that this process runs on.
-    pub fn own() -> Machine {
+    pub fn current() -> Machine {
         let namespace = |kind| {
             fs::read_link(format!("/proc/self/ns/{kind}")).unwrap_or_default().display().to_string()
         };
         // The start time is the 20th field after the command name.
-        let init = system_text("/proc/1/stat");
+        let init = read_system_file("/proc/1/stat");
         let started = init.rsplit(')').next().and_then(|fields| fields.split_whitespace().nth(19));
         Machine {
-            boot_id: system_text("/proc/sys/kernel/random/boot_id").trim().to_owned(),
+            boot_id: read_system_file("/proc/sys/kernel/random/boot_id").trim().to_owned(),
             network: namespace("net"),
             mounts: namespace("mnt"),
             processes: namespace("pid"),
@@ -191,17 +191,17 @@ fn supervisor(
     report: Option<&Report>,
     request: &ReadSurvey,
 ) -> SupervisorState {
-    let offered = boot::offered(site, request.allows_systemd, request.forbids_cron);
+    let available_boot = boot::best_available(site, request.allows_systemd, request.forbids_cron);
     let running = report.and_then(|report| report.node.as_ref());
     SupervisorState {
-        offered,
-        limits_memory: boot::limits_memory(site, offered),
-        is_watched: report.is_some(),
+        available_boot,
+        limits_memory: boot::limits_memory(site, available_boot),
+        is_agent_running: report.is_some(),
         is_stopped: state.is_stopped,
         is_held: state.is_held,
-        can_start_beside: report.is_some_and(|report| report.can_start_beside),
+        can_start_alongside: report.is_some_and(|report| report.can_start_alongside),
         draining_count: report
-            .map_or(0, |it| it.old_processes.iter().filter(|it| !it.is_ending).count()),
+            .map_or(0, |it| it.old_processes.iter().filter(|it| !it.is_stopping).count()),
         unconfirmed: running.and_then(|node| node.unconfirmed.clone()),
         ..SupervisorState::default()
     }
@@ -221,7 +221,7 @@ fn describe_agent(
     supervisor.setup = Some(stored.as_ref().unwrap_or(installed).setup.clone());
     // A power failure may have struck between a confirmation and the installation of its agent.
     let is_installed = supervisor.unconfirmed.is_some() || stored.as_ref() == Some(installed);
-    supervisor.can_start_beside &= stored.as_ref() == Some(installed);
+    supervisor.can_start_alongside &= stored.as_ref() == Some(installed);
     supervisor.is_outdated = !is_installed || stored.is_none_or(|it| it.binary != own_digest);
     supervisor.is_changed = !installation::can_run(site, installed);
     supervisor.has_lost_boot_entry = !boot::is_intact(site, installed, state.boot);
@@ -230,7 +230,7 @@ fn describe_agent(
 
 /// Returns the releases and settings that can be used to read the data directory. The running
 /// release comes first, because it can certainly read its own data.
-fn readable(survey: &Survey) -> Readable<'_> {
+fn identity_readers(survey: &Survey) -> IdentityReaders<'_> {
     let running = survey.process.as_ref().map(|process| &process.release);
     let current = survey.current.as_ref().map(|deployment| &deployment.release);
     let mut releases: Vec<&String> = survey.releases.iter().collect();
@@ -243,7 +243,7 @@ fn readable(survey: &Survey) -> Readable<'_> {
             .is_some_and(|it| digest::of_bytes(text.as_bytes()).starts_with(&it.settings))
     };
     let settings = survey.settings.as_ref().filter(is_intact);
-    Readable {
+    IdentityReaders {
         releases: releases.into_iter().map(String::as_str).collect(),
         // The access settings are irrelevant to the identity and may be missing, so substitute
         // minimal ones.

@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::failure::Result;
-use crate::files::{real_path, system_text};
+use crate::files::{read_system_file, real_path};
 use crate::protocol::Volume;
 use crate::site::Site;
 use crate::state::{DataVolume, State};
@@ -69,15 +69,20 @@ fn record_for<'a>(data_dir: &Path, state: &'a State) -> Option<&'a DataVolume> {
 }
 
 fn mount_point_of(path: &Path) -> Option<String> {
-    let table = system_text("/proc/self/mounts");
-    Some(storage::holder(&real_path(path), &storage::mounts(&table))?.place.display().to_string())
+    let table = read_system_file("/proc/self/mounts");
+    Some(
+        storage::containing_mount(&real_path(path), &storage::mounts(&table))?
+            .target
+            .display()
+            .to_string(),
+    )
 }
 
 fn is_mounted(record: &DataVolume) -> bool {
-    let table = system_text("/proc/self/mounts");
+    let table = read_system_file("/proc/self/mounts");
     // Inside systemd's sandbox, the data directory is always a mount point. Without its volume,
     // however, it is on the same device as its parent.
-    storage::mounts(&table).iter().any(|mount| mount.place == record.mount_point)
+    storage::mounts(&table).iter().any(|mount| mount.target == record.mount_point)
         && (!record.has_own_device || has_own_device(&record.mount_point))
 }
 

@@ -6,8 +6,8 @@
 //! certificate is verified before it is kept.
 
 mod authority;
+mod external;
 mod files;
-mod foreign;
 mod trust;
 
 use std::path::Path;
@@ -28,7 +28,7 @@ use crate::error::{Error, Result};
 pub use authority::Authority;
 pub use certificate::explain_io;
 pub use config::hide_private_keys;
-pub use foreign::{Foreign, Obstacle};
+pub use external::{ExternalTls, HandshakeFailure};
 pub use trust::Trust;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -80,8 +80,8 @@ fn choose(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Result<Pair>
     let chosen = match &tls.certificates {
         Certificates::Issued { ca, ca_key } => keep_or_issue(ca, ca_key, tls, host, installed),
         Certificates::Files { ca, certificate, key } => {
-            let (certificate, key) = (host.own_file(certificate), host.own_file(key));
-            from_files(ca.as_deref(), &certificate, &key, &needed_names(tls, host), installed)
+            let (certificate, key) = (host.expand_path(certificate), host.expand_path(key));
+            from_files(ca.as_deref(), &certificate, &key, &required_names(tls, host), installed)
         }
     };
     chosen.map_err(|error| error.on(&*host.name))
@@ -105,30 +105,30 @@ fn keep_or_issue(
     }
     let trust = Trust::of(Some(ca))?;
     let names = issued_names(tls, host);
-    let may_stay = |Pair { chain, .. }: &Pair| {
+    let can_keep = |Pair { chain, .. }: &Pair| {
         // Nothing can be issued without the CA key, so keep any certificate that still works.
         if !ca_key.exists() {
-            return trust.verify(chain, &needed_names(tls, host), *NOW).is_ok();
+            return trust.verify(chain, &required_names(tls, host), *NOW).is_ok();
         }
         trust.verify(chain, &names, *NOW).is_ok()
             && trust::names_in(chain).len() == names.len()
             && !expires_within(chain, RENEW_DAYS)
     };
-    match installed.filter(may_stay) {
+    match installed.filter(can_keep) {
         Some(pair) => Ok(pair),
         None => Authority::load(ca, ca_key)?.issue(&names, *NOW),
     }
 }
 
 /// Returns the names that any certificate for this host must cover.
-fn needed_names<'a>(tls: &'a Tls, host: &'a Host) -> Vec<&'a str> {
+fn required_names<'a>(tls: &'a Tls, host: &'a Host) -> Vec<&'a str> {
     std::iter::once(&host.advertise).chain(&tls.names).map(String::as_str).collect()
 }
 
 /// Returns the names for a certificate issued by `paxosctl`. They do not depend on the local ssh
 /// configuration, because all operators must get the same plan.
 fn issued_names<'a>(tls: &'a Tls, host: &'a Host) -> Vec<&'a str> {
-    let (mut names, address) = (needed_names(tls, host), host.address.as_str());
+    let (mut names, address) = (required_names(tls, host), host.address.as_str());
     let is_usable = !hosts::is_loopback(address) && ServerName::try_from(address).is_ok();
     if is_usable && !names.contains(&address) {
         names.push(address);
@@ -162,7 +162,7 @@ fn verify_file(ca: Option<&Path>, certificate: &Path, names: &[&str]) -> Result<
 }
 
 /// Returns whether an installed certificate was issued by a CA other than the one in the inventory.
-pub(crate) fn is_of_another_authority(tls: &Tls, installed: &ClientTls) -> bool {
+pub(crate) fn is_from_other_ca(tls: &Tls, installed: &ClientTls) -> bool {
     match (Trust::of(tls.certificates.ca()), Chain::parse(&installed.certificate)) {
         (Ok(trust), Ok(chain)) => trust.is_unknown_issuer(&chain, expiry(&chain).min(*NOW)),
         _ => false,
@@ -246,8 +246,8 @@ pub(crate) fn check(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Re
             (RENEW_DAYS, remedy)
         }
         Certificates::Files { ca, certificate, key } => {
-            let (certificate, key) = (host.own_file(certificate), host.own_file(key));
-            verify_file(ca.as_deref(), &certificate, &needed_names(tls, host))?;
+            let (certificate, key) = (host.expand_path(certificate), host.expand_path(key));
+            verify_file(ca.as_deref(), &certificate, &required_names(tls, host))?;
             if key.exists() {
                 files::key_of(&chain, &key)?;
             }

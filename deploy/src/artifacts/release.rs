@@ -13,11 +13,11 @@ use config::StoreVersions;
 use paxos_host::layout;
 use paxos_host::protocol::Machine;
 
-use crate::artifacts::{carried, portable};
+use crate::artifacts::{embedded, portable};
 use crate::digest;
 use crate::error::{Error, Result};
 
-const NAMED: &str = "check the path in the inventory (`binary` in [cluster])";
+const BINARY_PATH_HINT: &str = "check the path in the inventory (`binary` in [cluster])";
 /// The hint for a host whose architecture does not match the available binaries.
 pub(crate) const ARCH_MISMATCH_HINT: &str = "use a `paxosctl` built by `make dist` without ARCH, \
     which embeds the binaries for both x86_64 and aarch64, and do not set `binary` in the \
@@ -48,7 +48,7 @@ impl LocalOnly {
     /// Returns `None` if the binary may run on any host.
     fn of(name: impl Display, binary: &[u8]) -> Option<LocalOnly> {
         let defect = format!("{name} {}", portable::defect(binary)?);
-        Some(LocalOnly { defect, boot_id: Machine::own().boot_id })
+        Some(LocalOnly { defect, boot_id: Machine::current().boot_id })
     }
 }
 
@@ -61,8 +61,8 @@ impl Release {
 /// Returns the node binary to use if the user specifies none: the one embedded in `paxosctl`, or
 /// else the one next to `paxosctl`, where `make compile` puts it.
 pub fn default_binary() -> Result<PathBuf> {
-    if let Some(carried) = carried::find(carried::NODE, std::env::consts::ARCH) {
-        return carried.unpack();
+    if let Some(embedded) = embedded::find(embedded::NODE, std::env::consts::ARCH) {
+        return embedded.unpack();
     }
     let missing = |why: String| {
         Error::usage("cannot find the node binary")
@@ -71,11 +71,11 @@ pub fn default_binary() -> Result<PathBuf> {
             .hint("build both with `make compile`, or specify a binary with `binary` or `--binary`")
     };
     let own = std::env::current_exe().map_err(|error| missing(error.to_string()))?;
-    let beside = own.with_file_name("paxos-node");
-    beside
+    let adjacent = own.with_file_name("paxos-node");
+    adjacent
         .metadata()
-        .map_err(|error| missing(format!("cannot use {}: {error}", beside.display())))?;
-    Ok(beside)
+        .map_err(|error| missing(format!("cannot use {}: {error}", adjacent.display())))?;
+    Ok(adjacent)
 }
 
 /// Returns the node binaries that the inventory selects, by architecture.
@@ -95,14 +95,14 @@ pub fn find(binary: &hosts::Binary) -> Result<BTreeMap<String, Release>> {
 
 fn find_nodes(binary: &hosts::Binary) -> Result<BTreeMap<String, Release>> {
     if let hosts::Binary::File(path) = binary {
-        return Ok(BTreeMap::from([read(path, NAMED)?]));
+        return Ok(BTreeMap::from([read(path, BINARY_PATH_HINT)?]));
     }
-    let carried = carried::all(carried::NODE);
-    if carried.is_empty() {
+    let embedded = embedded::all(embedded::NODE);
+    if embedded.is_empty() {
         let built = read(&default_binary()?, "build the binary with `make compile`")?;
         return Ok(BTreeMap::from([built]));
     }
-    carried.iter().map(|build| read(&build.unpack()?, "reinstall `paxosctl`")).collect()
+    embedded.iter().map(|build| read(&build.unpack()?, "reinstall `paxosctl`")).collect()
 }
 
 /// A `paxos-host` binary for one architecture.
@@ -120,12 +120,13 @@ pub(crate) fn host_binary(binary: &hosts::Binary, arch: &str) -> Result<Arc<Host
     if let Some(executable) = cache.get(arch) {
         return Ok(executable.clone());
     }
-    let beside = std::env::current_exe().into_iter().chain(binary.file().cloned());
-    let beside = beside.filter_map(|path| std::fs::read(path.with_file_name(layout::BINARY)).ok());
-    let carried = carried::find(layout::BINARY, arch).and_then(|carried| carried.read());
+    let adjacent = std::env::current_exe().into_iter().chain(binary.file().cloned());
+    let adjacent =
+        adjacent.filter_map(|path| std::fs::read(path.with_file_name(layout::BINARY)).ok());
+    let embedded = embedded::find(layout::BINARY, arch).and_then(|embedded| embedded.read());
     let is_for_arch =
         |bytes: &Vec<u8>| bytes.first_chunk().is_some_and(|head| elf_machine(head) == Ok(arch));
-    let Some(bytes) = carried.into_iter().chain(beside).find(is_for_arch) else {
+    let Some(bytes) = embedded.into_iter().chain(adjacent).find(is_for_arch) else {
         let arch = sanitize_word(&format!("{arch:.20}"));
         return Err(Error::usage("no paxos-host binary is available for this host")
             .because(format!("the host's architecture is {arch}"))

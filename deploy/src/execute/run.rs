@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use api::messages::Message;
 
+use crate::discovery::cluster_state::{self, ClusterState, NodeState};
 use crate::error::{Error, Kind, Result};
-use crate::learn::cluster_state::{self, ClusterState, NodeState};
 use crate::plan::{Goal, HostPlan, Plan, Quorum, guard};
 use crate::progress::Progress;
-use crate::reach::fleet::{Fleet, Member};
+use crate::remote::fleet::{Fleet, Member};
 
 /// The default for [`Run::healthy_within`].
 pub const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
 /// Extra time beyond the health check timeout in which `paxosctl` can confirm a deployment.
-const TO_CONFIRM: Duration = Duration::from_secs(15);
+const CONFIRM_GRACE_PERIOD: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub struct Run<'a> {
@@ -56,12 +56,12 @@ impl<'a> Run<'a> {
     /// Returns how long a host waits for confirmation before it rolls back a deployment, in
     /// seconds.
     pub(crate) fn confirm_timeout_seconds(&self) -> u64 {
-        (self.healthy_within + TO_CONFIRM).as_secs()
+        (self.healthy_within + CONFIRM_GRACE_PERIOD).as_secs()
     }
 
     /// Fails if the run must stop because of Ctrl-C or because it lost the operator lock.
     pub(crate) fn fail_if_stopped(&self, next: &str) -> Result<()> {
-        let Some(why) = self.progress.stopped_because() else { return Ok(()) };
+        let Some(why) = self.progress.stop_reason() else { return Ok(()) };
         Err(Error::new(Kind::Stopped, format!("stopped before: {next}")).because(why))
     }
 
@@ -103,7 +103,8 @@ impl<'a> Run<'a> {
         let now = cluster_state::read(self.fleet).await;
         let hosts = &self.inventory.hosts;
         let voters = guard::voters(hosts, &now.by_node(), max_lag_slots, None);
-        if !voters.iter().any(|v| matches!(v.state, NodeState::Behind(_) | NodeState::CutOff)) {
+        if !voters.iter().any(|v| matches!(v.state, NodeState::Behind(_) | NodeState::Partitioned))
+        {
             return (voters, now);
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -135,8 +136,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    pub(crate) fn takes_part(&self, id: u32) -> bool {
-        self.plan.hosts.iter().any(|host| host.id == id && !host.stays_out)
+    pub(crate) fn is_participant(&self, id: u32) -> bool {
+        self.plan.hosts.iter().any(|host| host.id == id && !host.is_excluded)
     }
 
     /// Runs a step concurrently on all its hosts.

@@ -9,36 +9,38 @@ use api::format::counted;
 use api::messages::{Verb, message};
 use api::status::ScrubStatus;
 
+use crate::discovery::cluster_state;
+use crate::discovery::preflight::{Finding, Outcome};
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
-use crate::learn::cluster_state;
-use crate::learn::preflight::{Finding, Outcome};
 use crate::manage::admin;
 use crate::poll::Poll;
-use crate::reach::fleet::{Fleet, Member};
+use crate::remote::fleet::{Fleet, Member};
 
 /// `--settle` can raise this timeout.
-const SCRUB_WITHIN: Duration = Duration::from_secs(120);
-const BETWEEN_READINGS: Duration = Duration::from_millis(200);
+const SCRUB_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The result of a scrub. The numbers are file counts.
-enum Scrubbed {
+enum ScrubOutcome {
     Intact,
     Repaired(u64),
     Corrupt(u64),
     Unfinished,
 }
 
-impl fmt::Display for Scrubbed {
+impl fmt::Display for ScrubOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let files = |count: &u64| counted(*count as usize, "corrupt file");
         match self {
-            Scrubbed::Intact => write!(f, "all of the node's files are intact"),
-            Scrubbed::Repaired(count) => {
+            ScrubOutcome::Intact => write!(f, "all of the node's files are intact"),
+            ScrubOutcome::Repaired(count) => {
                 write!(f, "the node repaired {}; this disk may fail again", files(count))
             }
-            Scrubbed::Corrupt(count) => write!(f, "the node has not repaired {} yet", files(count)),
-            Scrubbed::Unfinished => write!(f, "the node has not finished checking its files"),
+            ScrubOutcome::Corrupt(count) => {
+                write!(f, "the node has not repaired {} yet", files(count))
+            }
+            ScrubOutcome::Unfinished => write!(f, "the node has not finished checking its files"),
         }
     }
 }
@@ -46,14 +48,14 @@ impl fmt::Display for Scrubbed {
 /// Scrubs the running nodes on all connected hosts.
 pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
     // Ignore host errors, which the other checks report.
-    let (found, _) = fleet.gather(async |member| scrub(&member, SCRUB_WITHIN).await).await;
+    let (found, _) = fleet.gather(async |member| scrub(&member, SCRUB_TIMEOUT).await).await;
     let mut findings = Vec::new();
     for (member, scrubbed) in found {
         let Some(scrubbed) = scrubbed else { continue };
         let result = match scrubbed {
-            Scrubbed::Intact => Outcome::Pass,
-            Scrubbed::Repaired(_) | Scrubbed::Unfinished => Outcome::Warn,
-            Scrubbed::Corrupt(_) => Outcome::Fail,
+            ScrubOutcome::Intact => Outcome::Pass,
+            ScrubOutcome::Repaired(_) | ScrubOutcome::Unfinished => Outcome::Warn,
+            ScrubOutcome::Corrupt(_) => Outcome::Fail,
         };
         findings.push(Finding::new(&member.host.name, "scrub", result, scrubbed.to_string()));
     }
@@ -63,9 +65,9 @@ pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
 /// Has the node verify and repair its files. Fails if corruption remains or the scrub times out.
 pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
     let name = &member.host.name;
-    match scrub(member, run.healthy_within.max(SCRUB_WITHIN)).await? {
-        Some(Scrubbed::Intact) | None => {}
-        Some(repaired @ Scrubbed::Repaired(_)) => {
+    match scrub(member, run.healthy_within.max(SCRUB_TIMEOUT)).await? {
+        Some(ScrubOutcome::Intact) | None => {}
+        Some(repaired @ ScrubOutcome::Repaired(_)) => {
             run.progress.warn(vec![message!("{name}: {repaired}").about(name)])
         }
         Some(why) => {
@@ -85,8 +87,8 @@ pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
 /// Requests a scrub of all files, and waits for it and any repairs to finish.
 /// Returns `None` if the node cannot scrub: it is down or frozen, crashes, has no data directory,
 /// or runs release 0.1.
-async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
-    let poll = Poll::within(within, BETWEEN_READINGS);
+async fn scrub(member: &Member, within: Duration) -> Result<Option<ScrubOutcome>> {
+    let poll = Poll::within(within, POLL_INTERVAL);
     let Some(before) = read(member).await? else { return Ok(None) };
     let response = admin::request(member, &Request::Scrub).await?.ok();
     let Some(awaited_count) = response.and_then(|it| it["finished_count"].as_u64()) else {
@@ -97,9 +99,9 @@ async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
         if !poll.next_try().await {
             let count = latest.corrupt_count;
             return Ok(Some(if count > 0 {
-                Scrubbed::Corrupt(count)
+                ScrubOutcome::Corrupt(count)
             } else {
-                Scrubbed::Unfinished
+                ScrubOutcome::Unfinished
             }));
         }
         match read(member).await? {
@@ -115,7 +117,7 @@ async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
         }
     }
     let count = latest.repaired_count.saturating_sub(before.repaired_count);
-    Ok(Some(if count > 0 { Scrubbed::Repaired(count) } else { Scrubbed::Intact }))
+    Ok(Some(if count > 0 { ScrubOutcome::Repaired(count) } else { ScrubOutcome::Intact }))
 }
 
 async fn read(member: &Member) -> Result<Option<ScrubStatus>> {

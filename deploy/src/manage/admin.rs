@@ -10,10 +10,10 @@ use config::Members;
 use paxos_host::protocol::{AskNode, Output};
 use serde_json::Value;
 
+use crate::discovery::cluster_state;
 use crate::error::{Kind, Result};
-use crate::learn::cluster_state;
-use crate::reach::fleet::{Fleet, Member};
-use crate::reach::ssh::excerpt;
+use crate::remote::fleet::{Fleet, Member};
+use crate::remote::ssh::excerpt;
 
 /// Timeout for a response. It exceeds the node's own timeout of ten seconds, so that the node can
 /// still report its error.
@@ -21,7 +21,7 @@ pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a rejected request is retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time to wait for a leader. An election usually takes less than a second.
-const LEADERLESS_FOR: Duration = Duration::from_secs(20);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Exit code of `paxos-node admin` if the node rejected the request and a retry would not help.
 const EXIT_REJECTED: i32 = 3;
 
@@ -46,11 +46,11 @@ impl Rejection {
 
 /// Sends a command to a node's admin socket. Returns `Ok(Err(rejection))` if the node rejects it.
 pub async fn request(member: &Member, request: &Request) -> Result<Result<Value, Rejection>> {
-    let words = request.operands();
-    let doing = format!("send `{}` to the node", words[..words.len().min(2)].join(" "));
+    let operands = request.operands();
+    let doing = format!("send `{}` to the node", operands[..operands.len().min(2)].join(" "));
     // The request may contain names and addresses from another host. They must not be interpreted
     // as options.
-    if let Some(word) = words.iter().find(|word| word.starts_with('-') && **word != "-") {
+    if let Some(word) = operands.iter().find(|word| word.starts_with('-') && **word != "-") {
         let cause = format!(
             "a host reported the name or address {word:?}, which would be interpreted as an \
                  option"
@@ -58,7 +58,7 @@ pub async fn request(member: &Member, request: &Request) -> Result<Result<Value,
         return Err(member.session.error(Kind::Guard, &doing).because(cause));
     }
     let request = AskNode { arguments: request.arguments(), seconds: RESPONSE_TIMEOUT.as_secs() };
-    let output = member.ask(&doing, request).await?;
+    let output = member.call(&doing, request).await?;
     if let Some(rejection) = Rejection::of(&output) {
         return Ok(Err(rejection));
     }
@@ -69,7 +69,7 @@ pub async fn request(member: &Member, request: &Request) -> Result<Result<Value,
 
 /// Waits until there is a leader, and returns its host and status.
 pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeStatus)> {
-    let poll = cluster_state::poll(LEADERLESS_FOR);
+    let poll = cluster_state::poll(LEADER_TIMEOUT);
     loop {
         let state = cluster_state::read(fleet).await;
         if let Some((leader, status)) = state.leader() {
@@ -82,10 +82,10 @@ pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeSta
 }
 
 /// Sends `change` to the leader, retrying until its configuration satisfies `is_done`. Once the
-/// leader accepts the command, the change must become visible within `shown_within`.
+/// leader accepts the command, the change must become visible within `visible_within`.
 pub async fn change(
     fleet: &Fleet,
-    shown_within: Duration,
+    visible_within: Duration,
     doing: &str,
     is_done: impl Fn(&Configuration) -> bool,
     change: MemberChange,
@@ -95,7 +95,7 @@ pub async fn change(
     let mut first_accepted: Option<Instant> = None;
     loop {
         let (leader, status) = await_leader(fleet, doing).await?;
-        if is_done(&status.configuration) && !status.configuration.change_under_way {
+        if is_done(&status.configuration) && !status.configuration.change_in_progress {
             return Ok(status);
         }
         // This check comes after `is_done`, because an earlier request may have succeeded even
@@ -109,7 +109,7 @@ pub async fn change(
                 .because(format!("the leader rejected this change: {}", rejection.message))
                 .hint("`paxosctl status -o wide` shows the current state"));
         }
-        if first_accepted.is_some_and(|at| at.elapsed() > shown_within) {
+        if first_accepted.is_some_and(|at| at.elapsed() > visible_within) {
             return Err(leader
                 .session
                 .error(Kind::Unknown, doing)
@@ -127,7 +127,7 @@ pub async fn change(
         // or a new leader.
         let since = rejection.map_or_else(Instant::now, |(since, _)| since);
         rejection = Some((since, new_rejection));
-        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
+        tokio::time::sleep(cluster_state::POLL_INTERVAL).await;
     }
 }
 
@@ -139,7 +139,7 @@ pub async fn members(leader: &Member) -> Result<Members> {
     let response = response.map_err(|rejection| error().because(rejection.message))?;
     let text = response["members_toml"].as_str().unwrap_or_default();
     // Sanitize the error, because it quotes parts of the response and the host may be compromised.
-    let members = Members::parse_later(text, "members.toml");
+    let members = Members::parse_exported(text, "members.toml");
     members.map_err(|problems| error().because(sanitize_text(&problems.to_string())))
 }
 

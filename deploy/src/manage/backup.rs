@@ -10,31 +10,31 @@ use api::status::NodeStatus;
 use paxos_host::protocol::Downloaded;
 use tokio::io::AsyncWrite;
 
+use crate::discovery::facts::{self, AllFacts, Facts};
+use crate::discovery::{cluster_state, crashes};
 use crate::error::{Kind, Result};
-use crate::learn::facts::{self, AllFacts, Facts};
-use crate::learn::{cluster_state, crashes};
 use crate::manage::admin;
 use crate::poll::Poll;
 use crate::progress::Progress;
-use crate::reach::diagnosis;
-use crate::reach::fleet::{Fleet, Member};
+use crate::remote::diagnosis;
+use crate::remote::fleet::{Fleet, Member};
 
-/// Initial interval between polls for snapshot progress. It doubles up to `PAUSE_MAX`, because the
-/// node logs every request.
-const PAUSE: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Initial interval between polls for snapshot progress. It doubles up to `POLL_INTERVAL_MAX`,
+/// because the node logs every request.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// Maximum time to wait for a new leader to start serving requests.
-const READY_WITHIN: Duration = Duration::from_secs(10);
-const STALLED_AFTER: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum time for a snapshot, even if the node reports progress.
-const WRITTEN_WITHIN: Duration = Duration::from_secs(3600);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Maximum number of attempts to copy a snapshot. An attempt fails if the node has just replaced
 /// the snapshot with a newer one.
 const ATTEMPTS: usize = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Copied {
+pub struct CopiedSnapshot {
     pub node: String,
     pub facts: BackupFacts,
     pub digest: String,
@@ -47,7 +47,7 @@ pub async fn take(
     fleet: &Fleet,
     out: &mut (dyn AsyncWrite + Unpin + Send),
     progress: &Progress,
-) -> Result<Copied> {
+) -> Result<CopiedSnapshot> {
     let doing = "copy a snapshot of the cluster";
     let (found, _) = facts::survey(fleet).await;
     let mut warnings = Vec::new();
@@ -76,7 +76,7 @@ pub async fn take(
     let sources = followers.into_iter().rev().map(|(member, _)| member).chain([leader]);
     // If the installation was modified on every node, use the leader anyway: a questionable backup
     // is better than none.
-    let source = first_unchanged(sources, &found, progress).unwrap_or(leader);
+    let source = first_unmodified(sources, &found, progress).unwrap_or(leader);
     let mut attempt = 1;
     loop {
         let snapshot_end = snapshot(source, first_unchosen, progress).await?;
@@ -103,13 +103,13 @@ pub async fn take(
 
 /// Returns the first host whose node has not been modified since `up` installed it. Warns about
 /// each host that it skips.
-fn first_unchanged<'a>(
+fn first_unmodified<'a>(
     members: impl Iterator<Item = &'a Member>,
     found: &AllFacts,
     progress: &Progress,
 ) -> Option<&'a Member> {
     for member in members {
-        let part = found.get(&member.host.id).and_then(Facts::changed_part);
+        let part = found.get(&member.host.id).and_then(Facts::modified_part);
         let Some(part) = part else { return Some(member) };
         let text = format!("warning: the node {part} was modified or deleted after installation");
         progress.step(&member.host.name, text);
@@ -122,8 +122,12 @@ pub(crate) fn copied(
     doing: &str,
     source: &Member,
     Downloaded { head, digest }: Downloaded,
-) -> Result<Copied> {
-    Ok(Copied { node: source.host.name.clone(), facts: source.parse(doing, &head)?, digest })
+) -> Result<CopiedSnapshot> {
+    Ok(CopiedSnapshot {
+        node: source.host.name.clone(),
+        facts: source.parse(doing, &head)?,
+        digest,
+    })
 }
 
 /// Returns the first log slot that is not yet chosen. All acknowledged writes are in lower slots. A
@@ -131,7 +135,7 @@ pub(crate) fn copied(
 /// requests.
 async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
     let error = |kind| leader.session.error(kind, doing);
-    let poll = Poll::within(READY_WITHIN, PAUSE);
+    let poll = Poll::within(READY_TIMEOUT, POLL_INTERVAL);
     loop {
         // Query the admin socket, because the status endpoint may be out of date.
         let response = admin::request(leader, &Request::Status).await?;
@@ -158,7 +162,7 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
     let error = || source.session.error(Kind::Remote, "write a snapshot");
     let name = &source.host.name;
     let mut last_percent = None;
-    let mut pause = PAUSE;
+    let mut pause = POLL_INTERVAL;
     let (began, mut progressed_at) = (Instant::now(), Instant::now());
     loop {
         let (percent, why_unfinished) = match admin::request(source, &Request::Snapshot { below })
@@ -180,17 +184,17 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
             }
             Err(rejection) => (0, rejection.message),
         };
-        if last_percent != Some(percent) && began.elapsed() < WRITTEN_WITHIN {
+        if last_percent != Some(percent) && began.elapsed() < SNAPSHOT_TIMEOUT {
             progressed_at = Instant::now();
         }
         last_percent = Some(percent);
-        if progressed_at.elapsed() > STALLED_AFTER {
+        if progressed_at.elapsed() > STALL_TIMEOUT {
             return Err(error()
                 .because(why_unfinished)
-                .because(format!("no progress for {STALLED_AFTER:?}"))
+                .because(format!("no progress for {STALL_TIMEOUT:?}"))
                 .hint(message!(Verb::Logs.on(name), " shows the reason")));
         }
         tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(PAUSE_MAX);
+        pause = (2 * pause).min(POLL_INTERVAL_MAX);
     }
 }

@@ -5,7 +5,7 @@ use paxos_host::bundle::ITEMS;
 use paxos_host::protocol::{Output, ReadItem};
 
 use crate::artifacts::certificates::hide_private_keys;
-use crate::reach::fleet::{Fleet, Member};
+use crate::remote::fleet::{Fleet, Member};
 
 /// Maximum total size of one host's items. It is enforced here because a compromised host could
 /// ignore the per-item limit.
@@ -45,7 +45,7 @@ async fn collect_one(member: &Member) -> Vec<Item> {
     let (mut items, mut bytes_left) = (Vec::new(), HOST_BYTES_MAX);
     for (file, _) in ITEMS {
         let name = format!("{}/{file}", member.host.name);
-        items.push(match member.ask("read this item", ReadItem(file.to_owned())).await {
+        items.push(match member.call("read this item", ReadItem(file.to_owned())).await {
             Ok(mut output) => {
                 output.stdout = hide_private_keys(&output.stdout);
                 Item::within(&mut bytes_left, name, output)
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn items_of_one_host_have_a_common_limit() {
+    fn items_from_one_host_share_a_size_limit() {
         let output = Output { status: 0, stdout: "abc".to_owned(), stderr: "de".to_owned() };
         let mut bytes_left = 9;
         let items = [(); 2].map(|()| Item::within(&mut bytes_left, String::new(), output.clone()));

@@ -14,11 +14,11 @@ use hosts::{Host, Inventory};
 use httparse::Status::Complete;
 use paxos_host::protocol::{Connect, Connection, Target};
 
+use crate::discovery::facts::{AllFacts, Facts};
+use crate::discovery::preflight::connect_from_here;
 use crate::error::{Error, Kind, Result};
-use crate::learn::facts::{AllFacts, Facts};
-use crate::learn::preflight::connect_from_here;
 use crate::plan::newest_configuration;
-use crate::reach::fleet::{Fleet, Member};
+use crate::remote::fleet::{Fleet, Member};
 
 /// The addresses of previous members come from untrusted hosts, and probing each one costs a thread
 /// on every host.
@@ -83,7 +83,7 @@ impl PreviousCluster {
     }
 
     /// Identifies the sender of an HTTP response to a `/status` request.
-    fn recognise(&self, response: &str) -> Listener {
+    fn identify(&self, response: &str) -> Listener {
         let mut headers = [httparse::EMPTY_HEADER; 100];
         let mut head = httparse::Response::new(&mut headers);
         let parsed = head.parse(response.as_bytes());
@@ -153,7 +153,8 @@ pub fn outside(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
 /// copy on a removed node's host may be outdated, so it is ignored.
 fn previous_hosts(facts: &AllFacts, which: impl Fn(&Host) -> bool) -> Vec<LostMember> {
     let copies = facts.values().filter(|facts| !facts.is_removed);
-    let saved_hosts = copies.flat_map(|facts| hosts::hosts_of_copy(&facts.previous_inventory));
+    let saved_hosts =
+        copies.flat_map(|facts| hosts::hosts_from_saved_copy(&facts.previous_inventory));
     let lost = saved_hosts.filter(which).map(|host| {
         let others = [&*host.peer_endpoint(), &host.client_endpoint()];
         (host.id, LostMember::new(&host.name, &host.http_endpoint(), others))
@@ -194,7 +195,7 @@ pub async fn ensure_not_running(
     let target = |(address, reads_status)| Target { address, attempts: 1, reads_status };
     let targets: Vec<Target> = addresses.into_iter().map(target).collect();
     let ask = async |member: Member| {
-        member.ask("look for nodes that are still running", Connect(targets.clone())).await
+        member.call("look for nodes that are still running", Connect(targets.clone())).await
     };
     let (from_hosts, from_here) =
         tokio::join!(fleet.all(|_| true, ask), connect_from_here(targets.clone()));
@@ -204,7 +205,7 @@ pub async fn ensure_not_running(
         reports.extend(to_reports(&member.host.name, &targets, &reach.connections));
     }
     let machines = from_hosts.len() + 1;
-    judge(lost, &reports, machines, previous, stopped).map_err(|(name, report, listener)| {
+    evaluate(lost, &reports, machines, previous, stopped).map_err(|(name, report, listener)| {
         let Report { by, address, .. } = report;
         let error = Error::new(Kind::Guard, doing).on(name);
         if listener == Listener::Member {
@@ -248,7 +249,7 @@ pub async fn ensure_backup_source_not_running(
 /// in different networks. A member is definitely down only if every machine finds that the host
 /// refuses all connections or that another process is using the port. A single refused connection
 /// is not enough, because it may come from a firewall rather than the host.
-fn judge<'a>(
+fn evaluate<'a>(
     lost: &'a [LostMember],
     reports: &'a [Report],
     machines: usize,
@@ -268,7 +269,7 @@ fn judge<'a>(
             let accepted = reports.iter().find(|report| report.response.is_some());
             let http_response = reports.iter().find(|report| report.address == member.http);
             let http_response = http_response.and_then(|http_response| {
-                Some((*http_response, previous.recognise(http_response.response.as_ref()?)))
+                Some((*http_response, previous.identify(http_response.response.as_ref()?)))
             });
             match (http_response, accepted) {
                 (Some((report, Listener::Member)), _) => {
@@ -347,7 +348,7 @@ mod tests {
     #[tokio::test]
     async fn forged_list_of_members_is_not_probed() {
         let fleet =
-            crate::reach::fleet::connect(&[], 1, |_| unreachable!("there is no host")).await;
+            crate::remote::fleet::connect(&[], 1, |_| unreachable!("there is no host")).await;
         let members: Vec<_> =
             (1..=150).map(|n| lost("n1", &format!("127.0.1.{n}:1"), "")).collect();
         let rejected = ensure_not_running(&fleet, &members, &previous(), &[], "cannot", "").await;
@@ -355,10 +356,10 @@ mod tests {
     }
 
     #[test]
-    fn silence_shows_nothing_about_a_member() {
+    fn timeout_does_not_prove_that_a_member_is_down() {
         let members = [lost("n1", "a:1", "a:2"), lost("n2", "b:1", "b:2")];
         let judge = |reports: &[Report], stopped: &[String]| {
-            let judged = judge(&members, reports, 2, &previous(), stopped);
+            let judged = evaluate(&members, reports, 2, &previous(), stopped);
             judged.map_err(|(name, _, listener)| (name.to_owned(), listener))
         };
         let mut reports = ["a:1", "a:2", "b:1"].map(|address| report("n4", address, None)).to_vec();
@@ -379,20 +380,20 @@ mod tests {
     /// `restore`.
     #[test]
     fn other_processes_are_not_mistaken_for_members() {
-        let recognised = |response: &str| previous().recognise(response);
-        assert_eq!(recognised(&http_response(&status("c0", 1))), Listener::Member);
-        assert_eq!(recognised(&http_response(&status("d1", 1))), Listener::Other);
+        let identified = |response: &str| previous().identify(response);
+        assert_eq!(identified(&http_response(&status("c0", 1))), Listener::Member);
+        assert_eq!(identified(&http_response(&status("d1", 1))), Listener::Other);
         // This node runs on a host in the inventory, so it is not the lost member.
-        assert_eq!(recognised(&http_response(&status("c0", 5))), Listener::Other);
+        assert_eq!(identified(&http_response(&status("c0", 5))), Listener::Other);
         for other in ["SSH-2.0-OpenSSH_9.6", "-ERR unknown command", "HTTP/1.1 404 Not Found"] {
-            assert_eq!(recognised(other), Listener::Other, "{other}");
+            assert_eq!(identified(other), Listener::Other, "{other}");
         }
-        assert_eq!(recognised("HTTP/1.0 200 OK\r\n\r\n<html>"), Listener::Other);
-        assert_eq!(recognised("HTTP/1.0 200 OK\r\ncontent-ty"), Listener::Unknown);
+        assert_eq!(identified("HTTP/1.0 200 OK\r\n\r\n<html>"), Listener::Other);
+        assert_eq!(identified("HTTP/1.0 200 OK\r\ncontent-ty"), Listener::Unknown);
         let half = &http_response(&status("c0", 1))[..90];
         for unknown in ["", "HTTP/1", "HTTP/1.1 403 Forbidden", "HTTP/1.1 503 no status yet", half]
         {
-            assert_eq!(recognised(unknown), Listener::Unknown, "{unknown}");
+            assert_eq!(identified(unknown), Listener::Unknown, "{unknown}");
         }
         // The hosts have a new cluster UUID after an interrupted `restore`. This node lists one of
         // their addresses as a member, so it belongs to the previous cluster.
@@ -401,18 +402,18 @@ mod tests {
         let member = Member { id: 4, name, role: MemberRole::Voter, peer, client, http };
         let configuration = Configuration { members: vec![member], ..Configuration::default() };
         let other_uuid = NodeStatus { configuration, ..status("d1", 1) };
-        assert_eq!(recognised(&http_response(&other_uuid)), Listener::Member);
+        assert_eq!(identified(&http_response(&other_uuid)), Listener::Member);
     }
 
     #[test]
-    fn cluster_of_a_backup_is_recognised_by_its_uuid() {
+    fn source_cluster_of_a_backup_is_identified_by_its_uuid() {
         let previous = PreviousCluster { in_backup: Some("b7".to_owned()), ..Default::default() };
-        assert_eq!(previous.recognise(&http_response(&status("b7", 1))), Listener::Member);
-        assert_eq!(previous.recognise(&http_response(&status("d1", 1))), Listener::Other);
+        assert_eq!(previous.identify(&http_response(&status("b7", 1))), Listener::Member);
+        assert_eq!(previous.identify(&http_response(&status("d1", 1))), Listener::Other);
     }
 
     #[tokio::test]
-    async fn open_and_closed_ports_are_told_apart() {
+    async fn open_and_closed_ports_are_distinguished() {
         let open = TcpListener::bind("127.0.0.1:0").unwrap();
         let (open_at, closed) = (open.local_addr().unwrap().to_string(), "127.0.0.1:1".to_owned());
         let http_response = format!("HTTP/1.1 404 Not Found {}", "long ".repeat(1_000));

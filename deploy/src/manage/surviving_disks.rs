@@ -3,24 +3,24 @@
 
 use std::path::Path;
 
-use api::backup::{Merged, Survey, SurveyedMember};
-use paxos_host::protocol::{ClearRecovery, Place};
+use api::backup::{MergeReport, Survey, SurveyedMember};
+use paxos_host::protocol::{ClearRecovery, PutTarget};
 use tokio::io::AsyncWrite;
 
 use crate::artifacts::backup_file::BackupFile;
 use crate::error::{Error, Kind, Result};
 use crate::layout;
 use crate::local_file;
-use crate::manage::backup::{Copied, copied};
+use crate::manage::backup::{CopiedSnapshot, copied};
 use crate::manage::lost_members::LostMember;
 use crate::progress::Progress;
-use crate::reach::fleet::{Fleet, Member};
+use crate::remote::fleet::{Fleet, Member};
 
 const READ_SECONDS_MAX: u64 = 3600;
 
 /// Returns the arguments for the node binary's `backup` command.
-fn backup(words: &[&str]) -> Vec<String> {
-    ["backup"].iter().chain(words).map(|word| (*word).to_owned()).collect()
+fn backup(args: &[&str]) -> Vec<String> {
+    ["backup"].iter().chain(args).map(|word| (*word).to_owned()).collect()
 }
 
 /// Reads the disks of the nodes `ids`. A diverged node yields an error unless it is in `trusted`.
@@ -30,7 +30,7 @@ pub async fn survey(fleet: &Fleet, ids: &[u32], trusted: &[u32]) -> Vec<(Member,
         if trusted.contains(&member.host.id) {
             arguments.push("--even-if-outvoted".to_owned());
         }
-        member.ask_node("read the stopped node's data", arguments, READ_SECONDS_MAX).await
+        member.run_node_command("read the stopped node's data", arguments, READ_SECONDS_MAX).await
     };
     fleet.each(|host| ids.contains(&host.id), read).await
 }
@@ -79,14 +79,14 @@ pub async fn merge(
     local: &Path,
     out: &mut (dyn AsyncWrite + Unpin + Send),
     progress: &Progress,
-) -> Result<(Copied, Merged)> {
+) -> Result<(CopiedSnapshot, MergeReport)> {
     let newest = found.iter().max_by_key(|(_, survey)| (survey.snapshot_below, survey.last_slot));
     let (base, survey) = newest.expect("the caller found at least one disk with data");
-    base.ask("create a temporary directory", ClearRecovery { keeps_dir: true }).await?;
+    base.call("create a temporary directory", ClearRecovery { keeps_dir: true }).await?;
     let merged = merge_on((base, survey), found, local, out, progress).await;
     // The directory holds client data, so remove it even after an error.
     if let Err(error) =
-        base.ask("remove the temporary directory", ClearRecovery { keeps_dir: false }).await
+        base.call("remove the temporary directory", ClearRecovery { keeps_dir: false }).await
     {
         let directory = base.host.data_dir.join(layout::RECOVERY).display().to_string();
         let text = format!("delete {directory} manually, because it holds client data: {error}");
@@ -102,7 +102,7 @@ async fn merge_on(
     local: &Path,
     out: &mut (dyn AsyncWrite + Unpin + Send),
     progress: &Progress,
-) -> Result<(Copied, Merged)> {
+) -> Result<(CopiedSnapshot, MergeReport)> {
     let in_data_dir = |name: &str| base.host.data_dir.join(name).display().to_string();
     let merged_dir = in_data_dir(&format!("{}/snapshots", layout::RECOVERY));
     let mut arguments = backup(&["merge", "--into", &merged_dir]);
@@ -112,7 +112,7 @@ async fn merge_on(
     }
     let doing = "merge the data from the disks";
     progress.step(&base.host.name, doing);
-    let merged: Merged = base.ask_node(doing, arguments, READ_SECONDS_MAX).await?;
+    let merged: MergeReport = base.run_node_command(doing, arguments, READ_SECONDS_MAX).await?;
     let doing = "copy the recovered data";
     let arguments = backup(&["send", &merged.below.to_string(), "--dir", &merged_dir]);
     let on_received = progress.transfer(&base.host.name, "copy");
@@ -138,7 +138,7 @@ async fn copy_log(
     member.session.download(doing, arguments, &mut file, &on_received).await?;
     let log = BackupFile::open(temporary.path())?;
     let on_sent = progress.transfer(&to.host.name, "copy the log");
-    let place = Place::RecoveredLog { id: member.host.id };
+    let place = PutTarget::RecoveredLog { id: member.host.id };
     to.session.upload(doing, &log.path, place, &log.digest, &on_sent).await
 }
 
@@ -169,10 +169,10 @@ mod tests {
     /// A request in a slot that a recorded state hash covers has already been applied, so it must
     /// not be skipped.
     #[test]
-    fn request_under_a_recorded_hash_cannot_be_skipped() {
+    fn request_covered_by_a_recorded_hash_cannot_be_skipped() {
         let disks = [Survey { confirmed_slot: 0, ..disk(None) }, disk(None)];
         let is_rejected = |at: &str| {
-            crate::learn::crashes::ensure_not_confirmed(&disks, at.parse().unwrap()).is_err()
+            crate::discovery::crashes::ensure_not_confirmed(&disks, at.parse().unwrap()).is_err()
         };
         assert!(is_rejected("8.1.1.0.0") && !is_rejected("9.1.1.0.0"));
     }

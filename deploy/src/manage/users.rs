@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use api::admin::Request;
 use api::format::{counted, sanitize_text};
-use api::users::{UserList, UsersAtNode};
+use api::users::{NodeUsers, UserList};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use paxos_host::protocol::Output;
 
@@ -27,8 +27,8 @@ pub use connections::Connections;
 pub use on_host::HostNode;
 
 /// The number of nodes that must give the same response.
-const WITNESSES: usize = 2;
-const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(200);
+const CONFIRMATIONS: usize = 2;
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Access to one node. Requests that fail with [`Kind::Unavailable`] are retried.
 pub trait Node {
@@ -94,26 +94,26 @@ impl<N: Node> Nodes<N> {
         }
     }
 
-    fn witnesses(&self) -> usize {
-        WITNESSES.min(self.all.len())
+    fn required_confirmations(&self) -> usize {
+        CONFIRMATIONS.min(self.all.len())
     }
 
     /// Queries all nodes repeatedly until enough of them have given the same response.
-    async fn agree<T: Eq>(&self, doing: &str, ask: impl AsyncFn(&N) -> Result<T>) -> Result<T> {
+    async fn agree<T: Eq>(&self, doing: &str, query: impl AsyncFn(&N) -> Result<T>) -> Result<T> {
         let began = Instant::now();
-        let ask_after = async |pause: Duration, index: usize| {
+        let query_after = async |pause: Duration, index: usize| {
             tokio::time::sleep(pause).await;
-            (index, ask(&self.all[index]).await)
+            (index, query(&self.all[index]).await)
         };
-        let mut asking: FuturesUnordered<_> =
-            (0..self.all.len()).map(|index| ask_after(Duration::ZERO, index)).collect();
+        let mut pending: FuturesUnordered<_> =
+            (0..self.all.len()).map(|index| query_after(Duration::ZERO, index)).collect();
         let mut responses = BTreeMap::<usize, Result<T>>::new();
-        while let Some((index, response)) = asking.next().await {
+        while let Some((index, response)) = pending.next().await {
             responses.remove(&index);
             let is_worth_retry = match &response {
                 Ok(value) => {
                     let agreeing = responses.values().flatten().filter(|other| *other == value);
-                    if agreeing.count() + 1 >= self.witnesses() {
+                    if agreeing.count() + 1 >= self.required_confirmations() {
                         return response;
                     }
                     true
@@ -121,9 +121,9 @@ impl<N: Node> Nodes<N> {
                 Err(error) => error.kind == Kind::Unavailable,
             };
             responses.insert(index, response);
-            let has_enough_nodes = asking.len() + 1 >= self.witnesses();
+            let has_enough_nodes = pending.len() + 1 >= self.required_confirmations();
             if is_worth_retry && has_enough_nodes && began.elapsed() < self.retry_timeout {
-                asking.push(ask_after(BETWEEN_ATTEMPTS, index));
+                pending.push(query_after(RETRY_INTERVAL, index));
             }
         }
         Err(self.no_agreement(doing, responses.into_values().map(Result::err).collect()))
@@ -133,8 +133,8 @@ impl<N: Node> Nodes<N> {
     /// each node's last error, or `None` if the node responded.
     fn no_agreement(&self, doing: &str, errors: Vec<Option<Error>>) -> Error {
         let responded = errors.iter().filter(|error| error.is_none()).count();
-        let is_of_ssh = |error: &&Error| error.kind == Kind::Ssh;
-        let unreached = errors.iter().flatten().filter(is_of_ssh).count();
+        let is_ssh_error = |error: &&Error| error.kind == Kind::Ssh;
+        let unreached = errors.iter().flatten().filter(is_ssh_error).count();
         let mut error = match responded {
             0 if unreached == errors.len() => {
                 let with_hints = errors.iter().flatten().find(|error| !error.hints.is_empty());
@@ -148,7 +148,7 @@ impl<N: Node> Nodes<N> {
             _ => Error::new(if unreached > 0 { Kind::Ssh } else { Kind::Remote }, doing)
                 .because(format!(
                     "{} must give the same response, because a single host could be compromised",
-                    counted(WITNESSES, "node")
+                    counted(CONFIRMATIONS, "node")
                 ))
                 .hint("to trust a single host, select it with `-n NODE`"),
         };
@@ -167,7 +167,7 @@ impl<N: Node> Nodes<N> {
 /// Sends a change to a node, unless the node's user list already shows its outcome.
 async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
     let before = list(node).await?;
-    if let Some(verdict) = judge(change, &before) {
+    if let Some(verdict) = evaluate(change, &before) {
         return Ok(verdict);
     }
     let response = request(node, change.request(before.revision)).await?;
@@ -177,7 +177,7 @@ async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
         Ok(after) => after.list.clone(),
         Err(_) => list(node).await?,
     };
-    match (judge(change, &after), response) {
+    match (evaluate(change, &after), response) {
         (Some(verdict), _) => Ok(verdict),
         (None, Err(Rejection { message, is_final: true })) => Ok(Verdict::Rejected(message)),
         (None, Err(Rejection { message, .. })) => Err(Error::new(Kind::Unavailable, message)),
@@ -189,9 +189,9 @@ async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
 
 /// Returns whether `list` reflects this change or a conflicting change to the same user. Returns
 /// `None` if the user is unchanged.
-fn judge(change: &Change, list: &UserList) -> Option<Verdict> {
+fn evaluate(change: &Change, list: &UserList) -> Option<Verdict> {
     let user = list.users.iter().find(|user| user.name == change.name);
-    if change.is_shown_by(user) {
+    if change.is_reflected_in(user) {
         return Some(Verdict::Done);
     }
     (user != change.before.as_ref()).then_some(Verdict::Conflict)
@@ -201,13 +201,13 @@ async fn list(node: &impl Node) -> Result<UserList> {
     Ok(users_at(node).await?.list)
 }
 
-async fn users_at(node: &impl Node) -> Result<UsersAtNode> {
+async fn users_at(node: &impl Node) -> Result<NodeUsers> {
     let response = request(node, Request::ListUsers).await?;
     response.map_err(|rejection| Error::new(Kind::Unavailable, rejection.message))
 }
 
 /// Sends a user management request. Returns `Ok(Err(rejection))` if the node rejects it.
-async fn request(node: &impl Node, request: Request) -> Result<Result<UsersAtNode, Rejection>> {
+async fn request(node: &impl Node, request: Request) -> Result<Result<NodeUsers, Rejection>> {
     let output = node.run(request.arguments()).await?;
     if let Some(rejection) = Rejection::of(&output) {
         return Ok(Err(rejection));

@@ -7,7 +7,7 @@ use api::status::{Configuration, Member};
 use hosts::Host;
 use serde::Serialize;
 
-use crate::learn::facts::{AllFacts, Facts};
+use crate::discovery::facts::{AllFacts, Facts};
 
 /// A member's addresses, each as host:port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -39,7 +39,7 @@ impl Addresses {
         }
     }
 
-    pub fn are_of(&self, member: &Member) -> bool {
+    pub fn matches(&self, member: &Member) -> bool {
         let Member { peer, client, http, .. } = member;
         (peer, client, http) == (&self.peer, &self.client, &self.http)
     }
@@ -50,7 +50,7 @@ impl Addresses {
 pub(super) fn known(live: Option<&Configuration>, facts: &AllFacts) -> BTreeMap<u32, Addresses> {
     let Some(live) = live else {
         let from_saved_inventory = |(id, facts): (&u32, &Facts)| {
-            let hosts = hosts::hosts_of_copy(&facts.previous_inventory);
+            let hosts = hosts::hosts_from_saved_copy(&facts.previous_inventory);
             hosts.iter().find(|host| host.id == *id).map(|host| (*id, Addresses::of(host)))
         };
         return facts.iter().filter_map(from_saved_inventory).collect();

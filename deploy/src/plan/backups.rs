@@ -8,8 +8,8 @@ use paxos_host::protocol::{BackupDigests, BackupEnvironment};
 use super::{HostPlan, Step};
 use crate::artifacts::backup_job;
 use crate::digest;
+use crate::discovery::facts::{AllFacts, Facts};
 use crate::error::Result;
-use crate::learn::facts::{AllFacts, Facts};
 
 /// Returns the step that applies the inventory's backup settings to a host, if its settings differ.
 pub(super) fn step(inventory: &Inventory, facts: &Facts) -> Result<Option<Step>> {

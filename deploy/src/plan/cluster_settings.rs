@@ -4,13 +4,13 @@
 use api::messages::{Message, message};
 
 use super::{DesiredState, Goal, HostPlan, Plan, Quorum, Step};
+use crate::discovery::facts::{self, AllFacts};
 use crate::error::Result;
-use crate::learn::facts::{self, AllFacts};
 
 pub use super::new_settings::ClusterSettings;
 
 /// The smallest `drift_percent` at which leases are safe while NTP slews the clocks (PITFALLS 117).
-const DRIFT_PERCENT_OF_NTP: u32 = 20;
+const NTP_SAFE_DRIFT_PERCENT: u32 = 20;
 
 /// Plans a change to these settings. The plan has no steps if they are already in effect.
 pub fn change(
@@ -46,9 +46,9 @@ pub fn change(
 /// Returns a warning if the new settings make leases unsafe.
 fn notes(settings: ClusterSettings) -> Vec<Message> {
     let mut notes = Vec::new();
-    if settings.drift_percent.is_some_and(|percent| percent < DRIFT_PERCENT_OF_NTP) {
+    if settings.drift_percent.is_some_and(|percent| percent < NTP_SAFE_DRIFT_PERCENT) {
         notes.push(message!(
-            "a clock drift below {DRIFT_PERCENT_OF_NTP} % is safe only if NTP never adjusts the \
+            "a clock drift below {NTP_SAFE_DRIFT_PERCENT} % is safe only if NTP never adjusts the \
              clock rate. Otherwise a deposed leader may serve stale reads"
         ));
     }

@@ -4,9 +4,9 @@
 use hosts::Host;
 
 use super::{DesiredState, HostPlan, Step, up};
+use crate::discovery::differences::Values;
+use crate::discovery::facts::Facts;
 use crate::error::Result;
-use crate::learn::differences::Values;
-use crate::learn::facts::Facts;
 
 /// The maximum number of draining processes, each of which may use as much memory as the current
 /// one. A rollback may add one more, so that the last upgrade can always be undone.
@@ -20,14 +20,14 @@ const STORE_VERSION_OF_0_2: u32 = 2;
 /// starts the gateway anyway.
 pub(super) fn plan_up(desired: &DesiredState<'_>, host: &Host, facts: &Facts) -> Result<HostPlan> {
     if let Some(process) = &facts.process
-        && facts.supervisor.can_start_beside
+        && facts.supervisor.can_start_alongside
     {
         let mut same_agent = facts.clone();
         same_agent.offered_agent.clone_from(&process.deployment.agent);
         same_agent.supervisor.is_outdated = false;
         let plan = up::host_plan(desired, host, &same_agent, None)?;
         let stops = plan.steps.contains(&Step::Stop)
-            || (plan.restarts() && obstacle(&plan, facts).is_some());
+            || (plan.restarts() && why_cannot_drain(&plan, facts).is_some());
         if !stops {
             return Ok(plan);
         }
@@ -38,7 +38,7 @@ pub(super) fn plan_up(desired: &DesiredState<'_>, host: &Host, facts: &Facts) ->
 /// Makes the restart in an upgrade or rollback plan keep client connections open, or returns why it
 /// cannot.
 pub(super) fn keep_clients(plan: &mut HostPlan, facts: &Facts) -> Result<(), &'static str> {
-    if let Some(why) = obstacle(plan, facts) {
+    if let Some(why) = why_cannot_drain(plan, facts) {
         return Err(why);
     }
     for step in &mut plan.steps {
@@ -49,7 +49,7 @@ pub(super) fn keep_clients(plan: &mut HostPlan, facts: &Facts) -> Result<(), &'s
     Ok(())
 }
 
-fn obstacle(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
+fn why_cannot_drain(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
     let (Some(process), Some(status)) = (&facts.process, &facts.service_status) else {
         return Some("it is not responding");
     };
@@ -76,7 +76,9 @@ fn obstacle(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
         Some("two draining processes still have clients")
     } else if changes("listen.client") || changes("listen.http") {
         Some("its addresses are changing")
-    } else if !facts.supervisor.can_start_beside || old.agent != new.agent || old.setup != new.setup
+    } else if !facts.supervisor.can_start_alongside
+        || old.agent != new.agent
+        || old.setup != new.setup
     {
         Some("its service definition or paxos-host is changing")
     } else {

@@ -7,15 +7,15 @@ use hosts::{Host, Inventory};
 use monitoring::membership;
 
 use super::{Membership, membership_of, newest_configuration};
-use crate::learn::facts::AllFacts;
-use crate::reach::diagnosis;
+use crate::discovery::facts::AllFacts;
+use crate::remote::diagnosis;
 
 /// Returns notes about hosts that differ from the inventory: a different membership, missing backup
 /// environment variables, or problems with files and directories.
 pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let mut notes = match newest_configuration(facts) {
-        Some(live) => notes_by_log(inventory, facts, live),
-        None => notes_by_disks(inventory, facts),
+        Some(live) => notes_from_log(inventory, facts, live),
+        None => notes_from_disks(inventory, facts),
     };
     notes.extend(super::backups::note(inventory, facts));
     notes.extend(warnings(inventory, facts));
@@ -35,7 +35,7 @@ pub fn warnings(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
 }
 
 /// Returns a note for each difference between the inventory and the current membership `live`.
-fn notes_by_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -> Vec<Message> {
+fn notes_from_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -> Vec<Message> {
     let difference = |host: &Host| match membership_of(host.id, facts) {
         Membership::Removed => Some(membership::removed(&host.name, host.id)),
         _ => difference(host, live),
@@ -57,7 +57,7 @@ pub fn difference(host: &Host, live: &Configuration) -> Option<Message> {
 
 /// Returns a note for each host that is not a member, based on the files on the hosts. Used when no
 /// node is running.
-fn notes_by_disks(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
+fn notes_from_disks(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let note = |host: &Host| {
         let (name, id) = (&host.name, host.id);
         match membership_of(id, facts) {

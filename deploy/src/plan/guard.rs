@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use api::status;
 
-use crate::learn::cluster_state::{self, NodeReport, NodeState, judge};
-use crate::learn::facts::{self, AllFacts};
-use crate::reach::fleet::Fleet;
+use crate::discovery::cluster_state::{self, NodeReport, NodeState, evaluate};
+use crate::discovery::facts::{self, AllFacts};
+use crate::remote::fleet::Fleet;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
@@ -44,12 +44,12 @@ pub fn voters(
             .collect(),
     };
     let has_leader = statuses().any(|status| status.leader.is_some());
-    let older_copies = status::older_copies(statuses());
+    let older_copies = status::stale_members(statuses());
     let voter = |(id, name)| {
         let state = match reports.get(&id) {
-            None => NodeState::Unasked,
-            Some(NodeReport::Running(_)) if older_copies.contains(&id) => NodeState::OlderCopy,
-            Some(report) => judge(report, goal, allowed_lag, has_leader),
+            None => NodeState::NotQueried,
+            Some(NodeReport::Running(_)) if older_copies.contains(&id) => NodeState::StaleDisk,
+            Some(report) => evaluate(report, goal, allowed_lag, has_leader),
         };
         Voter { id, name, state }
     };
@@ -131,13 +131,13 @@ impl Redundancy {
     }
 }
 
-const REDUNDANT_WITHIN: Duration = Duration::from_secs(10);
+const REDUNDANCY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns how many voters are healthy.
-/// Waits for every voter to catch up, but at most `REDUNDANT_WITHIN`, because a dead voter never
+/// Waits for every voter to catch up, but at most `REDUNDANCY_TIMEOUT`, because a dead voter never
 /// will.
 pub async fn redundancy(fleet: &Fleet) -> Redundancy {
-    let poll = cluster_state::poll(REDUNDANT_WITHIN);
+    let poll = cluster_state::poll(REDUNDANCY_TIMEOUT);
     let mut previous_chosen_slot = None;
     loop {
         let now = cluster_state::read(fleet).await;
@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(may_stop(&cluster(states), &stopped), expect.map_err(str::to_owned));
     }
 
-    use NodeState::{Behind, CannotAccept, CaughtUp, Down, Silent, Unasked};
+    use NodeState::{Behind, CannotAccept, CaughtUp, Down, NotQueried, Unresponsive};
 
     #[test]
     fn pitfall_97_stopping_nodes_that_the_quorum_needs_is_rejected() {
@@ -204,7 +204,7 @@ mod tests {
             ),
         );
         check(
-            &[CaughtUp, Unasked, CannotAccept("disk full".into()), CaughtUp, CaughtUp],
+            &[CaughtUp, NotQueried, CannotAccept("disk full".into()), CaughtUp, CaughtUp],
             &[1],
             Err("n2 could not be asked; n3 cannot accept proposals (disk full); \
                  stopping n1 leaves 2 caught-up voters of 5, but a quorum needs 3"),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn pitfall_25_a_change_is_judged_by_the_voters_that_there_are_then() {
+    fn pitfall_25_a_change_is_checked_against_the_resulting_voters() {
         let after = |states: &[NodeState], joining, leaving: &[u32]| {
             let leaving = leaving.iter().copied().collect();
             may_change(&cluster(states), joining, &leaving)
@@ -230,7 +230,7 @@ mod tests {
         for states in [&[CaughtUp, CaughtUp, Down][..], &[CaughtUp], &[CaughtUp, CaughtUp]] {
             assert_eq!(after(states, 1, &[]), Ok(()));
         }
-        assert_eq!(after(&[CaughtUp, Unasked, CaughtUp], 1, &[2]), Ok(()));
+        assert_eq!(after(&[CaughtUp, NotQueried, CaughtUp], 1, &[2]), Ok(()));
         assert_eq!(after(&[CaughtUp], 1, &[1]), Ok(()));
     }
 
@@ -256,32 +256,32 @@ mod tests {
     /// A node that is running but not responding to `paxosctl` may still vote, so the guard must
     /// not treat it as down.
     #[test]
-    fn silent_node_does_not_count_as_down() {
-        let reports = [(1, NodeReport::Silent), (2, NodeReport::Stopped)].into_iter();
+    fn unresponsive_node_does_not_count_as_down() {
+        let reports = [(1, NodeReport::Unresponsive), (2, NodeReport::Stopped)].into_iter();
         let reports = cluster_state::by_node(reports);
         let states: Vec<NodeState> = reports
             .values()
-            .map(|report| crate::learn::cluster_state::judge(report, 0, 0, true))
+            .map(|report| crate::discovery::cluster_state::evaluate(report, 0, 0, true))
             .collect();
-        assert_eq!(states, [Silent, Down]);
+        assert_eq!(states, [Unresponsive, Down]);
         check(
-            &[CaughtUp, Silent, Down],
+            &[CaughtUp, Unresponsive, Down],
             &[2],
             Err("n3 is down; stopping n2 leaves 1 caught-up voter of 3, but a quorum needs 2"),
         );
         check(
-            &[CaughtUp, Silent, CaughtUp],
+            &[CaughtUp, Unresponsive, CaughtUp],
             &[1],
             Err(
                 "n2 runs but does not answer; stopping n1 leaves 1 caught-up voter of 3, but a quorum \
                  needs 2",
             ),
         );
-        check(&[CaughtUp, Silent, CaughtUp], &[2], Ok(()));
+        check(&[CaughtUp, Unresponsive, CaughtUp], &[2], Ok(()));
         // n2 is unreachable and n3 is down. n2 may still be running and voting, so the guard must
         // refuse to stop it.
         check(
-            &[CaughtUp, Unasked, Down],
+            &[CaughtUp, NotQueried, Down],
             &[2],
             Err("n3 is down; stopping n2 leaves 1 caught-up voter of 3, but a quorum needs 2"),
         );

@@ -12,10 +12,10 @@ use super::{
     Activation, Goal, HostPlan, Membership, Plan, Step, lost_cluster, membership_of, operators,
     preconditions,
 };
+use crate::discovery::cluster_state::NodeReport;
+use crate::discovery::facts::{AllFacts, Data, Facts, PreviousDeployment};
+use crate::discovery::start_failure::StartFailure;
 use crate::error::{Error, Kind, Result};
-use crate::learn::cluster_state::NodeReport;
-use crate::learn::facts::{AllFacts, Data, Facts, PreviousDeployment};
-use crate::learn::start_failure::StartFailure;
 
 /// Plans starting the stopped nodes on `hosts`. Adds a note for each node that appears to be
 /// frozen.
@@ -25,7 +25,7 @@ pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result
             Some(_) => Ok(Vec::new()),
             None => check_installed(host, facts).map(|()| vec![Step::Start]),
         })?;
-    let is_silent = |found: &Facts| found.report() == NodeReport::Silent;
+    let is_silent = |found: &Facts| found.report() == NodeReport::Unresponsive;
     let silent = hosts.iter().filter(|host| facts.get(&host.id).is_some_and(is_silent));
     plan.notes.extend(silent.map(|host| health::frozen_hint(&host.name)));
     Ok(plan)
@@ -41,7 +41,7 @@ pub fn restart(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Resu
 /// Returns the steps that restart a process, or start it if it is down. Fails if its installed
 /// files were modified.
 pub(super) fn restart_steps(host: &Host, facts: &Facts) -> Result<Vec<Step>> {
-    if facts.process.is_none() || facts.changed_part().is_some() {
+    if facts.process.is_none() || facts.modified_part().is_some() {
         return check_installed(host, facts).map(|()| vec![Step::Start]);
     }
     // An interrupted run may have left the node's deployment unconfirmed. Confirm it first, or the
@@ -60,7 +60,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     let previous = |host: &Host| {
         facts.get(&host.id).filter(|f| !has_unconfirmed_rollback(f)).and_then(rollback_target)
     };
-    let versions_in_use: BTreeSet<_> = facts.values().filter_map(present).collect();
+    let versions_in_use: BTreeSet<_> = facts.values().filter_map(current_version).collect();
     let returns_to_version_in_use =
         |host: &Host| previous(host).is_some_and(|f| versions_in_use.contains(&version_of(f)));
     // If an interrupted rollback left a selected node unconfirmed, only finish that rollback. Do
@@ -72,7 +72,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     let target = |host: &Host| {
         previous(host).filter(|_| !only_to_version_in_use || returns_to_version_in_use(host))
     };
-    same_version(hosts, facts, target)?;
+    ensure_same_version(hosts, facts, target)?;
     let mut plan = plan(inventory, hosts, facts, Goal::Restarted, |host, facts| {
         if has_unconfirmed_rollback(facts) {
             return Ok(vec![Step::Confirm]);
@@ -127,7 +127,8 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
 /// Returns the steps that select the previous deployment and run it. A restart confirms the
 /// deployment itself, so only a start needs a `Confirm` step.
 pub(super) fn rollback_steps(facts: &Facts, previous: &PreviousDeployment) -> Vec<Step> {
-    let (from, to) = (facts.runs().map(str::to_owned), previous.deployment.release.clone());
+    let (from, to) =
+        (facts.active_release().map(str::to_owned), previous.deployment.release.clone());
     let deploy = Step::Deploy { from, to, activation: Activation::Rollback };
     match facts.process {
         Some(ref node) if node.deployment.agent != previous.deployment.agent => {
@@ -146,7 +147,7 @@ pub(super) fn rollback_steps(facts: &Facts, previous: &PreviousDeployment) -> Ve
 
 /// Fails if the nodes on `hosts` would have different releases or settings after a rollback.
 /// `target` returns the release that a node rolls back to, or `None` if the node does not change.
-fn same_version<'a>(
+fn ensure_same_version<'a>(
     hosts: &[&Host],
     facts: &'a AllFacts,
     target: impl Fn(&Host) -> Option<&'a PreviousDeployment>,
@@ -155,7 +156,7 @@ fn same_version<'a>(
     for host in hosts.iter().filter(|host| membership_of(host.id, facts) == Membership::Member) {
         let Some(found) = facts.get(&host.id) else { continue };
         let previous = target(host).map(version_of);
-        let Some(after) = previous.or_else(|| present(found)) else { continue };
+        let Some(after) = previous.or_else(|| current_version(found)) else { continue };
         let (first_host, first) = expected.get_or_insert((host, after.clone()));
         if *first != after {
             return Err(Error::new(Kind::Guard, "cannot roll back all nodes to the same release")
@@ -179,8 +180,8 @@ pub(super) fn has_unconfirmed_rollback(facts: &Facts) -> bool {
 }
 
 /// Returns a node's current [`Version`].
-fn present(facts: &Facts) -> Option<Version> {
-    Some(version(facts.runs()?, &facts.current.as_ref()?.agent, &facts.settings))
+fn current_version(facts: &Facts) -> Option<Version> {
+    Some(version(facts.active_release()?, &facts.current.as_ref()?.agent, &facts.settings))
 }
 
 fn version_of(previous: &PreviousDeployment) -> Version {
@@ -239,15 +240,15 @@ pub(super) fn check_installed(host: &Host, facts: &Facts) -> Result<()> {
     // For any other failure, let the node try to start, so that one broken node does not keep the
     // others down.
     if let Some(failure) = StartFailure::of(host, facts)
-        && (matches!(facts.data, Data::Blank | Data::NotNow { .. })
+        && (matches!(facts.data, Data::Blank | Data::Unavailable { .. })
             || matches!(failure, StartFailure::OtherNode { .. }))
     {
         return Err(failure.error(Kind::Guard, &format!("cannot start the {role}"), host, facts));
     }
-    if !facts.has_settings() && (facts.current.is_none() || facts.changed_part().is_none()) {
+    if !facts.has_settings() && (facts.current.is_none() || facts.modified_part().is_none()) {
         return Err(error(&format!("no {role} is installed on this host")));
     }
-    if let Some(part) = facts.changed_part() {
+    if let Some(part) = facts.modified_part() {
         return Err(error(&format!(
             "the {role} {part} was modified or deleted after installation"
         )));
@@ -295,12 +296,12 @@ pub(super) fn plan(
             Vec::new()
         };
         if steps.iter().any(|step| matches!(step, Step::Restart { .. })) {
-            preconditions::can_start_again(host, facts)?;
+            preconditions::ensure_can_restart(host, facts)?;
         }
         if !steps.is_empty() || found.process.is_some() {
             plan.hosts.push(HostPlan {
                 steps,
-                stays_out: !is_member,
+                is_excluded: !is_member,
                 ..HostPlan::untouched(host, found)
             });
         }

@@ -1,8 +1,8 @@
 //! Prevents development builds of the node and of `paxos-host` from being installed on real hosts.
 
 use super::{Plan, Step};
+use crate::discovery::facts::AllFacts;
 use crate::error::{Error, Result};
-use crate::learn::facts::AllFacts;
 
 impl Plan {
     /// Fails if the plan installs a debug or dynamically linked build on another machine.

@@ -14,10 +14,10 @@ use paxos_host::protocol::{Cause, Volume};
 
 use super::membership::has_members;
 use super::{Plan, Risk, RiskKind, Step};
+use crate::discovery::facts::{AllFacts, Data, Facts};
+use crate::discovery::start_failure::{DataState, StartFailure};
 use crate::error::Error;
 use crate::layout;
-use crate::learn::facts::{AllFacts, Data, Facts};
-use crate::learn::start_failure::{DataState, StartFailure};
 
 /// Returns advice for the operator if a majority of the `host_count` hosts were read and none of
 /// them holds data.

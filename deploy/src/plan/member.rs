@@ -20,7 +20,7 @@ use hosts::Host;
 use serde::Serialize;
 
 use super::preconditions::{
-    OTHER_DIR_HINT, TRY_LATER, free_id, move_data_away_hint, repair_of_empty_disk,
+    OTHER_DIR_HINT, TRY_LATER_HINT, empty_disk_hint, free_id, move_data_away_hint,
     separate_machines, unknown_files, usable_dirs,
 };
 use super::up::{Cluster, host_plan, needs_inventory_copy};
@@ -29,8 +29,8 @@ use super::{
 };
 use crate::artifacts::render;
 use crate::digest;
+use crate::discovery::facts::{self, AllFacts, Data, Facts, Identity};
 use crate::error::{Error, Kind, Result};
-use crate::learn::facts::{self, AllFacts, Data, Facts, Identity};
 use crate::plan::guard;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -87,7 +87,7 @@ pub fn remove(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resul
             ))
         })?;
     }
-    let host_plan = planner.last_steps(&departing, true);
+    let host_plan = planner.departure_steps(&departing, true);
     Ok(planner.plan(vec![host_plan], Some(departing)))
 }
 
@@ -129,7 +129,7 @@ fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<
         // node.
         new_host.steps.push(Step::Promote);
     }
-    let old_host = planner.last_steps(&departing, false);
+    let old_host = planner.departure_steps(&departing, false);
     Ok(planner.plan(vec![new_host, old_host], Some(departing)))
 }
 
@@ -378,7 +378,7 @@ impl<'a> MembershipPlanner<'a> {
                     "if this file is not needed, remove it with `paxosctl exec -n {name} --as-node \
                      -- 'rm {data_dir}/{}'`, then run the command again",
                     // The name comes from the host and could point into another directory.
-                    if crate::layout::is_of_restore(backup) { backup } else { "FILE" }
+                    if crate::layout::is_restore_file(backup) { backup } else { "FILE" }
                 ),
             ),
             (Data::Blank, _) if is_member => (
@@ -386,7 +386,7 @@ impl<'a> MembershipPlanner<'a> {
                     "id {id} is a member, but {data_dir} holds no data for this node. With an \
                      empty disk, the node could vote twice"
                 ),
-                repair_of_empty_disk(host, facts).to_string(),
+                empty_disk_hint(host, facts).to_string(),
             ),
             (Data::Identity(identity), _) if identity.id != id => {
                 let is_ours = identity.cluster_uuid == *uuid;
@@ -412,18 +412,20 @@ impl<'a> MembershipPlanner<'a> {
                 OTHER_DIR_HINT.to_owned(),
             ),
             (Data::Blank | Data::Identity(_), _) => return Ok(()),
-            (Data::Unread { files }, _) => (unknown_files(*files, host), move_data_away_hint(host)),
-            (Data::NotNow { why }, _) => (why.clone(), TRY_LATER.to_owned()),
+            (Data::Unidentified { files }, _) => {
+                (unknown_files(*files, host), move_data_away_hint(host))
+            }
+            (Data::Unavailable { why }, _) => (why.clone(), TRY_LATER_HINT.to_owned()),
             (Data::Broken { output }, _) => (output.clone(), OTHER_DIR_HINT.to_owned()),
         };
         Err(self.error(Kind::Guard, name, cause).hint(hint))
     }
 
-    /// Returns the remaining steps for the departing member. If `by_itself` is true, no other node
-    /// replaces it, so the plan needs a separate step to remove it.
-    fn last_steps(&self, departing: &DepartingMember, by_itself: bool) -> HostPlan {
+    /// Returns the remaining steps for the departing member. If `without_replacement` is true, no
+    /// other node replaces it, so the plan needs a separate step to remove it.
+    fn departure_steps(&self, departing: &DepartingMember, without_replacement: bool) -> HostPlan {
         let mut steps = Vec::new();
-        if by_itself && departing.is_member {
+        if without_replacement && departing.is_member {
             steps.push(Step::RemoveMember);
         }
         let is_its_disk = |facts: &Facts| facts.identity().is_some_and(|i| i.id == departing.id);
@@ -444,7 +446,7 @@ impl<'a> MembershipPlanner<'a> {
 
     /// Returns a warning if some members will not see the removal immediately. Such a member still
     /// counts the removed node toward a quorum, so it cannot tell forged entries from real ones.
-    fn missed_removal(&self, departing: &DepartingMember) -> Option<String> {
+    fn missed_removal_warning(&self, departing: &DepartingMember) -> Option<String> {
         let follows_leader = |id: u32| {
             let status = self.facts.get(&id).and_then(|facts| facts.status.as_ref());
             status.is_some_and(|status| status.leader == Some(self.leader.id))
@@ -471,7 +473,7 @@ impl<'a> MembershipPlanner<'a> {
                 let note = format!("{name} is the leader, so it will transfer leadership first");
                 notes.push(Message::from(note));
             }
-            notes.extend(self.missed_removal(departing).map(Message::from));
+            notes.extend(self.missed_removal_warning(departing).map(Message::from));
         }
         notes.extend(super::drift::warnings(self.desired.inventory, self.facts));
         notes.extend(super::backups::note(self.desired.inventory, self.facts));

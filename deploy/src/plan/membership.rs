@@ -3,7 +3,7 @@
 
 use api::status::{self, Configuration};
 
-use crate::learn::facts::{self, AllFacts, Data, Facts};
+use crate::discovery::facts::{self, AllFacts, Data, Facts};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {
@@ -58,6 +58,6 @@ fn may_hold_data_of(facts: &Facts, id: u32) -> bool {
     match &facts.data {
         Data::Identity(identity) => identity.id == id,
         Data::Blank => false,
-        Data::Unread { .. } | Data::NotNow { .. } | Data::Broken { .. } => true,
+        Data::Unidentified { .. } | Data::Unavailable { .. } | Data::Broken { .. } => true,
     }
 }

@@ -11,8 +11,8 @@ use super::cluster_settings::{self, ClusterSettings};
 use super::replaced_data::{self, Source};
 use super::{DesiredState, Goal, Plan, Quorum, Risk, lost_cluster, member, service};
 use crate::artifacts::backup_file::BackupFile;
+use crate::discovery::facts::AllFacts;
 use crate::error::{Error, Kind, Result};
-use crate::learn::facts::AllFacts;
 use crate::plan::guard;
 
 #[derive(Clone, Copy, Debug)]
@@ -112,7 +112,7 @@ impl<'a> Request<'a> {
     pub fn groups(&self, stage: Stage) -> Vec<Group<'a>> {
         match stage {
             Stage::Nodes if !self.selected_nodes().is_empty() => vec![Group::Nodes],
-            Stage::Services if self.reaches_services() => self
+            Stage::Services if self.affects_services() => self
                 .selected
                 .iter()
                 .copied()
@@ -124,7 +124,7 @@ impl<'a> Request<'a> {
     }
 
     /// Returns whether the operation also acts on the gateways and the monitor.
-    fn reaches_services(&self) -> bool {
+    fn affects_services(&self) -> bool {
         use Operation::*;
         match self.operation {
             Up { .. } | Reload | Start | Restart | Stop { .. } | Destroy => true,
@@ -191,7 +191,7 @@ impl<'a> Request<'a> {
         plan.reject_local_builds(facts)?;
         if let Group::Nodes = group {
             self.guard_cluster(&plan, facts)?;
-            plan.foresee_quorum(inventory, facts);
+            plan.predict_quorum_risk(inventory, facts);
         }
         plan.ensure_no_directory_problems(inventory, facts)?;
         let applies_inventory = match group {

@@ -1,20 +1,20 @@
 //! Protects a cluster from an outdated inventory. A plan lists every change it makes, and detects
-//! changes by other operators that it would undo. See [`crate::learn::history`].
+//! changes by other operators that it would undo. See [`crate::discovery::history`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
 use super::{HostPlan, Plan, Step};
-use crate::learn::differences::{Difference, Key, Text, Values};
-use crate::learn::facts::AllFacts;
-use crate::learn::history::Author;
+use crate::discovery::differences::{Difference, Key, SanitizedText, Values};
+use crate::discovery::facts::AllFacts;
+use crate::discovery::history::Author;
 use crate::role::settings::RECEIVERS;
 
 /// A node's settings and release before and after a plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transition {
-    present: Values,
+    existing: Values,
     wanted: Values,
 }
 
@@ -35,12 +35,12 @@ pub struct Undone {
 
 impl Transition {
     pub fn differences(&self) -> BTreeSet<Difference> {
-        self.present.differences_to(&self.wanted)
+        self.existing.diff(&self.wanted)
     }
 
     pub(super) fn removes_last_receiver(&self) -> bool {
         let has_one = |values: &Values| RECEIVERS.iter().any(|name| values.setting(name).is_some());
-        has_one(&self.present) && !has_one(&self.wanted)
+        has_one(&self.existing) && !has_one(&self.wanted)
     }
 }
 
@@ -48,29 +48,29 @@ impl Transition {
 /// inventory's `node.toml` and release.
 pub(super) fn record_change(plan: &mut HostPlan, facts: &AllFacts) {
     let found = &facts[&plan.id];
-    let release = plan.release.as_ref().map(|release| release.name()).or(found.runs());
+    let release = plan.release.as_ref().map(|release| release.name()).or(found.active_release());
     let wanted = Values::parse(&plan.node_toml).with_release(release);
-    record(plan, found.values.clone().with_release(found.runs()), wanted, facts);
+    record(plan, found.values.clone().with_release(found.active_release()), wanted, facts);
 }
 
 /// Like [`record_change`], for a plan that rolls back to the previous release and settings.
 pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) {
     let found = &facts[&plan.id];
-    let Some(previous) = found.previous.as_ref().filter(|_| plan.goes_back()) else { return };
-    let present = Values::parse(&found.settings).with_release(found.runs());
+    let Some(previous) = found.previous.as_ref().filter(|_| plan.is_rollback()) else { return };
+    let existing = Values::parse(&found.settings).with_release(found.active_release());
     let wanted = Values::parse(&previous.text).with_release(Some(&previous.deployment.release));
-    record(plan, present, wanted, facts);
+    record(plan, existing, wanted, facts);
 }
 
 /// Stores the transition between the two sets of values in the plan. If they differ, adds the step
 /// that records the change in the host's history.
-fn record(plan: &mut HostPlan, present: Values, wanted: Values, facts: &AllFacts) {
+fn record(plan: &mut HostPlan, existing: Values, wanted: Values, facts: &AllFacts) {
     let current = facts[&plan.id].current.as_ref();
-    let present = present.with_agent_of(current);
+    let existing = existing.with_agent_of(current);
     let wanted = wanted.with_agent_of(plan.deployment.as_ref().or(current));
     // A new node does not count as a change, even if a previous node's files are still on its host.
-    if present.is_same_node(&wanted) {
-        plan.transition = Transition { present, wanted };
+    if existing.is_same_node(&wanted) {
+        plan.transition = Transition { existing, wanted };
     }
     if !plan.transition.differences().is_empty() {
         plan.history = facts[&plan.id].history.clone();
@@ -82,12 +82,12 @@ impl Plan {
     /// Finds the changes by anyone other than `operator` that this plan would undo, and stores them
     /// in [`Plan::undone`]. Call this after [`Plan::limit_to`].
     pub fn find_undone(&mut self, operator: &str, facts: &AllFacts) {
-        let operator = Text::from(operator);
+        let operator = SanitizedText::from(operator);
         let mut undone: BTreeMap<&Author, BTreeSet<Difference>> = BTreeMap::new();
         for host in &self.hosts {
-            let Transition { present, wanted } = &host.transition;
+            let Transition { existing, wanted } = &host.transition;
             let Some(found) = facts.get(&host.id) else { continue };
-            for (author, difference) in found.history.undone(present, wanted) {
+            for (author, difference) in found.history.undone(existing, wanted) {
                 if author.who != operator {
                     undone.entry(author).or_default().insert(difference.clone());
                 }

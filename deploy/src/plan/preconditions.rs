@@ -9,12 +9,12 @@ use paxos_host::protocol::{Boot, Volume};
 use super::lost_cluster;
 use super::membership::{has_members, has_started};
 use crate::artifacts::render;
+use crate::discovery::facts::{self, AllFacts, Data, Facts, Identity};
+use crate::discovery::machine;
+use crate::discovery::start_failure::{DataState, StartFailure};
 use crate::error::{Error, Kind, Result};
 use crate::layout;
-use crate::learn::facts::{self, AllFacts, Data, Facts, Identity};
-use crate::learn::machine;
-use crate::learn::start_failure::{DataState, StartFailure};
-use crate::reach::diagnosis;
+use crate::remote::diagnosis;
 
 /// Fails if two nodes on the same machine would use the same port or directory.
 pub(super) fn separate_machines(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
@@ -46,7 +46,7 @@ pub(super) fn usable_dirs(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
 
 /// Returns whether `restore` has prepared this host for a node that has never started.
 pub(super) fn is_prepared(found: &Facts) -> bool {
-    found.backup.as_deref().is_some_and(layout::is_of_restore)
+    found.backup.as_deref().is_some_and(layout::is_restore_file)
 }
 
 /// Fails if a `restore` was interrupted, because some nodes would start without data.
@@ -111,7 +111,7 @@ pub(super) fn no_unfinished_wipe(inventory: &Inventory, facts: &AllFacts) -> Res
 pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     for host in hosts {
         if let Some(found) = facts.get(&host.id)
-            && matches!(found.data, Data::NotNow { .. } | Data::Broken { .. })
+            && matches!(found.data, Data::Unavailable { .. } | Data::Broken { .. })
             && let Some(failure) = StartFailure::of(host, found)
             // `up` itself repairs the installation, and a running node repairs its corrupt files.
             && !matches!(failure, StartFailure::Installation { .. })
@@ -121,16 +121,17 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
             return Err(failure.error(Kind::Guard, &doing, host, found));
         }
         // If the directory has the wrong owner, report that as the cause.
-        let found = facts.get(&host.id).filter(|found| matches!(found.data, Data::NotNow { .. }));
+        let found =
+            facts.get(&host.id).filter(|found| matches!(found.data, Data::Unavailable { .. }));
         if let Some(problem) = found.and_then(|found| found.problems.last()) {
             return Err(diagnosis::of(host, problem).into_error());
         }
         let (name, data_dir) = (&host.name, host.data_dir.display());
         let (cause, hint) = match facts.get(&host.id).map(|facts| &facts.data) {
-            Some(Data::NotNow { why }) => (why.clone(), TRY_LATER.to_owned()),
+            Some(Data::Unavailable { why }) => (why.clone(), TRY_LATER_HINT.to_owned()),
             // The cluster has started before, so the disk with the node's data may just be
             // unmounted.
-            Some(Data::Unread { files }) if has_members(facts) => (
+            Some(Data::Unidentified { files }) if has_members(facts) => (
                 unknown_files(*files, host),
                 format!(
                     "nothing was changed. Check that the disk for {data_dir} is mounted. If \
@@ -138,7 +139,7 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
                      run this command again later"
                 ),
             ),
-            Some(Data::Unread { files }) => {
+            Some(Data::Unidentified { files }) => {
                 (unknown_files(*files, host), move_data_away_hint(host))
             }
             Some(Data::Broken { output }) => (
@@ -166,7 +167,7 @@ pub(super) fn unknown_files(files: u64, host: &Host) -> String {
     )
 }
 
-pub(super) const TRY_LATER: &str = "nothing was changed. Another command may be changing this \
+pub(super) const TRY_LATER_HINT: &str = "nothing was changed. Another command may be changing this \
      host: `paxosctl debug lock show` shows it. Run this command again once the other command has \
      finished";
 
@@ -194,7 +195,7 @@ fn set_aside_command(host: &Host) -> String {
 }
 
 /// Fails if the node id on a host's disk differs from the host's id in the inventory.
-pub(super) fn own_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
+pub(super) fn data_matches_ids(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     let mut disks = disks(hosts, facts);
     let Some((host, identity)) = disks.find(|(host, identity)| identity.id != host.id) else {
         return Ok(());
@@ -347,14 +348,14 @@ pub(super) fn no_lost_disk(
     }
     let error = match lost_cluster::advice_for_majority(inventory, facts) {
         Some(advice) => error.hint(advice),
-        None => error.hint(repair_of_empty_disk(lost, found)),
+        None => error.hint(empty_disk_hint(lost, found)),
     };
     Err(lost_cluster::explain(error, inventory, facts))
 }
 
 /// Fails if a running node's data directory is missing or corrupt, because the node would not be
 /// able to restart.
-pub(super) fn can_start_again(host: &Host, facts: &AllFacts) -> Result<()> {
+pub(super) fn ensure_can_restart(host: &Host, facts: &AllFacts) -> Result<()> {
     let Some(found) = facts.get(&host.id) else { return Ok(()) };
     if let Data::Broken { .. } = found.data {
         return readable_data(&[host], facts);
@@ -376,11 +377,11 @@ pub(super) fn can_start_again(host: &Host, facts: &AllFacts) -> Result<()> {
             "its data is no longer in {data_dir}, so the node would not be able to start again; it \
              is still running"
         ))
-        .hint(repair_of_empty_disk(host, found)))
+        .hint(empty_disk_hint(host, found)))
 }
 
 /// Returns the hint for a member whose data directory holds no node data.
-pub(super) fn repair_of_empty_disk(host: &Host, facts: &Facts) -> Message {
+pub(super) fn empty_disk_hint(host: &Host, facts: &Facts) -> Message {
     match StartFailure::of(host, facts) {
         Some(failure) => failure.repair(host, facts),
         // The host has no trace of a node, as after an operating system reinstall.
@@ -414,7 +415,7 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
             .because(cause)
             .hint(hint))
     };
-    let has_systemd = matches!(supervisor.offered, Boot::System | Boot::User);
+    let has_systemd = matches!(supervisor.available_boot, Boot::System | Boot::User);
     if host.supervisor == hosts::Supervisor::Systemd && !has_systemd {
         let account = &facts.user;
         return match facts.init.as_str() {
@@ -451,5 +452,5 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
     let has_moved = facts.process.is_some()
         && facts.identity().is_some()
         && matches!(facts.data_volume, Volume::Other { .. });
-    Ok(!is_current || !is_watched || has_moved || supervisor.boot != supervisor.offered)
+    Ok(!is_current || !is_watched || has_moved || supervisor.boot != supervisor.available_boot)
 }

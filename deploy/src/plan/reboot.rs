@@ -6,10 +6,10 @@ use paxos_host::protocol::{Boot, Machine};
 
 use super::installed::{self, check_installed};
 use super::{Goal, Plan, Step, preconditions};
+use crate::discovery::facts::{AllFacts, Facts};
+use crate::discovery::machine::goes_down_with;
 use crate::error::{Error, Kind, Result};
-use crate::learn::facts::{AllFacts, Facts};
-use crate::learn::machine::goes_down_with;
-use crate::reach::diagnosis;
+use crate::remote::diagnosis;
 
 /// Plans rebooting the machines of `hosts`. `own` is the machine that `paxosctl` is running on.
 pub fn reboot(
@@ -27,7 +27,7 @@ pub fn reboot(
         if stays_stopped(found) {
             return Ok(vec![reboot]);
         }
-        preconditions::can_start_again(host, facts)?;
+        preconditions::ensure_can_restart(host, facts)?;
         starts_at_boot(host, found)?;
         Ok(match (&found.process, &found.supervisor.unconfirmed) {
             (None, _) => vec![Step::Start, reboot],
@@ -36,7 +36,7 @@ pub fn reboot(
         })
     })?;
     for host in plan.hosts.iter_mut().filter(|host| stays_stopped(&facts[&host.id])) {
-        host.stays_out = true;
+        host.is_excluded = true;
         let name = &host.name;
         plan.notes.push(message!("an operator stopped {name}, so it stays stopped").about(name));
     }
@@ -84,11 +84,11 @@ fn starts_at_boot(host: &Host, found: &Facts) -> Result<()> {
     check_installed(host, found)?;
     let (name, supervisor) = (&host.name, &found.supervisor);
     let error = cannot_reboot(host, "nothing would start the node after the reboot");
-    if supervisor.offered == Boot::None {
+    if supervisor.available_boot == Boot::None {
         return Err(error.hint(message!(Verb::Check.on(name), " shows what the host needs")));
     }
     // An interrupted `stop` can leave a running node marked as stopped.
-    if supervisor.boot != supervisor.offered || supervisor.is_stopped {
+    if supervisor.boot != supervisor.available_boot || supervisor.is_stopped {
         return Err(error.hint(message!(Verb::Up.on(name), " fixes this")));
     }
     Ok(())

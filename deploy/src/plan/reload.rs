@@ -2,8 +2,8 @@
 //! certificates.
 
 use super::{Goal, Plan, Step, operators};
+use crate::discovery::facts::AllFacts;
 use crate::error::{Error, Result};
-use crate::learn::facts::AllFacts;
 
 impl Plan {
     /// Removes every step from an `up` plan that starts a node or takes effect only on startup.

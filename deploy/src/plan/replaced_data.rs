@@ -6,9 +6,9 @@ use api::messages::{Message, message};
 use hosts::{Host, Inventory};
 
 use super::{Plan, Risk, RiskKind, Step};
+use crate::discovery::facts::{AllFacts, Facts};
+use crate::discovery::start_failure::{DataState, StartFailure};
 use crate::error::{Error, Kind, Result};
-use crate::learn::facts::{AllFacts, Facts};
-use crate::learn::start_failure::{DataState, StartFailure};
 
 /// Where the new node's data comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

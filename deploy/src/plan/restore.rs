@@ -13,11 +13,11 @@ use super::replaced_data::{self, Source};
 use super::up::{Cluster, host_plan, up};
 use super::{Activation, DesiredState, Plan, Quorum, Step, lost_cluster, stop};
 use crate::artifacts::backup_file::BackupFile;
+use crate::discovery::differences::Values;
+use crate::discovery::facts::{self, AllFacts, Data, Facts, Identity};
+use crate::discovery::start_failure::{DataState, StartFailure};
 use crate::error::{Error, Kind, Result};
-use crate::layout::is_of_restore;
-use crate::learn::differences::Values;
-use crate::learn::facts::{self, AllFacts, Data, Facts, Identity};
-use crate::learn::start_failure::{DataState, StartFailure};
+use crate::layout::is_restore_file;
 
 /// Plans `restore`. Existing data on the hosts is an error unless `set_aside` is true, in which
 /// case the plan moves it to another directory.
@@ -69,7 +69,7 @@ pub fn restore(
         // True if files left by a previous node would prevent the new node from starting.
         let has_leftovers = found.files.contains_key("wiping")
             || found.data_left_in.is_some()
-            || found.backup.as_deref().is_some_and(|name| !is_of_restore(name));
+            || found.backup.as_deref().is_some_and(|name| !is_restore_file(name));
         // True if an interrupted run already copied the same backup.
         let has_backup = found.backup == Some(file.name());
         if set_aside && (has_node_state || has_leftovers) {
@@ -80,7 +80,7 @@ pub fn restore(
             set_aside_ids.push(host.id);
             *found = without_data(found);
         } else if has_node_state && !has_backup {
-            return Err(holds_data(host, found));
+            return Err(existing_data_error(host, found));
         }
         found.backup = Some(file.name());
     }
@@ -130,7 +130,7 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
         };
         let cluster = Cluster { uuid: &identity.cluster_uuid, is_running: false };
         let full_install = host_plan(desired, host, found, Some(cluster))?;
-        let deploys = full_install.activation() == Some(Activation::AtOnce);
+        let deploys = full_install.activation() == Some(Activation::Immediate);
         let is_needed_to_read = |step: &Step| match step {
             Step::Upload { .. } => deploys || found.has_modified_binary(),
             Step::Deploy { .. } => deploys,
@@ -153,7 +153,7 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
 
 /// Returns whether an interrupted `restore` or `recover` must be finished, because it has already
 /// set this host's data aside or started other nodes of the new cluster.
-fn has_to_be_finished(found: &Facts, facts: &AllFacts) -> bool {
+fn is_unfinished(found: &Facts, facts: &AllFacts) -> bool {
     let has_set_aside = backup_of(found).is_some_and(|name| found.replaced_by.contains(name));
     let any_has_started = || facts.values().any(|other| has_started(other, found));
     is_prepared(found) && (has_set_aside || any_has_started())
@@ -172,7 +172,7 @@ fn backup_of(found: &Facts) -> Option<&String> {
 
 /// If a `restore` or `recover` is unfinished, returns the [`BackupFile::name`] of its backup.
 pub fn interrupted_restore(facts: &AllFacts) -> Option<&str> {
-    let unfinished = facts.values().filter(|found| has_to_be_finished(found, facts));
+    let unfinished = facts.values().filter(|found| is_unfinished(found, facts));
     let names: BTreeSet<&str> = unfinished.filter_map(backup_of).map(String::as_str).collect();
     names.first().copied().filter(|_| names.len() == 1)
 }
@@ -204,7 +204,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
                 host.name
             )));
         }
-        if has_to_be_finished(found, facts) {
+        if is_unfinished(found, facts) {
             let cause = "an earlier `recover` or `restore` was interrupted on this host";
             return Err(cannot_recover(cause).hint(
                 "nothing was changed. To finish the earlier command, run `paxosctl restore \
@@ -259,9 +259,11 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
                 holders.push(host);
                 continue;
             }
-            Data::Unread { files } => (unknown_files(*files, host), move_data_away_hint(host)),
-            Data::NotNow { why } => (why.clone(), IF_LOST.to_owned()),
-            Data::Broken { output } => (output.clone(), IF_LOST.to_owned()),
+            Data::Unidentified { files } => {
+                (unknown_files(*files, host), move_data_away_hint(host))
+            }
+            Data::Unavailable { why } => (why.clone(), IF_LOST_HINT.to_owned()),
+            Data::Broken { output } => (output.clone(), IF_LOST_HINT.to_owned()),
         };
         let mut error = cannot_recover(&unreadable);
         if let Some(failure) = StartFailure::of(host, found)
@@ -287,7 +289,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
     Ok(holders)
 }
 
-const IF_LOST: &str = "if the data is lost permanently, remove the host from the inventory";
+const IF_LOST_HINT: &str = "if the data is lost permanently, remove the host from the inventory";
 
 /// Returns the host's facts as they will be after its data is set aside.
 fn without_data(found: &Facts) -> Facts {
@@ -309,11 +311,11 @@ fn without_data(found: &Facts) -> Facts {
 }
 
 /// Returns the error for a restore onto a host that already has data or belongs to a cluster.
-fn holds_data(host: &Host, found: &Facts) -> Error {
+fn existing_data_error(host: &Host, found: &Facts) -> Error {
     let data_dir = host.data_dir.display();
     let what = match &found.data {
-        Data::Unread { files } => unknown_files(*files, host),
-        Data::NotNow { why } => why.clone(),
+        Data::Unidentified { files } => unknown_files(*files, host),
+        Data::Unavailable { why } => why.clone(),
         Data::Broken { output } => format!("{data_dir} holds data: {output}"),
         Data::Blank => "this host already belongs to a cluster".to_owned(),
         Data::Identity(Identity { id, cluster_uuid, .. }) => {

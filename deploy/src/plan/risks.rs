@@ -13,11 +13,11 @@ use serde::Serialize;
 
 use super::{Goal, HostPlan, Membership, Plan, Step, Undone, membership_of};
 use crate::artifacts::certificates;
+use crate::discovery::differences::{Difference, Key, Values};
+use crate::discovery::facts::{AllFacts, Facts};
+use crate::discovery::history::Author;
 use crate::layout;
-use crate::learn::differences::{Difference, Key, Values};
-use crate::learn::facts::{AllFacts, Facts};
-use crate::learn::history::Author;
-use crate::reach::diagnosis;
+use crate::remote::diagnosis;
 
 /// The operator allows each kind separately, so a script that expects one risk does not silently
 /// accept another.
@@ -67,7 +67,7 @@ impl RiskKind {
     /// If this risk results from a service's normal state, returns the message that explains why
     /// its start or restart was postponed. A busy or stopped gateway must not make every node
     /// upgrade fail.
-    pub fn postponement(self) -> Option<&'static str> {
+    pub fn postponement_reason(self) -> Option<&'static str> {
         match self {
             RiskKind::Disconnect => Some("not restarted because it has clients"),
             RiskKind::UndoStop => Some("not started because an operator stopped it"),
@@ -83,7 +83,7 @@ impl RiskKind {
 impl Plan {
     /// Sets [`Plan::risks`]. `named` lists the nodes that the operator selected by name.
     pub fn find_risks(&mut self, inventory: &Inventory, facts: &AllFacts, named: &[String]) {
-        let mut risks = Vec::from_iter(self.undone.iter().map(change_of_another_operator));
+        let mut risks = Vec::from_iter(self.undone.iter().map(undone_change_risk));
         if matches!(self.goal, Goal::Inventory | Goal::Reloaded) {
             for host in &self.hosts {
                 risks.extend(installation_risks(inventory, host, facts));
@@ -103,14 +103,14 @@ impl Plan {
         // Starting stopped nodes is the whole purpose of `start`, and a `member` command names its
         // node explicitly.
         if matches!(self.goal, Goal::Inventory | Goal::Restarted) && self.change.is_none() {
-            risks.extend(self.start_of_held_nodes(facts, named));
+            risks.extend(self.held_nodes_risk(facts, named));
         }
         self.risks = risks.into_iter().collect();
     }
 
     /// Returns a risk if the plan starts nodes that an operator stopped, unless they are `named`
     /// with `-n`.
-    fn start_of_held_nodes(&self, facts: &AllFacts, named: &[String]) -> Option<Risk> {
+    fn held_nodes_risk(&self, facts: &AllFacts, named: &[String]) -> Option<Risk> {
         let (mut held, mut others) = (Vec::new(), Vec::new());
         for host in &self.hosts {
             let starts = host.steps.contains(&Step::Start) && !host.steps.contains(&Step::Format);
@@ -133,7 +133,7 @@ impl Plan {
     }
 }
 
-fn change_of_another_operator(Undone { author, changes }: &Undone) -> Risk {
+fn undone_change_risk(Undone { author, changes }: &Undone) -> Risk {
     let Author { who, when } = author;
     RiskKind::UndoOthers.risk(
         format!("undoes what {who} changed at {when}: {}", changes.join(", ")),
@@ -191,7 +191,7 @@ fn storage_risks(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Ve
     let (verb, remedy) = if plan.reboots() {
         ("reboots", "first move the node to a disk, or select the other hosts with `-n`")
     } else if changes_data_dir || plan.steps.contains(&Step::Format) {
-        ("installs", diagnosis::CHOOSE_A_DISK)
+        ("installs", diagnosis::PERSISTENT_STORAGE_HINT)
     } else {
         return Vec::new();
     };
@@ -212,7 +212,7 @@ fn installation_risks(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) 
         .with_release(release)
         .with_agent_of(host.deployment.as_ref());
     let own = &facts[&host.id];
-    let mut risks = rejected_by_rollback(own, &wanted, facts);
+    let mut risks = rolled_back_risks(own, &wanted, facts);
     // Clients expect a new node to behave like the existing members, so compare it with all of
     // them.
     let mut ids_to_compare = Vec::from_iter(facts.keys().filter(|id| has_served(**id, facts)));
@@ -240,11 +240,15 @@ fn has_served(id: u32, facts: &AllFacts) -> bool {
 
 /// Returns a risk for each value in `wanted` that is new to the host `own` and was previously
 /// rolled back. A rollback on any host counts, because a change is often tested on a single node.
-fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk> {
+fn rolled_back_risks(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk> {
     let values_of = |found: &Facts| {
-        found.values.clone().with_release(found.runs()).with_agent_of(found.current.as_ref())
+        found
+            .values
+            .clone()
+            .with_release(found.active_release())
+            .with_agent_of(found.current.as_ref())
     };
-    let changes = values_of(own).differences_to(wanted);
+    let changes = values_of(own).diff(wanted);
     let mut rolled_back_by = BTreeMap::new();
     for found in facts.values() {
         let present = values_of(found);
@@ -266,8 +270,8 @@ fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<R
             (Key::Agent, Some(name)) => {
                 (format!("paxos-host {name}"), "use the `paxosctl` from a known-good release")
             }
-            (Key::Setting(name), Some(value)) => (format!("{name} = {value}"), CORRECT_SETTINGS),
-            (Key::Setting(name), None) => (format!("settings without {name}"), CORRECT_SETTINGS),
+            (Key::Setting(name), Some(value)) => (format!("{name} = {value}"), FIX_SETTINGS_HINT),
+            (Key::Setting(name), None) => (format!("settings without {name}"), FIX_SETTINGS_HINT),
             _ => return None,
         };
         Some(RiskKind::UndoRollback.risk(
@@ -281,7 +285,7 @@ fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<R
     changes.iter().filter_map(risk).collect()
 }
 
-const CORRECT_SETTINGS: &str = "first restore the previous settings in your files";
+const FIX_SETTINGS_HINT: &str = "first restore the previous settings in your files";
 
 /// Returns the risks to clients that expect the current TLS settings of the host `model`, when
 /// `host` gets the inventory's TLS settings.
@@ -318,7 +322,7 @@ fn tls_risks(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk>
             "to keep a name in the certificates, list it in `tls.names` in the inventory",
         ));
     }
-    if old.certificate != new.certificate && certificates::is_of_another_authority(wanted, old) {
+    if old.certificate != new.certificate && certificates::is_from_other_ca(wanted, old) {
         risks.push(RiskKind::Lockout.risk(
             "locks out all clients that trust only the current CA",
             "check that `tls.ca` points to this cluster's CA. Distribute a new CA to all clients \
@@ -368,12 +372,12 @@ fn client_port_risks(present: &Values, wanted: &Values) -> Vec<Risk> {
     }
     if old.ip() != new.ip() && !new.ip().is_unspecified() {
         let effect = format!("locks out clients that use an address other than {}", new.ip());
-        risks.push(RiskKind::Lockout.risk(effect, CORRECT_LISTEN));
+        risks.push(RiskKind::Lockout.risk(effect, FIX_LISTEN_HINT));
     }
     risks
 }
 
-const CORRECT_LISTEN: &str = "to keep the address, correct `listen` in the inventory";
+const FIX_LISTEN_HINT: &str = "to keep the address, correct `listen` in the inventory";
 
 /// Returns a risk if a process that listens on one IP address would listen on all of them.
 fn opened_ports_risk(present: &Values, wanted: &Values) -> Option<Risk> {
@@ -384,5 +388,5 @@ fn opened_ports_risk(present: &Values, wanted: &Values) -> Option<Risk> {
     let (old, new) = (ip(present)?, ip(wanted)?);
     let effect = format!("opens the ports on all addresses instead of only {old}");
     (!old.is_unspecified() && new.is_unspecified())
-        .then(|| RiskKind::LessSecurity.risk(effect, CORRECT_LISTEN))
+        .then(|| RiskKind::LessSecurity.risk(effect, FIX_LISTEN_HINT))
 }

@@ -7,8 +7,8 @@ use hosts::Inventory;
 use serde::{Serialize, Serializer};
 
 use super::{Goal, HostPlan, Plan, Step, order};
-use crate::learn::cluster_state::NodeState;
-use crate::learn::facts::AllFacts;
+use crate::discovery::cluster_state::NodeState;
+use crate::discovery::facts::AllFacts;
 use crate::plan::guard;
 
 /// A step, and the hosts that run it concurrently.
@@ -63,7 +63,7 @@ impl Plan {
         restarts.sort_by_key(|it| {
             let is_unconfirmed =
                 it.hosts.iter().any(|host| host.restarts() && host.unconfirmed.is_some());
-            let is_stopped = it.hosts.iter().all(|host| host.stays_out);
+            let is_stopped = it.hosts.iter().all(|host| host.is_excluded);
             (
                 !is_unconfirmed,
                 !is_stopped,
@@ -88,12 +88,12 @@ impl Plan {
     /// Sets `quorum_risk` so that the summary does not promise a restart that the quorum guard
     /// would reject. The guard still checks before each restart, because a voter may recover or
     /// fail in the meantime.
-    pub fn foresee_quorum(&mut self, inventory: &Inventory, facts: &AllFacts) {
+    pub fn predict_quorum_risk(&mut self, inventory: &Inventory, facts: &AllFacts) {
         let mut voters = guard::voters_in_facts(inventory, facts);
         let mut first_rejection = None;
         for Scheduled { step, hosts } in self.schedule() {
             let ids: BTreeSet<u32> =
-                hosts.iter().filter(|host| !host.stays_out).map(|host| host.id).collect();
+                hosts.iter().filter(|host| !host.is_excluded).map(|host| host.id).collect();
             match step {
                 Step::Restart { .. } | Step::Reboot { .. } => {
                     first_rejection = first_rejection.or(guard::may_stop(&voters, &ids).err())

@@ -10,10 +10,10 @@ use super::{
     Goal, HostPlan, Operation, Plan, Quorum, Request, Risk, RiskKind, Step, Transition, draining,
     needs_stop, operators,
 };
+use crate::discovery::alerts;
+use crate::discovery::facts::{AllFacts, Data, Facts};
 use crate::error::{Error, Kind, Result};
-use crate::learn::alerts;
-use crate::learn::facts::{AllFacts, Data, Facts};
-use crate::reach::diagnosis;
+use crate::remote::diagnosis;
 use crate::{digest, layout, role};
 
 /// Returns the plan for one gateway or monitor.
@@ -170,8 +170,8 @@ fn check_data_dir(host: &Host, facts: &Facts) -> Result<()> {
     let cause = match &facts.data {
         Data::Blank => return Ok(()),
         Data::Identity(identity) if identity.id == Host::NO_ID => return Ok(()),
-        Data::NotNow { why } | Data::Broken { output: why } => why,
-        Data::Identity(_) | Data::Unread { .. } => {
+        Data::Unavailable { why } | Data::Broken { output: why } => why,
+        Data::Identity(_) | Data::Unidentified { .. } => {
             "this directory contains another application's files"
         }
     };
@@ -212,7 +212,7 @@ pub(super) fn risks(
              `git pull`",
         ));
     }
-    if !own.steps.is_empty() && works_for_other_nodes(request, facts) {
+    if !own.steps.is_empty() && serves_other_nodes(request, facts) {
         risks.push(RiskKind::OtherCluster.risk(
             "acts on gateways or a monitor that serve nodes other than those in the inventory",
             "a second cluster on the same machines needs its own name and its own ports",
@@ -223,7 +223,7 @@ pub(super) fn risks(
 
 /// Returns whether the service is configured with nodes, none of which is in the inventory.
 /// A copied inventory may still list the original's services.
-fn works_for_other_nodes(request: &Request<'_>, facts: &Facts) -> bool {
+fn serves_other_nodes(request: &Request<'_>, facts: &Facts) -> bool {
     let node_addresses = match (&facts.service_status, request.operation) {
         (Some(status), _) => &status.nodes,
         // These operations deliberately point a stopped service at different nodes.
@@ -253,7 +253,7 @@ impl Plan {
     /// Removes the start or restart of a service from the plan. The service still receives the
     /// release binary and the member list.
     pub fn postpone_start(&mut self, all: &AllFacts) {
-        self.risks.retain(|risk| risk.kind.postponement().is_none());
+        self.risks.retain(|risk| risk.kind.postponement_reason().is_none());
         for host in &mut self.hosts {
             host.steps.retain(|step| {
                 matches!(

@@ -47,7 +47,7 @@ impl Plan {
             |it: &Scheduled<'_>| Vec::from_iter(it.hosts.iter().map(|host| &*host.name)).join(",");
         let width = schedule.iter().map(|it| names(it).len()).max().unwrap_or(0);
         for scheduled in &schedule {
-            let words = scheduled.step.words(self.role);
+            let words = scheduled.step.describe(self.role);
             lines.push(words.sign.line(&format!("{:width$}  {}", names(scheduled), words.text)));
         }
         for note in &self.notes {
@@ -69,7 +69,7 @@ impl Plan {
         let changes = self.named_changes().into_iter().flat_map(|it| it.changes);
         let mut lines = Vec::from_iter(changes.map(|text| Line { sign: Sign::Update, text }));
         for scheduled in self.schedule() {
-            let words = scheduled.step.words(self.role);
+            let words = scheduled.step.describe(self.role);
             lines.push(words.sign.line(&words.text));
         }
         lines.extend(self.risks.iter().map(Risk::line));
@@ -90,7 +90,7 @@ impl Plan {
                     "Some hosts could not be read"
                 }
                 Goal::Reloaded => "The settings that need no restart match the inventory",
-                Goal::Inventory if self.hosts.iter().any(|host| host.stays_out) => {
+                Goal::Inventory if self.hosts.iter().any(|host| host.is_excluded) => {
                     "The hosts of all members match the inventory"
                 }
                 Goal::Inventory if self.has_services => "The nodes match the inventory",
@@ -193,7 +193,7 @@ impl HostPlan {
     fn sign(&self) -> Sign {
         if self.steps.iter().any(|step| matches!(step, Step::Format | Step::AddLearner)) {
             Sign::Add
-        } else if self.steps.iter().all(|step| step.words(Role::Node).sign == Sign::Remove) {
+        } else if self.steps.iter().all(|step| step.describe(Role::Node).sign == Sign::Remove) {
             Sign::Remove
         } else {
             Sign::Update

@@ -5,9 +5,9 @@ use api::messages::message;
 use hosts::{Host, Inventory};
 
 use super::{Goal, Membership, Plan, Quorum, Step, installed, membership_of};
+use crate::discovery::crashes::{self, CANNOT_SKIP, Stage};
+use crate::discovery::facts::AllFacts;
 use crate::error::{Error, Kind, Result};
-use crate::learn::crashes::{self, DOING, Stage};
-use crate::learn::facts::AllFacts;
 
 /// Plans for the members to skip the request that repeatedly crashes nodes. `unchecked` lists the
 /// nodes that the operator exempts from the check that the request was not applied.
@@ -38,9 +38,11 @@ pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Re
     let crash = crashes::latest(facts).filter(|crash| crash.position == position);
     plan.notes.extend(crash.map(|crash| message!("nodes are {crash}")));
     for Host { id, name, .. } in unreadable {
-        if facts.get(id).is_some_and(|found| found.process.is_some() || found.supervisor.is_watched)
+        if facts
+            .get(id)
+            .is_some_and(|found| found.process.is_some() || found.supervisor.is_agent_running)
         {
-            return Err(Error::new(Kind::Guard, DOING)
+            return Err(Error::new(Kind::Guard, CANNOT_SKIP)
                 .because(format!("the data of {name} cannot be read, but its node may be running"))
                 .hint("run `paxosctl stop --all` first"));
         }
@@ -77,7 +79,7 @@ impl Plan {
         if starts
             && all_are_stopped
             && !skips_or_replaces_data
-            && crashes::half_skipped(facts).is_some()
+            && crashes::partially_skipped(facts).is_some()
         {
             return Err(Error::new(Kind::Guard, "cannot start the nodes")
                 .because("a command was interrupted, so only some nodes are set to skip a request")

@@ -113,7 +113,8 @@ pub enum Step {
 #[serde(rename_all = "snake_case")]
 pub enum Activation {
     /// Immediately, because the host has nothing to roll back to.
-    AtOnce,
+    #[serde(rename = "at_once")]
+    Immediate,
     /// Once the node has started with them and become healthy, which confirms the deployment.
     #[serde(rename = "on_trial")]
     Unconfirmed,
@@ -133,7 +134,7 @@ pub enum Sign {
 
 /// How a step is displayed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Words {
+pub struct StepDescription {
     pub sign: Sign,
     /// The line in the plan.
     pub text: String,
@@ -143,42 +144,42 @@ pub struct Words {
 
 impl Step {
     /// Returns how this step is displayed for a host with this role.
-    pub fn words(&self, role: Role) -> Words {
+    pub fn describe(&self, role: Role) -> StepDescription {
         use Sign::{Add, Remove, Update};
-        let words = |sign, title: &str, text: &str| Words {
+        let describe = |sign, title: &str, text: &str| StepDescription {
             sign,
             text: text.to_owned(),
             title: title.to_owned(),
         };
         let is_node = role == Role::Node;
         match self {
-            Step::Claim => words(Add, "prepare the hosts", "prepare the directories"),
-            Step::Upload { release, bytes } => words(
+            Step::Claim => describe(Add, "prepare the hosts", "prepare the directories"),
+            Step::Upload { release, bytes } => describe(
                 Add,
                 "copy releases",
                 &format!("copy release {release} ({})", mebibytes(*bytes)),
             ),
-            Step::SetAside | Step::SetAsidePrevious => words(
+            Step::SetAside | Step::SetAsidePrevious => describe(
                 Remove,
                 "set the old data aside",
                 "move the old data into data_dir/replaced-TIME",
             ),
-            Step::Record => words(
+            Step::Record => describe(
                 Update,
                 "record the change on the hosts",
                 "record the change in the host's history",
             ),
-            Step::Stop => words(Remove, &format!("stop {role}s"), &format!("stop the {role}")),
-            Step::StopPrevious { pid } => words(
+            Step::Stop => describe(Remove, &format!("stop {role}s"), &format!("stop the {role}")),
+            Step::StopPrevious { pid } => describe(
                 Remove,
                 "stop the host's previous node",
                 &format!("stop process {pid}, the previous node on this host"),
             ),
             Step::CheckNotApplied { .. } => {
                 let text = "check that no member has executed the request";
-                words(Update, text, text)
+                describe(Update, text, text)
             }
-            Step::SkipRequest { position } => words(
+            Step::SkipRequest { position } => describe(
                 Remove,
                 "skip the request",
                 &format!("skip the request at position {position}"),
@@ -191,11 +192,11 @@ impl Step {
                     ),
                     _ => &format!("start the {role} at boot and after a crash, with {boot}"),
                 };
-                words(Update, &format!("install the service that starts each {role}"), text)
+                describe(Update, &format!("install the service that starts each {role}"), text)
             }
             Step::Deploy { from, to, activation } => {
                 let sign = if from.is_some() { Update } else { Add };
-                words(
+                describe(
                     sign,
                     "select releases and settings",
                     &deployment(from.as_deref(), to, *activation),
@@ -203,7 +204,7 @@ impl Step {
             }
             Step::WriteAlertSecrets => {
                 let text = "update the alert secrets";
-                words(Update, text, text)
+                describe(Update, text, text)
             }
             Step::WriteAccess { reloads } => {
                 let text = match role {
@@ -212,43 +213,49 @@ impl Step {
                     Role::Node if *reloads => "reload the access settings without a restart",
                     Role::Node => "write the access settings",
                 };
-                words(Update, "write the access settings", text)
+                describe(Update, "write the access settings", text)
             }
-            Step::CopyBackup(file) => words(
+            Step::CopyBackup(file) => describe(
                 Add,
                 "copy the backup to the hosts",
                 &format!("copy the backup ({})", mebibytes(file.bytes)),
             ),
             Step::Format if !is_node => {
-                words(Add, "create the data directory", "create the data directory")
+                describe(Add, "create the data directory", "create the data directory")
             }
-            Step::Format => words(
+            Step::Format => describe(
                 Add,
                 "format new nodes",
                 "create the node's identity and key (first time only)",
             ),
-            Step::AddLearner => {
-                words(Add, "add the node as a learner", "add the node to the cluster as a learner")
+            Step::AddLearner => describe(
+                Add,
+                "add the node as a learner",
+                "add the node to the cluster as a learner",
+            ),
+            Step::WriteInitialMembers => {
+                describe(Add, "write the member list", "write members.toml")
             }
-            Step::WriteInitialMembers => words(Add, "write the member list", "write members.toml"),
-            Step::WriteCurrentMembers => words(
+            Step::WriteCurrentMembers => describe(
                 Add,
                 "write the current member list",
                 "write members.toml with the current members",
             ),
-            Step::Start => words(Add, &format!("start {role}s"), &format!("start the {role}")),
-            Step::ChangeAddresses { from, now, to } => {
-                words(Update, "change member addresses in the log", &addresses::show(from, now, to))
-            }
+            Step::Start => describe(Add, &format!("start {role}s"), &format!("start the {role}")),
+            Step::ChangeAddresses { from, now, to } => describe(
+                Update,
+                "change member addresses in the log",
+                &addresses::show(from, now, to),
+            ),
             Step::WaitHealthy => {
                 let text = if is_node {
                     "wait for a leader and for all nodes to catch up"
                 } else {
                     &format!("wait until the {role} is healthy")
                 };
-                words(Update, text, text)
+                describe(Update, text, text)
             }
-            Step::Confirm => words(
+            Step::Confirm => describe(
                 Update,
                 "confirm deployments",
                 &format!("confirm the release and settings that the {role} is running"),
@@ -256,53 +263,57 @@ impl Step {
             Step::Restart { because, keeps_clients } => {
                 let how = if *keeps_clients { " without closing connections" } else { "" };
                 let colon = if because.is_empty() { "" } else { ": " };
-                words(
+                describe(
                     Update,
                     &format!("restart {role}s one by one"),
                     &format!("restart the {role}{how}{colon}{}", because.join(", ")),
                 )
             }
-            Step::Reboot { .. } => words(Update, "reboot hosts one by one", "reboot the host"),
-            Step::CatchUp => words(
+            Step::Reboot { .. } => describe(Update, "reboot hosts one by one", "reboot the host"),
+            Step::CatchUp => describe(
                 Update,
                 "wait until the new node has caught up",
                 "wait until the node has caught up",
             ),
-            Step::Promote => words(Add, "promote the node to voter", "promote the node to voter"),
-            Step::ReplaceVoter { old, old_name } => words(
+            Step::Promote => {
+                describe(Add, "promote the node to voter", "promote the node to voter")
+            }
+            Step::ReplaceVoter { old, old_name } => describe(
                 Add,
                 "replace the old voter with the new node",
                 &format!("replace {old_name} (id {old}) as voter, in one step"),
             ),
-            Step::RemoveMember => words(
+            Step::RemoveMember => describe(
                 Remove,
                 "remove the node from the cluster",
                 "remove the node from the cluster permanently",
             ),
-            Step::AwaitRemoval => words(
+            Step::AwaitRemoval => describe(
                 Remove,
                 "make sure that the removed node has stopped",
                 "make sure that the node has stopped permanently",
             ),
-            Step::ChangeSettings(settings) => words(
+            Step::ChangeSettings(settings) => describe(
                 Update,
                 "change cluster settings",
                 &format!("change cluster settings: {settings}"),
             ),
-            Step::RaiseStoreVersion { from, to } => words(
+            Step::RaiseStoreVersion { from, to } => describe(
                 Update,
                 "raise the store version",
                 &format!("raise the store version from {from} to {to} (irreversible)"),
             ),
-            Step::AwaitSnapshots { store_version } => words(
+            Step::AwaitSnapshots { store_version } => describe(
                 Update,
                 "wait for new snapshots",
                 &format!("wait until both snapshots have store version {store_version}"),
             ),
-            Step::CopyInventory => {
-                words(Update, "copy the inventory to the hosts", "save the inventory on the host")
-            }
-            Step::TryBackup => words(
+            Step::CopyInventory => describe(
+                Update,
+                "copy the inventory to the hosts",
+                "save the inventory on the host",
+            ),
+            Step::TryBackup => describe(
                 Update,
                 "test the backup settings",
                 "send a test backup now from the first of these hosts",
@@ -310,19 +321,19 @@ impl Step {
             Step::SetUpBackups { every, send, changes_environment } => {
                 let variables = if *changes_environment { ", with new variables" } else { "" };
                 let text = format!("send a backup every {every}{variables}: {}", send.join(" "));
-                words(Update, "set up backups", &text)
+                describe(Update, "set up backups", &text)
             }
-            Step::StopBackups => words(Remove, "disable backups", "send no more backups"),
+            Step::StopBackups => describe(Remove, "disable backups", "send no more backups"),
             Step::BeginWipe => {
-                words(Remove, "mark the hosts", "record that data removal has started")
+                describe(Remove, "mark the hosts", "record that data removal has started")
             }
             Step::Wipe { .. } if !is_node => {
-                words(Remove, "remove data", &format!("remove the {role} with all its data"))
+                describe(Remove, "remove data", &format!("remove the {role} with all its data"))
             }
             Step::Wipe { old_data, .. } if old_data.is_empty() => {
-                words(Remove, "remove data", "remove the node's data")
+                describe(Remove, "remove data", "remove the node's data")
             }
-            Step::Wipe { old_data, .. } => words(
+            Step::Wipe { old_data, .. } => describe(
                 Remove,
                 "remove data",
                 &format!("remove the node's data, and the old data in {}", old_data.join(", ")),

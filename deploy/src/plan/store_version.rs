@@ -5,8 +5,8 @@ use api::status::{Member, NodeStatus};
 use config::StoreVersions;
 
 use super::{DesiredState, Goal, HostPlan, Plan, Step, newest_configuration};
+use crate::discovery::facts::{self, AllFacts};
 use crate::error::{Error, Kind, Result};
-use crate::learn::facts::{self, AllFacts};
 
 const FINISH: &str = "finish the upgrade";
 
@@ -17,7 +17,7 @@ pub fn finish(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     let live = &leader.configuration;
     let mut statuses = Vec::new();
     for member in &live.members {
-        statuses.push((member, settled_status(member, facts)?));
+        statuses.push((member, confirmed_status(member, facts)?));
     }
     let from = live.store_version;
     let to = statuses.iter().map(|(_, status)| status.store_version_newest).fold(from, u32::max);
@@ -52,7 +52,7 @@ pub fn finish(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
 
 /// Returns a member's status. Fails if it is not responding, or if its host may still roll back
 /// automatically.
-fn settled_status<'a>(member: &Member, facts: &'a AllFacts) -> Result<&'a NodeStatus> {
+fn confirmed_status<'a>(member: &Member, facts: &'a AllFacts) -> Result<&'a NodeStatus> {
     let found = facts.get(&member.id);
     if found.is_some_and(|found| found.supervisor.unconfirmed.is_some()) {
         return Err(cannot_finish(member, "its deployment is still unconfirmed")
@@ -92,7 +92,7 @@ impl Plan {
 /// have to apply.
 pub(super) fn ensure_compatible_release(host: &HostPlan, facts: &AllFacts) -> Result<()> {
     let (Some(_), Some(deployment)) = (host.activation(), &host.deployment) else { return Ok(()) };
-    let supported = match host.goes_back() {
+    let supported = match host.is_rollback() {
         true => facts[&host.id].previous_store_versions,
         false => host.release.as_ref().and_then(|release| release.store_versions),
     };

@@ -13,10 +13,10 @@ use super::{
 };
 use crate::artifacts::release::Release;
 use crate::artifacts::{certificates, render};
+use crate::discovery::certificate_findings;
+use crate::discovery::differences::Values;
+use crate::discovery::facts::{AllFacts, Data, Facts, SETTINGS};
 use crate::error::{Error, Result};
-use crate::learn::certificate_findings;
-use crate::learn::differences::Values;
-use crate::learn::facts::{AllFacts, Data, Facts, SETTINGS};
 use crate::{digest, layout, role};
 
 /// Returns the plan for `up`. Hosts that could not be reached or read are missing from `facts` and
@@ -31,7 +31,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     preconditions::no_unfinished_restore(inventory, facts)?;
     preconditions::all_hosts_for_new_cluster(inventory, facts)?;
     preconditions::readable_data(&members, facts)?;
-    preconditions::own_data(&members, facts)?;
+    preconditions::data_matches_ids(&members, facts)?;
     let cluster_uuid = preconditions::one_cluster(&members, facts)?
         .unwrap_or_else(|| desired.fresh_uuid.to_owned());
     preconditions::data_is_not_elsewhere(&members, facts)?;
@@ -50,7 +50,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     for host in &inventory.hosts {
         let Some(found) = facts.get(&host.id) else { continue };
         if !is_member(host) {
-            plan.hosts.push(HostPlan { stays_out: true, ..HostPlan::untouched(host, found) });
+            plan.hosts.push(HostPlan { is_excluded: true, ..HostPlan::untouched(host, found) });
             continue;
         }
         let cluster = Cluster { uuid: &plan.cluster_uuid, is_running: live.is_some() };
@@ -67,7 +67,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         backups::add_test(&mut host_plan);
         let restarts = host_plan.restarts();
         if restarts {
-            preconditions::can_start_again(host, facts)?;
+            preconditions::ensure_can_restart(host, facts)?;
         }
         if let Some([from, now, to]) = addresses::change(host, &known_addresses, found, restarts) {
             host_plan.steps.push(Step::ChangeAddresses { from, now, to });
@@ -75,7 +75,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         let settings_pin = certificates::pin(inventory, &host_plan.node_toml, found.tls.as_ref());
         plan.pins.insert(format!("node.toml of {}", host.name), settings_pin);
         if let Some(step) = backups::step(inventory, found)? {
-            plan.pins.insert(format!("backups of {}", host.name), step.words(plan.role).text);
+            plan.pins.insert(format!("backups of {}", host.name), step.describe(plan.role).text);
         }
         plan.hosts.push(host_plan);
     }
@@ -113,7 +113,7 @@ pub(super) fn host_plan(
     if !facts.releases.iter().any(|installed| installed == release_name) {
         steps.push(Step::Upload { release: release_name.to_owned(), bytes: release.bytes });
     }
-    let is_cut_off = is_cut_off(host, facts);
+    let is_cut_off = is_isolated(host, facts);
     let must_stop_first = is_cut_off || runs_with_lost_files(host, facts);
     if must_stop_first {
         steps.push(Step::Stop);
@@ -122,10 +122,10 @@ pub(super) fn host_plan(
     let running = facts.process.as_ref().filter(|_| !must_stop_first);
     let activation = if is_deployed(facts, running, &deployment) {
         None
-    } else if running.is_some() || (!must_stop_first && can_return(host, facts, &node_toml)) {
+    } else if running.is_some() || (!must_stop_first && can_roll_back(host, facts, &node_toml)) {
         Some(Activation::Unconfirmed)
     } else {
-        Some(Activation::AtOnce)
+        Some(Activation::Immediate)
     };
     if let Some(activation) = activation {
         let from = facts.current.as_ref().map(|current| current.release.clone());
@@ -145,7 +145,7 @@ pub(super) fn host_plan(
         release: Some(release.clone()),
         deployment: Some(deployment),
         node_toml,
-        is_cut_off,
+        is_isolated: is_cut_off,
         ..HostPlan::untouched(host, facts)
     })
 }
@@ -175,8 +175,8 @@ fn runs_with_lost_files(host: &Host, facts: &Facts) -> bool {
 /// Returns whether the node is moving to IPv6 and has already lost contact with the cluster. If the
 /// old IPv4 addresses are gone, the nodes can find each other only once all of them listen on IPv6.
 /// They need `Stop` and `Start`, because a rolling restart would never find a leader.
-fn is_cut_off(host: &Host, facts: &Facts) -> bool {
-    let is_alone = |status: &NodeStatus| status.leader.is_none() || status.alone.is_some();
+fn is_isolated(host: &Host, facts: &Facts) -> bool {
+    let is_alone = |status: &NodeStatus| status.leader.is_none() || status.isolation.is_some();
     addresses::needs_ipv6(host, facts) && facts.status.as_ref().is_some_and(is_alone)
 }
 
@@ -190,7 +190,7 @@ fn preparation_steps(
 ) -> Result<Vec<Step>> {
     let mut steps = Vec::new();
     if preconditions::needs_setup(inventory, host, facts)? {
-        steps.push(Step::SetUpSupervisor { boot: facts.supervisor.offered });
+        steps.push(Step::SetUpSupervisor { boot: facts.supervisor.available_boot });
     }
     if facts.data == Data::Blank {
         steps.push(Step::Format);
@@ -207,7 +207,7 @@ fn preparation_steps(
 fn is_deployed(facts: &Facts, running: Option<&Process>, deployment: &Deployment) -> bool {
     facts.current.as_ref() == Some(deployment)
         && facts.files.contains_key(SETTINGS)
-        && !facts.has_changed_settings()
+        && !facts.has_modified_settings()
         && running.is_none_or(|process| process.deployment == *deployment)
 }
 
@@ -257,7 +257,7 @@ fn reasons_to_restart(facts: &Facts, process: &Process, deployment: &Deployment)
     if process.release != name || process.deployment.release != name {
         because.push(format!("replace release {} with {name}", process.release));
     }
-    if process.deployment.settings != deployment.settings || facts.has_changed_settings() {
+    if process.deployment.settings != deployment.settings || facts.has_modified_settings() {
         because.push("its settings changed".to_owned());
     }
     if process.deployment.agent != deployment.agent {
@@ -279,13 +279,13 @@ fn needs_access_settings(facts: &Facts, access: &str) -> bool {
 
 /// Returns whether a node that is down could run with its current release and settings if deploying
 /// `node_toml` fails.
-fn can_return(host: &Host, facts: &Facts, node_toml: &str) -> bool {
+fn can_roll_back(host: &Host, facts: &Facts, node_toml: &str) -> bool {
     let is_same_member = facts.files.contains_key(layout::MEMBERS)
         && facts.values.is_same_node(&Values::parse(node_toml));
     facts.identity().is_some()
         && facts.has_settings()
         && !facts.has_modified_binary()
-        && !facts.has_changed_settings()
+        && !facts.has_modified_settings()
         && (is_same_member || !host.is_node())
         && facts.has_data_dir_of(host)
 }

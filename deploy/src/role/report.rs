@@ -8,8 +8,8 @@ use monitoring::http;
 use paxos_host::protocol::{ReadStatus, StatusResponse};
 
 use crate::error::{Error, Result};
-use crate::reach::fleet::{self, Fleet, Member};
-use crate::reach::ssh::Destination;
+use crate::remote::fleet::{self, Fleet, Member};
+use crate::remote::ssh::Destination;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -24,13 +24,13 @@ pub enum Report {
 /// Connects to `host`, and returns a fleet with that host as its only member.
 pub async fn connect(inventory: &Inventory, host: &Host) -> Result<Fleet> {
     let fleet = fleet::connect(&[host], 1, |host| Destination::of(inventory, host)).await;
-    Error::merge(fleet.unasked.clone()).map(|()| fleet)
+    Error::merge(fleet.unreachable.clone()).map(|()| fleet)
 }
 
 pub async fn read_through_ssh(member: &Member) -> Result<Report> {
-    Ok(match member.ask("read the status", ReadStatus).await? {
+    Ok(match member.call("read the status", ReadStatus).await? {
         StatusResponse::Stopped => Report::Stopped,
-        StatusResponse::Silent | StatusResponse::Loading(_) => Report::Silent,
+        StatusResponse::Unresponsive | StatusResponse::Loading(_) => Report::Silent,
         StatusResponse::Text(response) => {
             Status::parse(&response).map(Box::new).map_or(Report::Silent, Report::Running)
         }

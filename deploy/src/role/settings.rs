@@ -6,7 +6,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use api::format::{duration, mebibytes};
-use api::receivers::{Mail, Receivers, Setting, hide_secrets_of_urls};
+use api::receivers::{Mail, Receivers, Setting, redact_urls};
 use api::service::{
     Access, ComponentSettings, GatewaySettings, Kind, MonitorSettings, ScrapeTarget, Settings,
 };
@@ -156,11 +156,9 @@ pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
 /// when it changes.
 fn without_secret(url: &Setting) -> String {
     match url {
-        Setting::Literal(url) => format!(
-            "{} (digest {:.6})",
-            hide_secrets_of_urls(url),
-            digest::of_bytes(url.as_bytes())
-        ),
+        Setting::Literal(url) => {
+            format!("{} (digest {:.6})", redact_urls(url), digest::of_bytes(url.as_bytes()))
+        }
         Setting::Variable(name) => format!("${name}"),
     }
 }
@@ -189,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn path_of_a_webhook_is_hidden_but_its_change_is_visible() {
+    fn webhook_path_is_hidden_but_a_change_to_it_is_visible() {
         let shown = |url: &str| without_secret(&Setting::Literal(url.to_owned()));
         let first = shown("https://ann:secret@hooks/secret1");
         assert!(first.starts_with("https://hooks ") && !first.contains("secret"), "{first}");

@@ -34,13 +34,13 @@ pub(crate) fn write_marker(lab: &Lab) -> Result<(), LabError> {
 /// Points [`Lab::identity_file`] at `key` through a symlink in `/run`, which does not survive a
 /// reboot. After a reboot, the lab's inventory is therefore invalid until `up` has recreated the
 /// network.
-pub(crate) fn show_key(lab: &Lab, key: &Path) -> Result<(), LabError> {
+pub(crate) fn link_key(lab: &Lab, key: &Path) -> Result<(), LabError> {
     link(&key_link_path(lab.index), key)?;
     link(&lab.identity_file(), &key_link_path(lab.index))?;
     link(&lab.identity_file().with_extension("pub"), &key.with_extension("pub"))
 }
 
-pub(crate) fn hide_key(index: u8) {
+pub(crate) fn unlink_key(index: u8) {
     // Ignore the error, because an interrupted `up` may not have created the link.
     let _ = fs::remove_file(key_link_path(index));
 }
@@ -83,10 +83,10 @@ pub(crate) fn write_inventory(lab: &Lab) -> Result<(), LabError> {
     let path = lab.inventory();
     let mut text = match fs::read_to_string(&path) {
         Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => head_of_inventory(lab),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => inventory_header(lab),
         Err(error) => return Err(error).attempt(|| format!("read {}", path.display())),
     };
-    text = in_network(&text, lab.index);
+    text = with_subnet(&text, lab.index);
     for Machine { number, name, address, .. } in lab.machines() {
         if !text.contains(&format!("\"{address}\"")) {
             let _ = write!(
@@ -99,7 +99,7 @@ pub(crate) fn write_inventory(lab: &Lab) -> Result<(), LabError> {
 }
 
 /// Replaces the subnet number in every lab address. The number may change after a reboot.
-fn in_network(text: &str, index: u8) -> String {
+fn with_subnet(text: &str, index: u8) -> String {
     const LABS: &str = "\"10.231.";
     let mut parts = text.split(LABS);
     let mut updated = parts.next().unwrap_or_default().to_owned();
@@ -110,7 +110,7 @@ fn in_network(text: &str, index: u8) -> String {
     updated
 }
 
-fn head_of_inventory(lab: &Lab) -> String {
+fn inventory_header(lab: &Lab) -> String {
     format!(
         "# The hosts of lab {name} are namespaces of this machine.\n\
          # `cargo xtask lab down --name {name}` removes them.\n\

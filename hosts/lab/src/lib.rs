@@ -38,7 +38,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use network::keep_on_this_machine;
-pub use tools::{LabError, requirements, requirements_of_systemd};
+pub use tools::{LabError, requirements, systemd_requirements};
 
 use tools::Attempt;
 
@@ -110,7 +110,7 @@ impl Lab {
         requirements()?;
         rustix::process::umask(0o022.into());
         if settings.systemd {
-            requirements_of_systemd()?;
+            systemd_requirements()?;
         }
         hosts::cluster_name(&settings.name).map_err(|why| {
             LabError::new(format!("invalid lab name {:?}", settings.name)).hint(why)
@@ -144,7 +144,7 @@ impl Lab {
         network::make_switch(index)?;
         let key = lab.dir.join("key");
         machine::make_key(&key, &format!("lab {}", lab.name))?;
-        files::show_key(&lab, &key)?;
+        files::link_key(&lab, &key)?;
         let machines = lab.machines();
         for machine in &machines {
             machine.make(&lab)?;
@@ -152,7 +152,7 @@ impl Lab {
         }
         files::write_ssh_files(&lab)?;
         files::write_inventory(&lab)?;
-        machines.iter().try_for_each(|machine| machine.switch_on(systemd))?;
+        machines.iter().try_for_each(|machine| machine.power_on(systemd))?;
         machines.iter().try_for_each(Machine::wait_for_sshd)?;
         Ok(lab)
     }
@@ -169,7 +169,7 @@ impl Lab {
         let mut homes = vec![dir.join(name)];
         for owned in network::labs()?.into_iter().filter(|lab| lab.name == name) {
             let (hosts, processes) = network::remove(owned.index)?;
-            files::hide_key(owned.index);
+            files::unlink_key(owned.index);
             removed.hosts += hosts;
             removed.processes += processes;
             removed.network = true;
@@ -182,7 +182,7 @@ impl Lab {
     }
 
     pub fn list() -> Result<Vec<Summary>, LabError> {
-        let summary = |network::Owned { index, name, dir }| {
+        let summary = |network::LabNetwork { index, name, dir }| {
             let (hosts, running) = network::count_hosts(index)?;
             Ok(Summary { name, dir, network: network::addresses_of(index), hosts, running })
         };
@@ -252,14 +252,14 @@ impl Lab {
     }
 
     /// Simulates a power failure on a host. Its disk is preserved.
-    pub fn switch_off(&self, host: &str) -> Result<(), LabError> {
+    pub fn power_off(&self, host: &str) -> Result<(), LabError> {
         network::kill_all(&self.machine(host)?.namespace).map(drop)
     }
 
     /// Starts a host unless it is already running, and waits for its sshd.
-    pub fn switch_on(&self, host: &str) -> Result<(), LabError> {
+    pub fn power_on(&self, host: &str) -> Result<(), LabError> {
         let machine = self.machine(host)?;
-        machine.switch_on(self.systemd)?;
+        machine.power_on(self.systemd)?;
         machine.wait_for_sshd()
     }
 

@@ -70,7 +70,7 @@ const MASKED: [&str; 14] = [
 ];
 
 /// A host that has no running process after this long has failed to boot.
-const BIRTH: Duration = Duration::from_secs(10);
+const BOOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The directories on a test host's private disk, with their modes.
 const DISK: [(&str, u32); 7] = [
@@ -123,9 +123,9 @@ impl Machine {
 
     /// Starts this host's init process, detached from the calling process, unless it is already
     /// running.
-    pub(crate) fn switch_on(&self, systemd: bool) -> Result<(), LabError> {
+    pub(crate) fn power_on(&self, systemd: bool) -> Result<(), LabError> {
         let (name, namespace) = (&self.name, &self.namespace);
-        if self.first_process().is_some() {
+        if self.init_process().is_some() {
             return Ok(());
         }
         // An interrupted `up` may have left processes that still use the host's ports.
@@ -164,7 +164,7 @@ impl Machine {
             if processes.iter().any(|process| listens_on_22(*process)) {
                 return Ok(());
             }
-            let ended = processes.is_empty() && begun.elapsed() > BIRTH;
+            let ended = processes.is_empty() && begun.elapsed() > BOOT_TIMEOUT;
             if ended || begun.elapsed() > TIMEOUT {
                 let what = if ended { "exited" } else { "is not listening on port 22" };
                 let console = self.console();
@@ -177,7 +177,7 @@ impl Machine {
     }
 
     pub(crate) fn run(&self, script: &str) -> Result<Output, LabError> {
-        let Some(first) = self.first_process() else {
+        let Some(first) = self.init_process() else {
             return Err(LabError::new(format!(
                 "cannot run a command on host {}, because it is powered off",
                 self.name
@@ -203,7 +203,7 @@ impl Machine {
     }
 
     /// Returns the pid, as seen from the real machine, of this host's init process (its pid 1).
-    fn first_process(&self) -> Option<i32> {
+    fn init_process(&self) -> Option<i32> {
         processes_in(&self.namespace).into_iter().find(|process| {
             let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
             let line = status.lines().find_map(|line| line.strip_prefix("NSpid:"));

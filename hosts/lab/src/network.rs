@@ -18,7 +18,7 @@ const DEVICES: &str = "/sys/class/net";
 /// The highest route metric, so that any other route to the same network takes priority.
 const LAST_RESORT: &str = "4294967295";
 
-pub(crate) struct Owned {
+pub(crate) struct LabNetwork {
     pub(crate) index: u8,
     pub(crate) name: String,
     pub(crate) dir: PathBuf,
@@ -46,16 +46,16 @@ pub(crate) fn claim(name: &str, dir: &Path, previous: Option<u8>) -> Result<u8, 
             .hint("`cargo xtask lab list` shows the labs that use them")
     })?;
     let alias = format!("{ALIAS} {name} {}", dir.display());
-    take_index(index, &alias).map(|()| index)
+    create_uplink(index, &alias).map(|()| index)
 }
 
 /// Creates the switch's net namespace and its veth pair to the real machine. The alias is set last,
 /// because `remove_orphans` recognizes an incomplete network by its missing alias.
-fn take_index(index: u8, alias: &str) -> Result<(), LabError> {
+fn create_uplink(index: u8, alias: &str) -> Result<(), LabError> {
     let (namespace, device) = (&switch_of(index), &switch_of(index));
     call("ip", &["netns", "add", namespace])?;
-    let cable = ["link", "add", device, "type", "veth", "peer", "name", "uplink"];
-    call("ip", &[&cable[..], &["netns", namespace]].concat())?;
+    let veth = ["link", "add", device, "type", "veth", "peer", "name", "uplink"];
+    call("ip", &[&veth[..], &["netns", namespace]].concat())?;
     call("ip", &["link", "set", "dev", device, "alias", alias])?;
     Ok(())
 }
@@ -106,8 +106,8 @@ pub(crate) fn connect(index: u8, host: &Machine) -> Result<(), LabError> {
         call("ip", &["netns", "add", namespace])?;
     }
     if ip_inside(namespace, &["link", "show", "dev", "eth0"]).is_err() {
-        let cable = ["link", "add", "eth0", "type", "veth", "peer", "name", &host.name];
-        ip_inside(namespace, &[&cable[..], &["netns", switch]].concat())?;
+        let veth = ["link", "add", "eth0", "type", "veth", "peer", "name", &host.name];
+        ip_inside(namespace, &[&veth[..], &["netns", switch]].concat())?;
     }
     ip_inside(switch, &["link", "set", "dev", &host.name, "master", "switch", "up"])?;
     let address = format!("{}/24", host.address);
@@ -117,14 +117,14 @@ pub(crate) fn connect(index: u8, host: &Machine) -> Result<(), LabError> {
 }
 
 /// Returns all labs on this machine, according to the aliases of its network devices.
-pub(crate) fn labs() -> Result<Vec<Owned>, LabError> {
+pub(crate) fn labs() -> Result<Vec<LabNetwork>, LabError> {
     let lab = |device: String| {
         let index = index_of(&device)?;
         let alias = fs::read_to_string(format!("{DEVICES}/{device}/ifalias")).ok()?;
         let (name, dir) = alias.trim_end().strip_prefix(ALIAS)?.trim_start().split_once(' ')?;
-        Some(Owned { index, name: name.to_owned(), dir: PathBuf::from(dir) })
+        Some(LabNetwork { index, name: name.to_owned(), dir: PathBuf::from(dir) })
     };
-    let mut labs: Vec<Owned> = names_in(DEVICES)?.into_iter().filter_map(lab).collect();
+    let mut labs: Vec<LabNetwork> = names_in(DEVICES)?.into_iter().filter_map(lab).collect();
     labs.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(labs)
 }

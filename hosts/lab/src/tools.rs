@@ -77,7 +77,7 @@ pub fn requirements() -> Result<(), LabError> {
         .hint(format!("on Debian and Ubuntu: `apt-get install {}`", packages.join(" "))))
 }
 
-pub fn requirements_of_systemd() -> Result<(), LabError> {
+pub fn systemd_requirements() -> Result<(), LabError> {
     let files = ["/lib/systemd/systemd", "/lib/systemd/systemd-logind", "/usr/bin/dbus-daemon"];
     let missing = files.iter().find(|file| !Path::new(file).exists());
     missing.map_or(Ok(()), |file| {
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tool_holds_the_lock_of_its_caller() {
+    fn tool_inherits_the_callers_lock() {
         if !rustix::process::geteuid().is_root() {
             return eprintln!("skipped: this test needs root");
         }

@@ -11,13 +11,13 @@ use lab::{Lab, LabSettings, Removed, requirements};
 use test_support::wait::blocking::until;
 
 /// A uniquely named lab that is removed on drop, even if the test fails.
-struct Throwaway {
+struct TempLab {
     lab: Lab,
     dir: tempfile::TempDir,
 }
 
-impl Throwaway {
-    fn up(label: &str, hosts: usize) -> Option<Throwaway> {
+impl TempLab {
+    fn up(label: &str, hosts: usize) -> Option<TempLab> {
         if let Err(missing) = requirements() {
             eprintln!("skipped: {missing}");
             return None;
@@ -27,11 +27,11 @@ impl Throwaway {
             let _ = Lab::down(dir.path(), &name(label));
             panic!("{error}")
         });
-        Some(Throwaway { lab, dir })
+        Some(TempLab { lab, dir })
     }
 }
 
-impl Drop for Throwaway {
+impl Drop for TempLab {
     fn drop(&mut self) {
         if let Err(error) = Lab::down(self.dir.path(), self.lab.name()) {
             eprintln!("cannot remove lab {}: {error}", self.lab.name());
@@ -84,13 +84,13 @@ fn reaches(lab: &Lab, from: &str, to: &str) -> bool {
 }
 
 /// Retries until `reaches` succeeds, because a busy machine may need more than one second.
-fn comes_through(lab: &Lab, from: &str, to: &str) {
+fn wait_until_reachable(lab: &Lab, from: &str, to: &str) {
     until("a connection between two hosts", || reaches(lab, from, to));
 }
 
 /// Returns everything that a lab creates on this machine: namespaces, devices and routes with the
 /// lab's index.
-fn traces(lab: &Lab) -> Vec<String> {
+fn kernel_resources(lab: &Lab) -> Vec<String> {
     let address = lab.address_of("n1").unwrap();
     let number = format!("pxl{}", address.octets()[2]);
     let shown = |arguments: &[&str]| {
@@ -107,8 +107,8 @@ fn traces(lab: &Lab) -> Vec<String> {
 
 #[test]
 #[ignore = "needs root"]
-fn hosts_of_a_lab_are_machines_of_their_own() {
-    let Some(Throwaway { lab, .. }) = &Throwaway::up("own", 3) else { return };
+fn lab_hosts_are_isolated_machines() {
+    let Some(TempLab { lab, .. }) = &TempLab::up("own", 3) else { return };
     let inventory = hosts::load(lab.inventory()).unwrap_or_else(|problems| panic!("{problems}"));
     assert_eq!(inventory.hosts.len(), 3);
     let mut ids = Vec::new();
@@ -129,8 +129,8 @@ fn hosts_of_a_lab_are_machines_of_their_own() {
     assert!(String::from_utf8_lossy(&wrote.stderr).contains("Read-only file system"));
     ssh_output(lab, "n1", "mkdir -p /opt/paxos /var/lib/paxos && echo 1 > /opt/paxos/file");
     assert!(!ssh(lab, "n2", "ls /opt/paxos").status.success());
-    comes_through(lab, "n1", "n3");
-    comes_through(lab, "n3", "n2");
+    wait_until_reachable(lab, "n1", "n3");
+    wait_until_reachable(lab, "n3", "n2");
     assert_eq!(
         ssh_output(lab, "n1", "getent hosts n3 | cut -d' ' -f1"),
         lab.address_of("n3").unwrap().to_string()
@@ -140,10 +140,10 @@ fn hosts_of_a_lab_are_machines_of_their_own() {
 #[test]
 #[ignore = "needs root"]
 fn changed_host_key_is_rejected_pitfall_93() {
-    let Some(Throwaway { lab, .. }) = &Throwaway::up("key", 1) else { return };
+    let Some(TempLab { lab, .. }) = &TempLab::up("key", 1) else { return };
     assert!(ssh(lab, "n1", "true").status.success());
     let key = lab.dir().join("hosts/n1/etc/ssh_host_ed25519_key");
-    lab.switch_off("n1").unwrap();
+    lab.power_off("n1").unwrap();
     std::fs::remove_file(&key).unwrap();
     let made = Command::new("ssh-keygen")
         .args(["-q", "-t", "ed25519", "-N", "", "-f"])
@@ -156,7 +156,7 @@ fn changed_host_key_is_rejected_pitfall_93() {
             child.wait()
         });
     assert!(made.unwrap().success());
-    lab.switch_on("n1").unwrap();
+    lab.power_on("n1").unwrap();
     let output = ssh(lab, "n1", "true");
     assert!(String::from_utf8_lossy(&output.stderr).contains("HOST IDENTIFICATION HAS CHANGED"));
     assert!(!output.status.success());
@@ -164,27 +164,27 @@ fn changed_host_key_is_rejected_pitfall_93() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_host_that_lost_power_keeps_its_disk_and_nothing_else() {
-    let Some(Throwaway { lab, .. }) = &Throwaway::up("power", 2) else { return };
+fn only_the_disk_survives_a_power_failure() {
+    let Some(TempLab { lab, .. }) = &TempLab::up("power", 2) else { return };
     ssh_output(lab, "n1", "mkdir -p /var/lib/paxos && echo kept > /var/lib/paxos/file");
     // `setsid` puts the process in its own session, so that it outlives the ssh connection. A
     // deployed node runs the same way.
     ssh_output(lab, "n1", "setsid sleep 600 > /dev/null 2>&1 < /dev/null & echo started");
     let sleeping = wait_for_process(lab, "n1", "sleep");
-    lab.switch_off("n1").unwrap();
+    lab.power_off("n1").unwrap();
     assert!(!Path::new(&format!("/proc/{sleeping}/exe")).exists());
     assert!(lab.run("n1", "true").unwrap_err().to_string().contains("powered off"));
     assert!(!reaches(lab, "n2", "n1"));
-    lab.switch_on("n1").unwrap();
-    lab.switch_on("n1").unwrap();
+    lab.power_on("n1").unwrap();
+    lab.power_on("n1").unwrap();
     assert_eq!(ssh_output(lab, "n1", "cat /var/lib/paxos/file"), "kept");
     assert!(lab.processes("n1", "sleep").unwrap().is_empty());
 }
 
 #[test]
 #[ignore = "needs root"]
-fn orphans_of_a_host_are_reaped() {
-    let Some(Throwaway { lab, .. }) = &Throwaway::up("orphan", 1) else { return };
+fn orphaned_processes_are_reaped() {
+    let Some(TempLab { lab, .. }) = &TempLab::up("orphan", 1) else { return };
     ssh_output(lab, "n1", "setsid sh -c 'sleep 600; true' > /dev/null 2>&1 < /dev/null & echo ok");
     wait_for_process(lab, "n1", "sleep");
     assert_eq!(lab.kill_processes("n1", "sleep").unwrap(), 1);
@@ -194,9 +194,9 @@ fn orphans_of_a_host_are_reaped() {
 
 #[test]
 #[ignore = "needs root"]
-fn up_may_be_repeated_and_add_hosts_and_down_leaves_nothing() {
-    let Some(throwaway) = Throwaway::up("again", 1) else { return };
-    let (lab, dir) = (&throwaway.lab, throwaway.dir.path());
+fn repeated_up_adds_hosts_and_down_removes_everything() {
+    let Some(temp_lab) = TempLab::up("again", 1) else { return };
+    let (lab, dir) = (&temp_lab.lab, temp_lab.dir.path());
     ssh_output(lab, "n1", "echo kept > /opt/file");
     let text = std::fs::read_to_string(lab.inventory()).unwrap();
     let edited = text.replace("clients = \"open\"", "clients = \"open\" # mine");
@@ -222,20 +222,20 @@ fn up_may_be_repeated_and_add_hosts_and_down_leaves_nothing() {
     let listed = Lab::list().unwrap().into_iter().find(|one| one.name == lab.name()).unwrap();
     assert_eq!((listed.hosts, listed.running), (3, 3));
     assert_eq!(larger.host_names(), ["n1", "n2", "n3"]);
-    assert!(!traces(lab).is_empty());
+    assert!(!kernel_resources(lab).is_empty());
     let removed = Lab::down(dir, lab.name()).unwrap();
     assert_eq!((removed.hosts, removed.network, removed.dir), (3, true, true));
     assert!(removed.processes >= 3, "{removed:?}");
-    assert_eq!(traces(lab), Vec::<String>::new());
+    assert_eq!(kernel_resources(lab), Vec::<String>::new());
     assert!(!lab.dir().exists());
     assert_eq!(Lab::down(dir, lab.name()).unwrap(), Removed::default());
 }
 
 #[test]
 #[ignore = "needs root"]
-fn labs_with_different_names_live_side_by_side() {
-    let Some(one) = Throwaway::up("one", 1) else { return };
-    let Some(other) = Throwaway::up("other", 1) else { return };
+fn labs_with_different_names_coexist() {
+    let Some(one) = TempLab::up("one", 1) else { return };
+    let Some(other) = TempLab::up("other", 1) else { return };
     assert_ne!(one.lab.address_of("n1").unwrap(), other.lab.address_of("n1").unwrap());
     Lab::down(one.dir.path(), one.lab.name()).unwrap();
     assert_eq!(ssh_output(&other.lab, "n1", "uname -n"), "n1");
@@ -244,16 +244,16 @@ fn labs_with_different_names_live_side_by_side() {
 #[test]
 #[ignore = "needs root"]
 fn concurrent_commands_on_one_lab_wait_for_each_other() {
-    let Some(throwaway) = Throwaway::up("turns", 1) else { return };
-    let dir = throwaway.dir.path();
+    let Some(temp_lab) = TempLab::up("turns", 1) else { return };
+    let dir = temp_lab.dir.path();
     let up = || Lab::up(&settings("turns", dir, 2)).map(drop);
-    let down = || Lab::down(dir, throwaway.lab.name()).map(drop);
+    let down = || Lab::down(dir, temp_lab.lab.name()).map(drop);
     std::thread::scope(|scope| {
         let work: [&(dyn Fn() -> Result<(), lab::LabError> + Sync); 6] =
             [&up, &up, &down, &up, &down, &up];
-        let turns = work.map(|work| scope.spawn(work));
-        for turn in turns {
-            turn.join().unwrap().unwrap_or_else(|error| panic!("{error}"));
+        let threads = work.map(|work| scope.spawn(work));
+        for thread in threads {
+            thread.join().unwrap().unwrap_or_else(|error| panic!("{error}"));
         }
     });
     assert_eq!(Lab::up(&settings("turns", dir, 2)).unwrap().host_names().len(), 2);
@@ -262,15 +262,15 @@ fn concurrent_commands_on_one_lab_wait_for_each_other() {
 #[test]
 #[ignore = "needs root"]
 fn down_removes_a_lab_whose_directory_is_missing() {
-    let Some(throwaway) = Throwaway::up("lost", 1) else { return };
-    std::fs::remove_dir_all(throwaway.lab.dir()).unwrap();
-    assert!(Lab::down(Path::new("/nowhere"), throwaway.lab.name()).unwrap().network);
-    assert_eq!(traces(&throwaway.lab), Vec::<String>::new());
+    let Some(temp_lab) = TempLab::up("lost", 1) else { return };
+    std::fs::remove_dir_all(temp_lab.lab.dir()).unwrap();
+    assert!(Lab::down(Path::new("/nowhere"), temp_lab.lab.name()).unwrap().network);
+    assert_eq!(kernel_resources(&temp_lab.lab), Vec::<String>::new());
 }
 
 /// Runs a process with a private network and a private `/run`. Its default route points to a veth
 /// pair with both ends in that namespace, so the test cannot send packets off the machine.
-const OWN_MACHINE: &str = "mount -t tmpfs -o mode=755 run /run; mount -t sysfs sys /sys
+const ISOLATE_NETWORK: &str = "mount -t tmpfs -o mode=755 run /run; mount -t sysfs sys /sys
     ip link set lo up; ip link add out up type veth peer name world; ip link set world up
     ip address add 192.0.2.2/24 dev out; ip route add default via 192.0.2.1
     LAB_TEST_OWN_MACHINE=1 exec \"$@\"";
@@ -283,7 +283,7 @@ fn packets_for_a_lab_never_follow_the_default_route() {
     }
     if std::env::var_os("LAB_TEST_OWN_MACHINE").is_none() {
         let mut again = Command::new("unshare");
-        again.args(["--net", "--mount", "sh", "-ec", OWN_MACHINE, "sh"]);
+        again.args(["--net", "--mount", "sh", "-ec", ISOLATE_NETWORK, "sh"]);
         again.arg(std::env::current_exe().unwrap());
         again.args(["--ignored", "--exact", "packets_for_a_lab_never_follow_the_default_route"]);
         return assert!(again.status().unwrap().success());
@@ -293,15 +293,15 @@ fn packets_for_a_lab_never_follow_the_default_route() {
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
     let route_to = |address: &str| run(&format!("ip route get {address}"));
-    let throwaway = Throwaway::up("packets", 1).unwrap();
-    let (lab, dir) = (&throwaway.lab, throwaway.dir.path());
+    let temp_lab = TempLab::up("packets", 1).unwrap();
+    let (lab, dir) = (&temp_lab.lab, temp_lab.dir.path());
     assert!(route_to("10.231.1.200").contains("dev pxl1"), "an address without a host");
     assert!(lab.output("n1", "ip route get 192.0.2.1").is_err(), "a host reaches only its lab");
     run("ip link set pxl1 down");
     assert!(route_to("10.231.1.11").contains("No route to host"));
 
     // Simulate a reboot, which only the lab directory survives.
-    lab.switch_off("n1").unwrap();
+    lab.power_off("n1").unwrap();
     run(
         "ip link delete pxl1; ip -all netns delete; ip route flush type unreachable; rm /run/*.key",
     );
@@ -401,7 +401,7 @@ fn logins_have_passwordless_sudo_password_sudo_or_no_sudo() {
     if !Path::new("/usr/bin/sudo").exists() {
         return eprintln!("skipped: no sudo (Debian: sudo)");
     }
-    let Some(Throwaway { lab, .. }) = &Throwaway::up("sudo", 1) else { return };
+    let Some(TempLab { lab, .. }) = &TempLab::up("sudo", 1) else { return };
     assert_eq!(ssh_output(lab, "ubuntu@n1", "sudo -n id -u"), "0");
     assert!(!ssh(lab, "admin@n1", "sudo -n true").status.success());
     let with_password = format!("echo {} | sudo -S id -u", lab::SUDO_PASSWORD);

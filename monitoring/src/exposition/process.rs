@@ -38,8 +38,8 @@ impl ProcessUsage {
 /// Returns a field of `/proc/self/stat`, numbered as in proc(5). The second field is a name in
 /// parentheses, which may contain spaces.
 fn stat_field(stat: &str, number: usize) -> Option<f64> {
-    let (_, behind_name) = stat.rsplit_once(')')?;
-    behind_name.split_whitespace().nth(number - 3)?.parse().ok()
+    let (_, after_name) = stat.rsplit_once(')')?;
+    after_name.split_whitespace().nth(number - 3)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_name_with_spaces_and_parentheses_shifts_no_field() {
+    fn process_name_with_spaces_and_parentheses_does_not_shift_fields() {
         let stat = "42 (a) b (c) S 1 42 42 0 -1 4194560 3 4 5 6 250 150 0 0 20 0 7 0 9000 1 2 3";
         assert_eq!(stat_field(stat, 14), Some(250.0));
         assert_eq!(stat_field(stat, 22), Some(9_000.0));
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn every_value_is_there_and_plausible() {
+    fn process_metrics_are_present_and_plausible() {
         let text = super::super::Exposition::default().text();
         let value =
             |name: &str| metric_value(&text, name).unwrap_or_else(|| panic!("{name}: {text}"));

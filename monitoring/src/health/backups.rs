@@ -43,7 +43,7 @@ impl Backups {
     }
 
     /// Returns the backup summary for the first line of the status output.
-    pub(super) fn fact(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         match self.age_ms {
             Some(age_ms) => format!("backup {} ago", duration(age_ms)),
             None => "no backup yet".to_owned(),
@@ -91,7 +91,7 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     /// Evaluates two nodes at hour 10, whose newest hourly backups started at the given hours.
-    fn judged(hours: [Option<u64>; 2], error: Option<&str>) -> (String, Vec<(Severity, String)>) {
+    fn evaluate(hours: [Option<u64>; 2], error: Option<&str>) -> (String, Vec<(Severity, String)>) {
         let [first, second] = [0, 1].map(|index| NodeStatus {
             name: format!("n{}", index + 1),
             time_ms: 10 * HOUR_MS,
@@ -106,23 +106,23 @@ mod tests {
         });
         let backups = Backups::of(&[&first, &second]).unwrap();
         (
-            backups.fact(),
+            backups.summary(),
             backups.findings().into_iter().map(|it| (it.severity, it.what.to_string())).collect(),
         )
     }
 
     #[test]
     fn newest_backup_of_any_node_counts_unless_it_is_from_the_future() {
-        assert_eq!(judged([Some(1), Some(8)], None), ("backup 2h0m ago".to_owned(), vec![]));
+        assert_eq!(evaluate([Some(1), Some(8)], None), ("backup 2h0m ago".to_owned(), vec![]));
         let too_old =
             "the newest backup is 3h0m old, but backups are scheduled every 1h0m".to_owned();
-        assert_eq!(judged([Some(7), Some(99)], None).1, [(Severity::Degrades, too_old)]);
+        assert_eq!(evaluate([Some(7), Some(99)], None).1, [(Severity::Degrades, too_old)]);
     }
 
     #[test]
-    fn equal_failures_are_named_once_and_degrade_a_cluster_without_a_backup() {
+    fn identical_failures_are_reported_once_and_degrade_a_cluster_without_a_backup() {
         let what = "the last backup on n1, n2 failed (denied)".to_owned();
-        assert_eq!(judged([None, Some(9)], Some("denied")).1, [(Severity::Advice, what.clone())]);
-        assert_eq!(judged([None, None], Some("denied")).1, [(Severity::Degrades, what)]);
+        assert_eq!(evaluate([None, Some(9)], Some("denied")).1, [(Severity::Advice, what.clone())]);
+        assert_eq!(evaluate([None, None], Some("denied")).1, [(Severity::Degrades, what)]);
     }
 }

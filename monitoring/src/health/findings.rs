@@ -5,7 +5,7 @@
 use api::format::{counted, duration, mebibytes, millis, used_percent};
 use api::last_copy::InstallBlocker;
 use api::messages::{Message, Verb, message};
-use api::status::{CERTIFICATE_WARNING_DAYS, NodeStatus, RESTARTS_WITHIN_MS};
+use api::status::{CERTIFICATE_WARNING_DAYS, NodeStatus, RESTART_WINDOW_MS};
 
 use super::hint::Hint;
 use crate::sample::Sample;
@@ -238,7 +238,7 @@ fn restarts(status: &NodeStatus) -> Option<Finding> {
     // crashes.
     let mean_gap_ms = (first_ago_ms - last_ago_ms) / (ago_ms.len() as u64 - 1);
     let is_over = *last_ago_ms > mean_gap_ms.saturating_mul(3).min(STABLE_MS);
-    let (times, minutes) = (counted(ago_ms.len(), "time"), RESTARTS_WITHIN_MS / 60_000);
+    let (times, minutes) = (counted(ago_ms.len(), "time"), RESTART_WINDOW_MS / 60_000);
     let stable_note = if is_over {
         format!(", but has been up for {}", duration(*last_ago_ms))
     } else {
@@ -393,7 +393,7 @@ fn certificate(status: &NodeStatus) -> Option<Finding> {
 fn resignation(status: &NodeStatus) -> Option<Finding> {
     let (name, why) = (&status.name, status.resignation?);
     let ago = duration(status.time_ms.saturating_sub(why.time_ms));
-    let suspects = if why.was_cpu_starved() {
+    let causes = if why.was_cpu_starved() {
         CPU_STARVATION_CAUSES
     } else {
         "network latency or packet loss"
@@ -402,7 +402,7 @@ fn resignation(status: &NodeStatus) -> Option<Finding> {
         severity: Severity::Advice,
         what: message!("{name} stepped down as leader {ago} ago, because {why}"),
         needs_up: false,
-        next_step: message!("check the host of {name} for {suspects}"),
+        next_step: message!("check the host of {name} for {causes}"),
     })
 }
 
@@ -455,7 +455,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn certificate_is_named_30_days_before_it_expires() {
+    fn certificate_is_reported_30_days_before_it_expires() {
         let on_day = |day: u64, certificate_expires_ms| {
             let (name, time_ms) = ("n1".to_owned(), day * DAY_MS);
             let status = NodeStatus { name, time_ms, certificate_expires_ms, ..Default::default() };

@@ -13,20 +13,21 @@ pub struct Hint {
     /// The next step, if it is `paxosctl up` or `paxosctl start`. Any other step is part of `text`.
     up_or_start: Option<Message>,
     /// The node's name, if the next step is to start just that node.
-    started: Option<String>,
+    #[serde(rename = "started")]
+    node_to_start: Option<String>,
 }
 
 impl Hint {
     /// Returns a hint whose `next_step` suggests `paxosctl up` or `paxosctl start`.
     pub fn with_up_or_start(what: impl Into<Message>, next_step: impl Into<Message>) -> Hint {
-        Hint { text: what.into(), up_or_start: Some(next_step.into()), started: None }
+        Hint { text: what.into(), up_or_start: Some(next_step.into()), node_to_start: None }
     }
 
     pub(super) fn down(name: &str, reason: &str) -> Hint {
         let next_step =
             message!(Verb::Logs.on(name), " shows why, and ", Verb::Start.on(name), " starts it");
         let hint = Hint::with_up_or_start(format!("{name} is down ({reason})"), next_step);
-        Hint { started: Some(name.to_owned()), ..hint }
+        Hint { node_to_start: Some(name.to_owned()), ..hint }
     }
 
     pub(super) fn about(self, name: &str) -> Hint {
@@ -37,8 +38,8 @@ impl Hint {
         self.text.subject.as_deref() == Some(name)
     }
 
-    pub(super) fn is_to_start(&self, name: &str) -> bool {
-        self.started.as_deref() == Some(name)
+    pub(super) fn suggests_starting(&self, name: &str) -> bool {
+        self.node_to_start.as_deref() == Some(name)
     }
 
     /// Removes the suggestion to run `up` or `start`, for use when another command must finish
@@ -51,7 +52,7 @@ impl Hint {
 
 impl From<Message> for Hint {
     fn from(text: Message) -> Hint {
-        Hint { text, up_or_start: None, started: None }
+        Hint { text, up_or_start: None, node_to_start: None }
     }
 }
 

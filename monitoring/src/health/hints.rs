@@ -38,12 +38,11 @@ impl View<'_> {
         let (urgent, advice) = findings.split_at(urgent_count);
         hints.extend(self.urgent_hints(urgent));
         hints.extend(
-            self.older_copies.iter().map(|id| older_copy_hint(&self.configuration.name_of(*id))),
+            self.stale_disks.iter().map(|id| stale_disk_hint(&self.configuration.name_of(*id))),
         );
         let hint_of_node = |(sample, row): (&Sample, &Row)| {
             // The stale-disk hint already explains why this node is down or unhealthy.
-            if self.older_copies.contains(&row.id) && (row.state == State::Down || row.is_marked())
-            {
+            if self.stale_disks.contains(&row.id) && (row.state == State::Down || row.is_marked()) {
                 return None;
             }
             self.isolation_hint(sample)
@@ -63,7 +62,7 @@ impl View<'_> {
         }));
         hints.extend(self.rejection_hints().into_iter().map(Hint::from));
         if self.leader.is_some_and(NodeStatus::needs_first_user) {
-            hints.push(users::NONE_YET.to_owned().into());
+            hints.push(users::NO_USERS_HINT.to_owned().into());
         }
         hints.extend(advice.iter().map(Finding::hint));
         hints.extend(self.version_hint(rows));
@@ -111,8 +110,8 @@ impl View<'_> {
         let leader = self.leader.filter(|leader| leader.id != status.id)?;
         let (name, is_rejected) =
             (&status.name, !status.rejected.is_empty() || !leader.rejected.is_empty());
-        let is_cut_off = status.alone.is_some() && status.listens_elsewhere.is_empty();
-        (is_cut_off && !is_rejected && self.is_member(status.id)).then(|| {
+        let is_isolated = status.isolation.is_some() && status.listens_elsewhere.is_empty();
+        (is_isolated && !is_rejected && self.is_member(status.id)).then(|| {
             message!(
                 "{name} is running, but cannot reach any other node: check its host's network and \
                  firewall. ",
@@ -175,7 +174,7 @@ impl View<'_> {
         if voters_read < self.quorum {
             format!("only {voters_read} of {voters} voters {verb}, but {} are needed", self.quorum)
                 .into()
-        } else if let Some(slots) = self.slots_on_no_node() {
+        } else if let Some(slots) = self.unrecoverable_slots() {
             let first_step = if voters_read < voters {
                 "start the other nodes, which may have them. Otherwise "
             } else {
@@ -199,7 +198,7 @@ impl View<'_> {
     /// Returns the slots that were lost to disk corruption and that no running node can supply.
     /// Returns `None` if the intact voters form a quorum, or if a node can still fetch slots from
     /// an intact one.
-    fn slots_on_no_node(&self) -> Option<RangeInclusive<u64>> {
+    fn unrecoverable_slots(&self) -> Option<RangeInclusive<u64>> {
         let intact = Vec::from_iter(self.members().filter(|status| status.lost_slots().is_none()));
         let fetchable_up_to = intact.iter().map(|status| status.chosen_slot).max().unwrap_or(0);
         let lost_ranges = Vec::from_iter(self.members().filter_map(NodeStatus::lost_slots));
@@ -220,7 +219,7 @@ impl View<'_> {
         for status in &self.statuses {
             // A node that is rejected because of a stale disk has its own hint.
             let rejections =
-                status.rejected.iter().filter(|rejected| rejected.older_copy.is_none());
+                status.rejected.iter().filter(|rejected| rejected.stale_disk.is_none());
             for RejectedPeer { name, why, .. } in rejections {
                 let reporter = &status.name;
                 let hint =
@@ -334,7 +333,7 @@ impl View<'_> {
 }
 
 /// Describes a node that is running on a stale copy of its data directory (PaxosNodeFenced).
-fn older_copy_hint(name: &str) -> Hint {
+fn stale_disk_hint(name: &str) -> Hint {
     Hint::with_up_or_start(
         message!(
             "{name} does not count toward the quorum, because its data directory is stale and is \

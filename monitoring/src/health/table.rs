@@ -71,7 +71,7 @@ impl ClusterStatus {
                 });
             }
         }
-        parts.extend(self.backup.as_ref().map(Backups::fact));
+        parts.extend(self.backup.as_ref().map(Backups::summary));
         if !self.insecure.is_empty() {
             parts.push(format!("INSECURE: {}", self.insecure.join(", ")));
         }

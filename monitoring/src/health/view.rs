@@ -19,8 +19,8 @@ pub(super) struct View<'a> {
     pub(super) leader: Option<&'a NodeStatus>,
     /// The ids of the healthy voters whose status could be read.
     pub(super) healthy: BTreeSet<u32>,
-    /// The result of [`status::older_copies`].
-    pub(super) older_copies: BTreeSet<u32>,
+    /// The result of [`status::stale_disks`].
+    pub(super) stale_disks: BTreeSet<u32>,
     pub(super) quorum: usize,
     /// Maximum lag of a healthy node, in slots.
     lag_slots_max: u64,
@@ -40,7 +40,7 @@ impl<'a> View<'a> {
             configuration: configuration.cloned().unwrap_or_default(),
             leader,
             healthy: BTreeSet::new(),
-            older_copies: status::older_copies(statuses.iter().copied()),
+            stale_disks: status::stale_members(statuses.iter().copied()),
             quorum: 0,
             lag_slots_max: match expect.max_lag_slots {
                 0 => LAG_SLOTS_MAX,
@@ -98,7 +98,7 @@ impl<'a> View<'a> {
 
     /// Returns why this node is unhealthy, or `None` if it is healthy.
     fn problem(&self, status: &NodeStatus) -> Option<String> {
-        if self.older_copies.contains(&status.id) {
+        if self.stale_disks.contains(&status.id) {
             return Some("is rejected because its data directory is stale".to_owned());
         }
         if let Some(finding) = findings::unreliable(status) {
@@ -171,9 +171,9 @@ impl<'a> View<'a> {
                     Failure::Unreachable(_) | Failure::Unexpected(_) | Failure::Frozen(_),
                 ))
                 | None => self.statuses.is_empty() || self.connection_to(id).is_some(),
-                Some(Err(Failure::Silent(_) | Failure::LoginFailed(_) | Failure::Forbidden(_))) => {
-                    true
-                }
+                Some(Err(
+                    Failure::NoResponse(_) | Failure::LoginFailed(_) | Failure::Forbidden(_),
+                )) => true,
             }
         };
         // Take the voters from the configuration, falling back to the inventory and then to all
@@ -248,7 +248,7 @@ impl<'a> View<'a> {
                     Failure::Frozen(_) => State::NoResponse,
                     Failure::Forbidden(_) | Failure::LoginFailed(_) => State::Unreadable,
                     _ if connection.is_some() => State::Unreadable,
-                    Failure::Silent(_) => State::NoResponse,
+                    Failure::NoResponse(_) => State::NoResponse,
                     Failure::Unreachable(_) => State::Unreachable,
                     Failure::ConnectionRefused(_) => State::Down,
                 };
@@ -289,10 +289,10 @@ impl<'a> View<'a> {
     /// Returns the leader's open peer connection to this node. If the leader was not read, returns
     /// any node's open connection to it.
     fn connection_to(&self, id: u32) -> Option<&Peer> {
-        let is_witness =
+        let is_source =
             |status: &&'a NodeStatus| self.leader.is_none_or(|leader| leader.id == status.id);
         let mut connections =
-            self.statuses.iter().filter(|status| is_witness(status)).flat_map(|s| &s.peers);
+            self.statuses.iter().filter(|status| is_source(status)).flat_map(|s| &s.peers);
         connections.find(|peer| peer.id == id && peer.connected)
     }
 
@@ -320,12 +320,12 @@ impl<'a> View<'a> {
         }
     }
 
-    fn describe_leader(&self, id: u32, told_by: &NodeStatus) -> Leader {
+    fn describe_leader(&self, id: u32, reported_by: &NodeStatus) -> Leader {
         Leader {
             id,
             name: self.configuration.name_of(id),
-            ballot: told_by.ballot,
-            for_ms: told_by.leader_for_ms.unwrap_or(0),
+            ballot: reported_by.ballot,
+            for_ms: reported_by.leader_for_ms.unwrap_or(0),
         }
     }
 }

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 /// Maximum size of a request line and its headers, in bytes. This is the lowest limit that hyper
 /// allows.
 pub const HEADER_BYTES_MAX: usize = 8 << 10;
-pub const SEND_WITHIN: Duration = Duration::from_secs(5);
+pub const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Request {
@@ -109,7 +109,7 @@ pub async fn serve<F: Future<Output = HttpResponse>>(
         .serve_connection(TokioIo::new(stream), service_fn(respond));
     let send_timeout = async {
         response_is_ready.notified().await;
-        tokio::time::sleep(SEND_WITHIN).await;
+        tokio::time::sleep(SEND_TIMEOUT).await;
     };
     tokio::select! {
         ended = connection => match ended {
@@ -194,7 +194,7 @@ mod tests {
         for (request, limit) in [
             ("", HEADER_TIMEOUT),
             ("GET / HTTP/1.1\r\nHost", HEADER_TIMEOUT),
-            ("GET / HTTP/1.1\r\n\r\n", SEND_WITHIN),
+            ("GET / HTTP/1.1\r\n\r\n", SEND_TIMEOUT),
         ] {
             // The response does not fit in this buffer.
             let (mut client, mut stream) = duplex(32);

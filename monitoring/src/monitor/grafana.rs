@@ -63,14 +63,14 @@ struct InstallDirs {
 }
 
 impl InstallDirs {
-    fn of_this_machine() -> InstallDirs {
+    fn detect() -> InstallDirs {
         InstallDirs::find(Path::new("/"), monitor::find_binary(BINARIES).as_deref())
     }
 
     /// Returns the directories that belong to `binary`, in the file system rooted at `root`.
     fn find(root: &Path, binary: Option<&Path>) -> InstallDirs {
         let package_home = root.join("usr/share/grafana");
-        let home = binary.and_then(home_around).unwrap_or_else(|| package_home.clone());
+        let home = binary.and_then(home_of).unwrap_or_else(|| package_home.clone());
         let shipped = home.join("data/plugins-bundled");
         // Some packages move the plugins to this directory during installation.
         let moved = root.join("var/lib/grafana/plugins-bundled");
@@ -82,7 +82,7 @@ impl InstallDirs {
 
 /// Returns `HOME` if the binary is `HOME/bin/grafana` or a symlink to it, as in an unpacked
 /// archive.
-fn home_around(binary: &Path) -> Option<PathBuf> {
+fn home_of(binary: &Path) -> Option<PathBuf> {
     let binary = binary.canonicalize().ok()?;
     let home = binary.parent()?.parent()?;
     home.join("conf/defaults.ini").is_file().then(|| home.to_owned())
@@ -90,7 +90,7 @@ fn home_around(binary: &Path) -> Option<PathBuf> {
 
 /// Returns the files for the Grafana installed on this machine.
 pub(crate) fn files(dir: &Path, settings: &ComponentSettings) -> Vec<File> {
-    files_for(&InstallDirs::of_this_machine(), dir, settings)
+    files_for(&InstallDirs::detect(), dir, settings)
 }
 
 /// Returns Grafana's files, with the real addresses and directories in place of the shipped ones.
@@ -129,14 +129,14 @@ pub fn command(dir: &Path, settings: &ComponentSettings) -> CommandLine {
         binaries: BINARIES,
         args: vec![
             "server".to_owned(),
-            format!("--homepath={}", InstallDirs::of_this_machine().home.display()),
+            format!("--homepath={}", InstallDirs::detect().home.display()),
             format!("--config={}", dir.join("grafana/grafana.ini").display()),
         ],
         environment,
         listen: settings.grafana,
         ready_path: "/api/health",
         url: format!("http://{}/d/{OVERVIEW_UID}", settings.grafana),
-        get_it: "Debian has no package: get version 10 to 13 at grafana.com/grafana/download",
+        install_hint: "Debian has no package: get version 10 to 13 at grafana.com/grafana/download",
     }
 }
 
@@ -171,7 +171,7 @@ pub async fn check(address: SocketAddr) -> Result<(), Failure> {
 }
 
 async fn check_dashboard(address: SocketAddr, uid: &'static str) -> Result<(), Failure> {
-    let (code, body) = ask(address, &format!("/api/dashboards/uid/{uid}")).await?;
+    let (code, body) = get_json(address, &format!("/api/dashboards/uid/{uid}")).await?;
     if code == 200 && body["dashboard"]["uid"] == uid {
         return Ok(());
     }
@@ -181,7 +181,7 @@ async fn check_dashboard(address: SocketAddr, uid: &'static str) -> Result<(), F
 /// Makes Grafana send a query to Prometheus.
 async fn check_data_source(address: SocketAddr) -> Result<(), Failure> {
     let path = format!("/api/datasources/uid/{DATA_SOURCE_UID}/health");
-    let (code, body) = ask(address, &path).await?;
+    let (code, body) = get_json(address, &path).await?;
     if code == 200 && body["status"] == "OK" {
         Ok(())
     } else if body["messageId"] == "plugin.notRegistered" {
@@ -192,7 +192,7 @@ async fn check_data_source(address: SocketAddr) -> Result<(), Failure> {
 }
 
 /// Returns the status code and the body. A body that is not JSON becomes `null`.
-async fn ask(address: SocketAddr, path: &str) -> Result<(u16, Value), Failure> {
+async fn get_json(address: SocketAddr, path: &str) -> Result<(u16, Value), Failure> {
     let response = http::get(&monitor::local(address).to_string(), path, RESPONSE_TIMEOUT).await;
     let response = response.map_err(|error| Failure::NoResponse(error.to_string()))?;
     Ok((response.code, serde_json::from_str(&response.text).unwrap_or_default()))

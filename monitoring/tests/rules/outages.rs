@@ -86,12 +86,12 @@ impl Second {
         self
     }
 
-    fn switch_off(&mut self, targets: &[&'static str]) -> &mut Self {
+    fn power_off(&mut self, targets: &[&'static str]) -> &mut Self {
         self.set(targets, "up", 0).hide(targets)
     }
 
     /// Clients wait for 15 s before a gateway closes them.
-    fn cut_off(&mut self, gateways: &[&'static str]) -> &mut Self {
+    fn partition(&mut self, gateways: &[&'static str]) -> &mut Self {
         let closed = i32::from(self.now >= 15);
         self.set(gateways, "paxos_gateway_serving_nodes", 0).count(gateways, NO_SERVICE, closed)
     }
@@ -105,7 +105,7 @@ impl Second {
 
     fn lose_leader(&mut self) -> &mut Self {
         self.set(NODES, "paxos_is_leader", 0).set(NODES, "paxos_has_leader", 0);
-        self.set(NODES, "paxos_proposals_pending", 0).stall(NODES).cut_off(GATEWAYS)
+        self.set(NODES, "paxos_proposals_pending", 0).stall(NODES).partition(GATEWAYS)
     }
 
     /// The nodes crash every 7 s, and are down for 2 s.
@@ -113,7 +113,7 @@ impl Second {
         let (round, age) = (self.now / 7, self.now % 7);
         self.set(nodes, "paxos_recent_restarts", round + 1);
         self.set(nodes, "process_start_time_seconds", 7 * round + 2);
-        if age < 2 { self.switch_off(nodes) } else { self }
+        if age < 2 { self.power_off(nodes) } else { self }
     }
 }
 
@@ -122,26 +122,24 @@ type Fault = fn(&mut Second) -> &mut Second;
 
 /// The name of each outage, its only critical alert, and its symptoms.
 const OUTAGES: &[(&str, &str, Fault)] = &[
-    ("two nodes are off", "PaxosQuorumLost", |s| s.lose_leader().switch_off(&["n1", "n2"])),
-    ("all nodes are off", "PaxosQuorumLost", |s| s.lose_leader().switch_off(NODES)),
-    ("all machines are off", "PaxosQuorumLost", |s| s.switch_off(NODES).switch_off(GATEWAYS)),
+    ("two nodes are off", "PaxosQuorumLost", |s| s.lose_leader().power_off(&["n1", "n2"])),
+    ("all nodes are off", "PaxosQuorumLost", |s| s.lose_leader().power_off(NODES)),
+    ("all machines are off", "PaxosQuorumLost", |s| s.power_off(NODES).power_off(GATEWAYS)),
     ("two nodes fail while the monitor reboots", "PaxosQuorumLost", |s| {
         s.has_monitor_restarted = true;
-        s.lose_leader().switch_off(&["n1", "n2"])
+        s.lose_leader().power_off(&["n1", "n2"])
     }),
     ("all nodes are in a crash loop", "PaxosQuorumLost", |s| {
         s.when(s.now % 7 < 3, Second::lose_leader).crash(NODES)
     }),
     ("the nodes cannot reach each other", "PaxosNoLeader", Second::lose_leader),
-    ("writes stall", "PaxosChosenStalled", |s| s.stall(NODES).cut_off(GATEWAYS)),
-    ("one gateway is partitioned", "PaxosGatewayReachesNoNode", |s| s.cut_off(&["g1"])),
-    ("all gateways are off", "PaxosAllGatewaysDown", |s| s.switch_off(GATEWAYS)),
+    ("writes stall", "PaxosChosenStalled", |s| s.stall(NODES).partition(GATEWAYS)),
+    ("one gateway is partitioned", "PaxosGatewayReachesNoNode", |s| s.partition(&["g1"])),
+    ("all gateways are off", "PaxosAllGatewaysDown", |s| s.power_off(GATEWAYS)),
     ("all gateways are dead", "PaxosAllGatewaysDown", |s| {
-        s.switch_off(GATEWAYS).set(GATEWAYS, HOST_UP, 1)
+        s.power_off(GATEWAYS).set(GATEWAYS, HOST_UP, 1)
     }),
-    ("one gateway is dead", "PaxosGatewayDead", |s| {
-        s.switch_off(&["g1"]).set(GATEWAYS, HOST_UP, 1)
-    }),
+    ("one gateway is dead", "PaxosGatewayDead", |s| s.power_off(&["g1"]).set(GATEWAYS, HOST_UP, 1)),
     ("the store is full", "PaxosStoreFull", |s| {
         s.set(NODES, "paxos_store_bytes", 990_000).count(NODES, DATA, 500).count(NODES, OOM, 500)
     }),
@@ -157,7 +155,7 @@ const OUTAGES: &[(&str, &str, Fault)] = &[
         s.set(NODES, "paxos_state_hash_slot", 64).lose_leader()
     }),
     ("the certificates expire", "PaxosCertificateExpired", |s| {
-        s.set(NODES, "paxos_certificate_expiry_time_seconds", -START - 1).cut_off(GATEWAYS)
+        s.set(NODES, "paxos_certificate_expiry_time_seconds", -START - 1).partition(GATEWAYS)
     }),
     ("a script always fails", "PaxosRequestsKeepFailing", |s| {
         s.count(NODES, MEMORY, 50).count(NODES, OOM, 50)
@@ -184,7 +182,7 @@ const OUTAGES: &[(&str, &str, Fault)] = &[
 ];
 
 const BENIGN_EVENTS: &[(&str, Fault)] = &[
-    ("a follower and a gateway are off", |s| s.switch_off(&["n3", "g1"])),
+    ("a follower and a gateway are off", |s| s.power_off(&["n3", "g1"])),
     ("a follower is in a crash loop", |s| s.crash(&["n3"])),
     ("rolling restart or upgrade", |s| {
         let (target, age) = (["n3", "n2", "n1", "g1", "g2"][s.now as usize / 24], s.now % 24);
@@ -192,20 +190,20 @@ const BENIGN_EVENTS: &[(&str, Fault)] = &[
             s.set(&["n1"], "paxos_is_leader", 0).set(&["n2"], "paxos_is_leader", 1)
         });
         match age {
-            0..15 => s.switch_off(&[target]),
+            0..15 => s.power_off(&[target]),
             _ if NODES.contains(&target) => s.count(&[target], CLUSTERDOWN, 100),
-            _ => s.cut_off(&[target]),
+            _ => s.partition(&[target]),
         }
     }),
     ("the whole cluster starts", |s| {
         s.when(s.now < 25, Second::lose_leader);
-        s.when(s.now < 20, |s| s.switch_off(NODES));
-        s.when(s.now < 40, |s| s.switch_off(GATEWAYS))
+        s.when(s.now < 20, |s| s.power_off(NODES));
+        s.when(s.now < 40, |s| s.power_off(GATEWAYS))
     }),
     ("a member is replaced, and the monitor does not know the new one", |s| {
         let now = s.now;
         s.set(&["n1"], "paxos_configuration_number", 2 + now / 60);
-        s.set(&["n2"], "paxos_configuration_number", 1 + (now + 55) / 60).switch_off(&["n3"])
+        s.set(&["n2"], "paxos_configuration_number", 1 + (now + 55) / 60).power_off(&["n3"])
     }),
     ("one write is too large for a store with space", |s| {
         s.when(s.now == 1, |s| s.count(&["n1"], DATA, 1).count(&["n1"], OOM, 1));
@@ -317,14 +315,14 @@ fn benign_events_fire_no_critical_alert() {
 }
 
 #[test]
-fn only_the_alerts_of_outages_are_critical() {
+fn only_outage_alerts_are_critical() {
     let critical = BTreeSet::from_iter(critical_rules().filter_map(|rule| rule.lines().next()));
     assert_eq!(critical, OUTAGES.iter().map(|(_, alert, _)| *alert).collect());
 }
 
 #[test]
 #[ignore = "needs promtool"]
-fn overview_shows_the_harm() {
+fn overview_shows_the_impact() {
     let shows = |title: &str, condition: &str| {
         let (_, query) = panels::queries().into_iter().find(|it| it.0 == title).expect(title);
         json!({
@@ -336,14 +334,14 @@ fn overview_shows_the_harm() {
     let availability = |condition| shows("Availability, 5 min", condition);
     let unseen_failure: Fault = |s| {
         s.has_monitor_restarted = true;
-        s.lose_leader().switch_off(&["n1", "n2"])
+        s.lose_leader().power_off(&["n1", "n2"])
     };
     let cases: Vec<(Fault, _)> = vec![
-        (|s| s.cut_off(GATEWAYS), vec![availability("== 0.5")]),
-        (|s| s.switch_off(GATEWAYS), vec![availability("== 0.5")]),
-        (|s| s.switch_off(NODES), vec![availability("== 0.5")]),
-        (|s| s.cut_off(&["g1"]), vec![availability("== 0.75"), shows("Gateways", "== 0")]),
-        (|s| s.switch_off(&["g1"]), vec![availability("== 1"), shows("Gateways", "== -1")]),
+        (|s| s.partition(GATEWAYS), vec![availability("== 0.5")]),
+        (|s| s.power_off(GATEWAYS), vec![availability("== 0.5")]),
+        (|s| s.power_off(NODES), vec![availability("== 0.5")]),
+        (|s| s.partition(&["g1"]), vec![availability("== 0.75"), shows("Gateways", "== 0")]),
+        (|s| s.power_off(&["g1"]), vec![availability("== 1"), shows("Gateways", "== -1")]),
         (unseen_failure, vec![shows("Leader", "== 0"), shows("Failure tolerance", "< 0")]),
     ];
     run(30, cases);

@@ -180,7 +180,7 @@ impl GatewayService {
     fn describe_siblings(&self) -> Vec<Sibling> {
         let describe = |(pid, report): (&u32, &Report)| Sibling {
             state: match report {
-                Report { is_stale: true, .. } => SiblingState::Silent,
+                Report { is_stale: true, .. } => SiblingState::Unresponsive,
                 Report { is_draining: true, .. } => SiblingState::Draining,
                 _ => SiblingState::Accepting,
             },

@@ -215,8 +215,11 @@ impl Service for MonitorService {
         Some(Status {
             nodes: nodes.filter(|address| read.contains(address)).collect(),
             target_count: targets().count(),
-            unread_count: unread().count(),
-            unread: unread().take(UNREAD_NAMES_MAX).map(|target| target.node.clone()).collect(),
+            down_target_count: unread().count(),
+            down_targets: unread()
+                .take(UNREAD_NAMES_MAX)
+                .map(|target| target.node.clone())
+                .collect(),
             dashboard_problem: self.dashboard_problem(),
             alerts: Some(alerts),
             ..status

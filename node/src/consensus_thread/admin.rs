@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use api::admin::Request;
-use api::users::{Edit, User, UserList, UsersAtNode, fingerprint};
+use api::users::{Edit, NodeUsers, User, UserList, fingerprint};
 use config::NodeConfig;
 use hex::FromHex;
 use paxos::{Now, Slot};
@@ -322,14 +322,14 @@ fn rules(text: &str) -> Result<String> {
     check_rules(text).map_err(|why| anyhow!(why))
 }
 
-fn users_at_node(users: &Users, counts: &BTreeMap<UserId, u32>) -> UsersAtNode {
+fn users_at_node(users: &Users, counts: &BTreeMap<UserId, u32>) -> NodeUsers {
     let mut connections = BTreeMap::new();
     for (user_id, digest) in users.iter().flat_map(|user| &user.passwords) {
         if let Some(count) = counts.get(user_id) {
             connections.insert(fingerprint(&hex::encode(digest)), *count);
         }
     }
-    UsersAtNode { list: user_list(users), connections: Some(connections) }
+    NodeUsers { list: user_list(users), connections: Some(connections) }
 }
 
 fn user_list(users: &Users) -> UserList {

@@ -277,7 +277,7 @@ impl ConsensusThread {
     pub(super) fn import(&mut self, text: &str) -> Result<Value> {
         let exported: Exported =
             serde_json::from_str(text).context("the input is not the output of `member export`")?;
-        let members = Members::parse_later(&exported.members_toml, "the imported members")?;
+        let members = Members::parse_exported(&exported.members_toml, "the imported members")?;
         let (own, theirs) = (self.setup.identity.cluster.to_string(), &members.cluster_uuid);
         if !theirs.eq_ignore_ascii_case(&own) {
             bail!(

@@ -15,7 +15,7 @@ use crate::peers::StaleDisk;
 
 impl ConsensusThread {
     pub(super) fn status(&mut self, now: Now) -> NodeStatus {
-        let alone = self.check_isolation(now);
+        let isolation = self.check_isolation(now);
         // A follower that hears the leader but cannot send to it neither votes nor serves clients.
         let is_reached =
             |id: &NodeId| *id == self.setup.identity.id || self.connections.is_connected(*id);
@@ -102,7 +102,7 @@ impl ConsensusThread {
             last_copy_file: self.snapshots.last_copy_file().map(|path| path.display().to_string()),
             install_blocker: self.snapshots.install_blocker(),
             has_lost_data,
-            alone,
+            isolation,
             rejected: self.rejected(),
             journal_bytes: self.log_writer.state.journal_bytes.load(Relaxed),
             disk_free_bytes: disk_bytes(|disk| disk.f_bavail),
@@ -224,7 +224,7 @@ impl ConsensusThread {
             number: configuration.number,
             members: members.collect(),
             removed: configuration.removed.iter().map(|id| id.0).collect(),
-            change_under_way: self.consensus.replica.change_is_in_progress(),
+            change_in_progress: self.consensus.replica.change_is_in_progress(),
             lease_ms: configuration.lease_terms.map(|terms| terms.lease_us / 1_000),
             drift_percent: configuration.lease_terms.map(|terms| terms.drift_percent),
             store_version: configuration.store_version,
@@ -234,13 +234,13 @@ impl ConsensusThread {
     fn rejected(&self) -> Vec<status::RejectedPeer> {
         let members = &self.consensus.configuration().members;
         let rejected = members.iter().filter_map(|(id, member)| {
-            let (name, (why, older_copy)) =
+            let (name, (why, stale_disk)) =
                 (member.name.clone(), self.connections.disk_rejection(*id)?);
-            let older_copy = older_copy.map(|copy| match copy {
+            let stale_disk = stale_disk.map(|copy| match copy {
                 StaleDisk::ThisNode => self.setup.config.name.clone(),
                 StaleDisk::Peer => name.clone(),
             });
-            Some(status::RejectedPeer { name, why, older_copy })
+            Some(status::RejectedPeer { name, why, stale_disk })
         });
         rejected.collect()
     }

@@ -48,7 +48,8 @@ fn slot_gets_the_chosen_value_or_the_highest_ballot() {
         let (entries, merged) = log.decide(slot(5), 0);
         let expected = [run(5, &["new", "chosen", "seven"]), run(9, &["nine"])];
         assert_eq!(entries, expected.concat());
-        let expected = Merged { below: 10, unconfirmed: 2, missing: 1, ..Merged::default() };
+        let expected =
+            MergeReport { below: 10, unconfirmed: 2, missing: 1, ..MergeReport::default() };
         assert_eq!(merged, expected);
     }
 }
@@ -66,7 +67,8 @@ fn slots_of_a_lost_snapshot_are_skipped_and_counted() {
     let (entries, merged) = log.decide(Slot(5), 0);
     assert_eq!(entries, [(first, set("first")), (last, set("last"))]);
     let (missing, missing_last) = (trimmed.0 - 5 - 2, trimmed.0 - last.0 - 1);
-    let expected = Merged { below: trimmed.0, missing, missing_last, ..Merged::default() };
+    let expected =
+        MergeReport { below: trimmed.0, missing, missing_last, ..MergeReport::default() };
     assert_eq!(merged, expected);
 }
 
@@ -97,16 +99,16 @@ fn entries_after_a_gap_need_the_configuration_in_effect() {
         }
         let (entries, merged) = log.decide(Slot(5), 0);
         let expected = match is_known {
-            true => Merged { unconfirmed: 3, missing: 3, ..Merged::default() },
-            false => Merged {
+            true => MergeReport { unconfirmed: 3, missing: 3, ..MergeReport::default() },
+            false => MergeReport {
                 unconfirmed: 1,
                 missing: 6,
                 missing_last: 6,
                 unusable: 2,
-                ..Merged::default()
+                ..MergeReport::default()
             },
         };
-        assert_eq!(merged, Merged { below: 12, ..expected });
+        assert_eq!(merged, MergeReport { below: 12, ..expected });
         assert_eq!(slots(&entries), if is_known { vec![5, 7, 10, 11] } else { vec![5] });
         let loaded = RestoredState::nothing(Configuration::default());
         let engine = apply((NodeId(1), &Behaviour::default()), loaded, &entries, Slot(12)).unwrap();
@@ -132,7 +134,7 @@ fn chosen_values_after_a_gap_in_a_corrupt_journal_are_not_applied() {
         let (entries, merged) = log.decide(Slot(5), 0);
         let (missing, unusable) = if is_known { (0, 0) } else { (6, 2) };
         let expected =
-            Merged { below: 12, missing, missing_last: missing, unusable, unconfirmed: 0 };
+            MergeReport { below: 12, missing, missing_last: missing, unusable, unconfirmed: 0 };
         assert_eq!(merged, expected);
         assert_eq!(slots(&entries), if is_known { (5..12).collect() } else { vec![5] });
         assert!(entries.iter().all(|(_, value)| *value == set("v")));
@@ -204,7 +206,7 @@ fn entries_from_ballots_superseded_by_a_configuration_are_dropped() {
     [accepted(5, 0, 5), accepted(7, 0, 3)].into_iter().for_each(|record| log.add(record));
     let (entries, merged) = log.decide(Slot(5), 0);
     assert_eq!(slots(&entries), [5, 6]);
-    assert_eq!(merged, Merged { below: 7, unconfirmed: 2, ..Merged::default() });
+    assert_eq!(merged, MergeReport { below: 7, unconfirmed: 2, ..MergeReport::default() });
 }
 
 /// Batches 2 to 6 were in the lost slots. A duplicate batch is still void.
@@ -226,5 +228,5 @@ fn entries_after_a_gap_continue_the_state_before_it() {
 #[test]
 fn disk_without_entries_after_its_snapshot_adds_nothing() {
     let (entries, merged) = Log::default().decide(Slot(12), 0);
-    assert_eq!((entries, merged), (vec![], Merged { below: 12, ..Merged::default() }));
+    assert_eq!((entries, merged), (vec![], MergeReport { below: 12, ..MergeReport::default() }));
 }

@@ -362,7 +362,7 @@ fn ensure_unused(dir: &Path) -> Result<()> {
         let name =
             entry.with_context(cannot("list", dir))?.file_name().to_string_lossy().into_owned();
         let is_allowed = ALLOWED_NAMES.contains(&name.as_str())
-            || config::is_name_of_disk(&name)
+            || config::is_file_system_entry(&name)
             || ALLOWED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
             || ALLOWED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
         ensure!(

@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::Path;
 
-use api::status::RESTARTS_WITHIN_MS;
+use api::status::RESTART_WINDOW_MS;
 
 const NAME: &str = "recent_starts";
 const RESTARTS_MAX: usize = 100;
@@ -35,7 +35,7 @@ impl Restarts {
     /// Returns the age of each recent restart.
     pub fn ago_ms(&self, now_ms: u64) -> Vec<u64> {
         let ages = self.0.iter().filter_map(|time_ms| now_ms.checked_sub(*time_ms));
-        ages.filter(|age_ms| *age_ms <= RESTARTS_WITHIN_MS).collect()
+        ages.filter(|age_ms| *age_ms <= RESTART_WINDOW_MS).collect()
     }
 }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, OnceLock};
 
 use config::NodeConfig;
-use config::owners::{Obstacle, is_open, obstacle};
+use config::owners::{Exposure, find_exposure, is_writable_by_others};
 use ring::digest::{Context, SHA256};
 use serde::Deserialize;
 
@@ -105,9 +105,9 @@ fn has_insecure_dir(directory: &Path, data_dir: &Path) -> bool {
     let Some(found) = directory.metadata().ok().filter(|found| found.uid() == 0) else {
         return false;
     };
-    is_open(&found)
-        || obstacle(directory).is_some()
-        || matches!(obstacle(data_dir), Some((_, Obstacle::Open)))
+    is_writable_by_others(&found)
+        || find_exposure(directory).is_some()
+        || matches!(find_exposure(data_dir), Some((_, Exposure::WritableByOthers)))
 }
 
 /// Returns a binary's release name, or `None` if it is not a regular file. Rereads the binary only

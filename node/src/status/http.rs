@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use api::status::Member;
 use config::validate::Cidr;
 use monitoring::graphs::Recorder;
-use monitoring::http::server::{self, HEADER_BYTES_MAX, HttpResponse, Request, SEND_WITHIN};
+use monitoring::http::server::{self, HEADER_BYTES_MAX, HttpResponse, Request, SEND_TIMEOUT};
 use monitoring::timeline::History;
 use tokio::net::TcpListener;
 
@@ -119,7 +119,7 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Endpo
                 .await
                 .is_ok()
             {
-                sockets::close_gracefully(&stream, SEND_WITHIN, HEADER_BYTES_MAX).await;
+                sockets::close_gracefully(&stream, SEND_TIMEOUT, HEADER_BYTES_MAX).await;
             }
         }));
     }

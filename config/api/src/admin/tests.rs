@@ -81,7 +81,7 @@ fn parse(line: &str) -> Result<Request> {
 }
 
 #[test]
-fn admin_requests_keep_the_words_of_release_0_3() {
+fn admin_requests_keep_their_release_0_3_encoding() {
     for (line, request) in recorded() {
         assert_eq!(request.words().join("|"), line);
         assert_eq!(parse(line), Ok(request));
@@ -90,7 +90,7 @@ fn admin_requests_keep_the_words_of_release_0_3() {
 }
 
 #[test]
-fn every_admin_request_in_the_usage_has_recorded_words() {
+fn every_admin_request_in_the_usage_has_a_recorded_encoding() {
     let mut lines: BTreeSet<&str> = recorded().into_iter().map(|(line, _)| line).collect();
     lines.insert("member|list");
     let forms = USAGE.lines().filter_map(|line| line.strip_prefix("  "));

@@ -53,7 +53,7 @@ fn each_reason_makes_a_node_not_ready() {
 }
 
 #[test]
-fn a_contact_ages_with_its_status() {
+fn leader_contact_includes_the_status_age() {
     check(|s| s.age_ms = 900, Ok(()));
     check(|s| s.age_ms = 1_500, Err("the last message from leader n2 was 1520 ms ago"));
     check(|s| s.age_ms = 2_500, Err("the event loop has not completed an iteration for 2500 ms"));
@@ -105,7 +105,7 @@ fn the_low48_of_a_hash_are_its_last_twelve_digits() {
 }
 
 #[test]
-fn texts_of_a_node_add_no_line_and_no_command_to_a_hint() {
+fn node_cannot_inject_a_line_or_command_into_a_hint() {
     let json = r#"{"version":"1\nhint: x","refused":[{"name":"n2","why":"run \u0060id`"}]}"#;
     let status: NodeStatus = serde_json::from_str(json).unwrap();
     assert_eq!((&*status.version, &*status.rejected[0].why), ("1 hint: x", "run 'id'"));
@@ -113,7 +113,7 @@ fn texts_of_a_node_add_no_line_and_no_command_to_a_hint() {
 
 /// Messages repeat some strings for each list item, so the two lengths would multiply.
 #[test]
-fn texts_and_lists_of_a_node_have_a_limit() {
+fn long_strings_and_lists_are_truncated() {
     let json = serde_json::json!({ "name": "é".repeat(9_000), "chaos": vec![""; 9_000] });
     let status: NodeStatus = serde_json::from_value(json).unwrap();
     assert_eq!((status.name.chars().count(), status.chaos.len()), (1_000, 1_000));

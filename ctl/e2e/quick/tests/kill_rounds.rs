@@ -4,8 +4,8 @@
 use api::status::StateHash;
 use ctl::verification::agreement::compare_states;
 use e2e::local_cluster::{
-    SOON, TestCluster, as_by_default, ask_node, assert_no_lost_writes, start, status_of,
-    wait_for_writes,
+    TIMEOUT, TestCluster, assert_no_lost_writes, default_timeouts, run_node_command, start,
+    status_of, wait_for_writes,
 };
 use e2e::show;
 use proof::check::{Limits, Verdict};
@@ -19,9 +19,9 @@ const ROUNDS: u64 = 20;
 const CLIENTS: usize = 8;
 /// Minimum number of acknowledged writes after each kill. Without writes, the round would prove
 /// nothing.
-const WRITES_A_ROUND: u64 = 50;
+const WRITES_PER_ROUND: u64 = 50;
 /// While clients write, a node counts as caught up if it lags by fewer slots than this.
-const CLOSE_SLOTS: u64 = 1_000;
+const LAG_SLOTS_MAX: u64 = 1_000;
 
 /// Starts clients that send every kind of write, and records up to 40,000 operations for the final
 /// consistency check.
@@ -47,34 +47,34 @@ async fn wait_for_failures(load: &Load) {
 /// 20 rounds of `kill -9` while clients write. Every third round kills the leader, the others a
 /// random node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn twenty_kills_lose_no_write_and_repeat_none() {
+async fn twenty_kills_neither_lose_nor_duplicate_writes() {
     let seed = 7;
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut cluster = start(3, |_| ()).await;
     let load = load_on(&cluster, seed, 1);
-    wait_for_writes(&load, WRITES_A_ROUND).await;
+    wait_for_writes(&load, WRITES_PER_ROUND).await;
     let mut leaders_killed = 0;
     for round in 0..ROUNDS {
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         let victim = if round % 3 == 0 { leader } else { rng.random_range(1..=3) };
         leaders_killed += u64::from(victim == leader);
         cluster.node(victim).kill();
-        wait_for_writes(&load, WRITES_A_ROUND).await;
+        wait_for_writes(&load, WRITES_PER_ROUND).await;
         cluster.node(victim).start().unwrap();
         // Wait for the restarted node in half of the rounds only. In the other rounds, the next
         // kill happens while this node is still catching up.
         if rng.random_bool(0.5) {
-            cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+            cluster.wait_for_max_lag(TIMEOUT, LAG_SLOTS_MAX).await.unwrap();
         } else {
             status_of(&cluster, victim).await;
         }
     }
-    wait_for_writes(&load, WRITES_A_ROUND).await;
+    wait_for_writes(&load, WRITES_PER_ROUND).await;
 
     let target = cluster.target();
     let mut finished = load.stop().await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
-    let verification = finished.verify(&target, SOON, Limits::default()).await;
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
+    let verification = finished.verify(&target, TIMEOUT, Limits::default()).await;
     let counts = finished.stats.total();
     show(&format!(
         "{ROUNDS} kills ({leaders_killed} of the leader): {} writes acknowledged, {} rejected, {} \
@@ -98,7 +98,7 @@ async fn twenty_kills_lose_no_write_and_repeat_none() {
     })
     .await;
     show(&format!("states compared at {} slots", compared.expect("equal states")));
-    all_doors_say_the_same(&cluster).await;
+    assert_interfaces_agree(&cluster).await;
 
     // Kill all nodes at the same time. All acknowledged writes must still be there.
     for node in &mut cluster.nodes {
@@ -107,26 +107,26 @@ async fn twenty_kills_lose_no_write_and_repeat_none() {
     for node in &mut cluster.nodes {
         node.start().unwrap();
     }
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     assert_no_lost_writes(finished, &target).await;
 }
 
 /// PITFALLS 36 and 110: kills the leader while clients are pipelining, so that only some commands
 /// of a pipeline get a reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pipelines_survive_kills_of_the_leader() {
+async fn pipelines_survive_leader_kills() {
     let mut cluster = start(3, |_| ()).await;
     let load = load_on(&cluster, 11, 8);
     for _ in 0..5 {
-        wait_for_writes(&load, WRITES_A_ROUND).await;
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        wait_for_writes(&load, WRITES_PER_ROUND).await;
+        let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         cluster.node(leader).kill();
-        wait_for_writes(&load, WRITES_A_ROUND).await;
+        wait_for_writes(&load, WRITES_PER_ROUND).await;
         cluster.node(leader).start().unwrap();
-        cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+        cluster.wait_for_max_lag(TIMEOUT, LAG_SLOTS_MAX).await.unwrap();
     }
     let finished = load.stop().await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     assert_no_lost_writes(finished, &cluster.target()).await;
 }
 
@@ -135,10 +135,10 @@ async fn pipelines_survive_kills_of_the_leader() {
 /// 34).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_nothing_is_acknowledged() {
-    let mut cluster = start(3, as_by_default).await;
+    let mut cluster = start(3, default_timeouts).await;
     let load = load_on(&cluster, 13, 1);
-    wait_for_writes(&load, 10 * WRITES_A_ROUND).await;
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    wait_for_writes(&load, 10 * WRITES_PER_ROUND).await;
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let followers: Vec<u32> = (1..=3).filter(|id| *id != leader).collect();
     for follower in &followers {
         cluster.node(*follower).kill();
@@ -153,7 +153,7 @@ async fn without_a_quorum_nothing_is_acknowledged() {
         cluster.node(follower).start().unwrap();
     }
     // The check for lost writes gives a verdict only if there were enough acknowledged writes.
-    wait_for_writes(&load, 20 * WRITES_A_ROUND).await;
+    wait_for_writes(&load, 20 * WRITES_PER_ROUND).await;
     assert_no_lost_writes(load.stop().await, &cluster.target()).await;
 }
 
@@ -178,9 +178,9 @@ const VOLATILE_FIELDS: [&str; 14] = [
 
 /// An idle node must report the same status over its admin socket and over HTTP. Its metrics must
 /// contain the newest state hash of that status.
-async fn all_doors_say_the_same(cluster: &TestCluster) {
+async fn assert_interfaces_agree(cluster: &TestCluster) {
     for node in &cluster.nodes {
-        let ask = |args: [&str; 2]| ask_node(node, args).unwrap();
+        let ask = |args: [&str; 2]| run_node_command(node, args).unwrap();
         let status = |args| {
             let mut status: Map<String, Value> = serde_json::from_str(&ask(args)).unwrap();
             let removed = VOLATILE_FIELDS.map(|word| status.remove(word).is_some());

@@ -65,7 +65,7 @@ impl Drop for Operator {
 }
 
 #[test]
-fn cluster_starts_over_ssh_and_keeps_a_write_through_a_stop() {
+fn cluster_deploys_over_ssh_and_keeps_a_write_across_a_restart() {
     let Some(sshd) = Sshd::start() else { return };
     let operator = Operator::new(sshd);
     operator.expect("up --yes --allow volatile-storage", 0, "3 hosts to add");

@@ -12,8 +12,8 @@ use crate::{show, skipped};
 use ctl::local::{LocalCluster, last_lines};
 use e2e::binaries::node_binary;
 use e2e::local_cluster::{
-    APP, PASSWORD, SOON, TestCluster, User, call, copy_dir, current_leader, resident_bytes, start,
-    start_with_users, status_of,
+    APP, PASSWORD, TIMEOUT, TestCluster, User, call, copy_dir, current_leader, resident_bytes,
+    start, start_with_users, status_of,
 };
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
@@ -34,7 +34,7 @@ async fn exchange(address: SocketAddr, bytes: &[u8]) -> (String, bool) {
     let mut reply = Vec::new();
     let mut chunk = [0; 4096];
     loop {
-        let timeout = if reply.is_empty() { SOON } else { Duration::from_secs(3) };
+        let timeout = if reply.is_empty() { TIMEOUT } else { Duration::from_secs(3) };
         match tokio::time::timeout(timeout, stream.read(&mut chunk)).await {
             Err(_) => return (String::from_utf8_lossy(&reply).into_owned(), false),
             Ok(Ok(0) | Err(_)) => return (String::from_utf8_lossy(&reply).into_owned(), true),
@@ -44,7 +44,7 @@ async fn exchange(address: SocketAddr, bytes: &[u8]) -> (String, bool) {
 }
 
 /// Writes and reads a key through the cluster, to check that other clients are served.
-async fn others_are_served(cluster: &TestCluster, token: &str) {
+async fn assert_cluster_serves(cluster: &TestCluster, token: &str) {
     let mut client = Client::new(cluster.target(), 0);
     let key = format!("served:{token}");
     let stored = call(&mut client, &[b"SET", key.as_bytes(), token.as_bytes()]).await;
@@ -54,14 +54,14 @@ async fn others_are_served(cluster: &TestCluster, token: &str) {
 }
 
 /// Checks that the leader has not changed.
-async fn still_leads(cluster: &TestCluster, leader: u32) {
+async fn assert_still_leader(cluster: &TestCluster, leader: u32) {
     until("the same leader", async || current_leader(cluster).await == Some(leader)).await;
 }
 
 #[tokio::test]
 async fn malformed_requests_get_a_protocol_error() {
     let mut cluster = start(3, |_| ()).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let address = cluster.node(leader).listen.client;
     for bytes in [
         &b"*1\r\n+PING\r\n"[..],
@@ -80,8 +80,8 @@ async fn malformed_requests_get_a_protocol_error() {
     let (reply, closed) = exchange(address, b"NOSUCHCOMMAND a b\r\nPING\r\n").await;
     assert!(reply.starts_with("-ERR unknown command") && reply.ends_with("+PONG\r\n"), "{reply}");
     assert!(!closed, "the node must not close the connection");
-    others_are_served(&cluster, "malformed").await;
-    still_leads(&cluster, leader).await;
+    assert_cluster_serves(&cluster, "malformed").await;
+    assert_still_leader(&cluster, leader).await;
 }
 
 /// PITFALLS 42: a client announces a value of 512 MiB. The node must reject the command, and must
@@ -89,7 +89,7 @@ async fn malformed_requests_get_a_protocol_error() {
 #[tokio::test]
 async fn header_of_512_mib_allocates_no_memory() {
     let mut cluster = start(3, |_| ()).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let address = cluster.node(leader).listen.client;
     let pid = cluster.node(leader).pid().unwrap();
     let before = resident_bytes(pid);
@@ -101,7 +101,7 @@ async fn header_of_512_mib_allocates_no_memory() {
         let _ = stream.write_all(&[b'x'; 64 << 10]).await;
         held.push(stream);
     }
-    others_are_served(&cluster, "huge").await;
+    assert_cluster_serves(&cluster, "huge").await;
     let grown = resident_bytes(pid).saturating_sub(before);
     assert!(grown < 256 << 20, "20 headers of 512 MiB made the node grow by {grown} bytes");
     let (reply, _) = exchange(address, header).await;
@@ -113,7 +113,7 @@ async fn header_of_512_mib_allocates_no_memory() {
 #[tokio::test]
 async fn incomplete_frames_delay_no_other_client() {
     let mut cluster = start(3, |_| ()).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let listen = cluster.node(leader).listen.clone();
     let mut held = Vec::new();
     for _ in 0..50 {
@@ -127,16 +127,16 @@ async fn incomplete_frames_delay_no_other_client() {
             held.push(stream);
         }
     }
-    others_are_served(&cluster, "half").await;
+    assert_cluster_serves(&cluster, "half").await;
     // The node's HTTP endpoints still respond.
     status_of(&cluster, leader).await;
-    assert_eq!(cluster.wait_until_caught_up(SOON).await.unwrap(), leader);
+    assert_eq!(cluster.wait_until_caught_up(TIMEOUT).await.unwrap(), leader);
 }
 
 #[tokio::test]
-async fn random_bytes_on_the_peer_port_change_no_leader() {
+async fn random_bytes_on_the_peer_port_cause_no_leader_change() {
     let mut cluster = start(3, |_| ()).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let ballot = status_of(&cluster, leader).await.ballot;
     let mut rng = SmallRng::seed_from_u64(82);
     for round in 0..60 {
@@ -146,15 +146,15 @@ async fn random_bytes_on_the_peer_port_change_no_leader() {
         let mut stream = TcpStream::connect(cluster.node(node).listen.peer).await.unwrap();
         let _ = stream.write_all(&bytes).await;
     }
-    others_are_served(&cluster, "random").await;
-    assert_eq!(cluster.wait_until_caught_up(SOON).await.unwrap(), leader);
+    assert_cluster_serves(&cluster, "random").await;
+    assert_eq!(cluster.wait_until_caught_up(TIMEOUT).await.unwrap(), leader);
     assert_eq!(status_of(&cluster, leader).await.ballot, ballot, "the leader must not change");
 }
 
 /// Opens 10 000 idle connections. Other clients must still be served. The node reserves some of its
 /// file descriptors for other purposes, so it needs twice as many.
 #[tokio::test]
-async fn clients_are_served_beside_ten_thousand_idle_connections() {
+async fn clients_are_served_alongside_ten_thousand_idle_connections() {
     const IDLE: usize = 10_000;
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
@@ -166,7 +166,7 @@ async fn clients_are_served_beside_ten_thousand_idle_connections() {
     setrlimit(Resource::Nofile, limit).unwrap();
 
     let mut cluster = start(3, |_| ()).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let address = cluster.node(leader).listen.client;
     let pid = cluster.node(leader).pid().unwrap();
     let before = resident_bytes(pid);
@@ -174,17 +174,17 @@ async fn clients_are_served_beside_ten_thousand_idle_connections() {
     for _ in 0..IDLE {
         idle.push(TcpStream::connect(address).await.unwrap());
     }
-    others_are_served(&cluster, "idle").await;
+    assert_cluster_serves(&cluster, "idle").await;
     let each = resident_bytes(pid).saturating_sub(before) / IDLE as u64;
     show(&format!("{IDLE} idle connections cost the node {each} bytes each"));
     // Check some of the idle connections, from the first to the last.
     for stream in idle.iter_mut().step_by(997) {
         stream.write_all(b"PING\r\n").await.unwrap();
         let mut reply = [0; 7];
-        tokio::time::timeout(SOON, stream.read_exact(&mut reply)).await.unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, stream.read_exact(&mut reply)).await.unwrap().unwrap();
         assert_eq!(&reply, b"+PONG\r\n");
     }
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
 #[tokio::test]
@@ -219,7 +219,7 @@ async fn value_above_the_limit_is_rejected_and_never_retried() {
     assert_eq!(call(&mut client, &[b"SET", b"big", &fits]).await, Reply::Simple("OK".into()));
     let result = client.call(&[b"SET", b"big", &vec![b'y'; MOST + 1]]).await;
     assert!(!matches!(result, redis_client::CommandResult::Done(_)), "{result:?}");
-    others_are_served(&cluster, "too big").await;
+    assert_cluster_serves(&cluster, "too big").await;
     let mut client = Client::new(cluster.target(), 0);
     assert_eq!(call(&mut client, &[b"GET", b"big"]).await, Reply::Bulk(fits.into()));
 }
@@ -229,7 +229,7 @@ async fn commands_before_authentication_are_rejected() {
     let password = "c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00";
     let mut cluster =
         start_with_users(3, &[APP, User { name: "reader", password, rules: "~* +@read" }]).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let address = cluster.node(leader).listen.client;
 
     let (reply, _) = exchange(address, b"SET k v\r\nGET k\r\nFLUSHALL\r\nCLUSTER NODES\r\n").await;
@@ -260,7 +260,7 @@ async fn refuses_to_start(cluster: &mut TestCluster, id: u32) -> String {
     let node = cluster.node(id);
     let _ = fs::remove_file(node.log_path());
     node.start().unwrap();
-    until("the node exits", async || cluster.node(id).has_ended()).await;
+    until("the node exits", async || cluster.node(id).has_exited()).await;
     let node = cluster.node(id);
     let status = node.exit_status().expect("the node exited on its own");
     let output = last_lines(&node.log_path(), 10);
@@ -275,7 +275,7 @@ async fn refuses_to_start(cluster: &mut TestCluster, id: u32) -> String {
 #[tokio::test]
 async fn wrong_data_directory_is_rejected() {
     let mut cluster = start(3, |_| ()).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let victim = leader % 3 + 1;
     let other = victim % 3 + 1;
     let data = cluster.node(victim).data_dir();
@@ -315,10 +315,10 @@ async fn wrong_data_directory_is_rejected() {
     assert_eq!(fs::read(&identity).unwrap(), bytes, "the node must not change the corrupt file");
     fs::remove_dir_all(&data).unwrap();
 
-    others_are_served(&cluster, "wrong data").await;
+    assert_cluster_serves(&cluster, "wrong data").await;
     fs::rename(&kept, &data).unwrap();
     cluster.node(victim).start().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
 /// PITFALLS 8 and 27: a node's disk was reformatted, so the node has forgotten its promises. It
@@ -326,8 +326,8 @@ async fn wrong_data_directory_is_rejected() {
 #[tokio::test]
 async fn reformatted_node_is_rejected_by_its_peers() {
     let mut cluster = start(3, |_| ()).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
-    others_are_served(&cluster, "before").await;
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
+    assert_cluster_serves(&cluster, "before").await;
     let victim = leader % 3 + 1;
     cluster.node(victim).kill();
     let data = cluster.node(victim).data_dir();
@@ -342,13 +342,13 @@ async fn reformatted_node_is_rejected_by_its_peers() {
         assert_eq!(status.leader, None, "its peers accepted it: {status:?}");
         assert_eq!(status.chosen_slot, 0, "it received chosen entries");
     }
-    still_leads(&cluster, leader).await;
-    others_are_served(&cluster, "with an impostor").await;
+    assert_still_leader(&cluster, leader).await;
+    assert_cluster_serves(&cluster, "with an impostor").await;
     cluster.node(victim).kill();
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&kept, &data).unwrap();
     cluster.node(victim).start().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
 /// PITFALLS 76: a node of another cluster runs at the address of a member. Both sides must reject
@@ -356,7 +356,7 @@ async fn reformatted_node_is_rejected_by_its_peers() {
 #[tokio::test]
 async fn node_of_another_cluster_is_rejected() {
     let mut cluster = start(3, |_| ()).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let victim = leader % 3 + 1;
     cluster.node(victim).kill();
 
@@ -371,12 +371,12 @@ async fn node_of_another_cluster_is_rejected() {
     // The foreign node is running, but knows of no leader and no chosen entry.
     let status = status_of(&foreign, victim).await;
     assert_eq!((status.leader, status.chosen_slot), (None, 0), "its peers accepted it");
-    still_leads(&cluster, leader).await;
-    others_are_served(&cluster, "with a foreigner").await;
+    assert_still_leader(&cluster, leader).await;
+    assert_cluster_serves(&cluster, "with a foreigner").await;
     foreign.node(victim).kill();
 
     cluster.node(victim).start().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
 /// `paxos-node` must reject an invalid settings file, and name the file in the error.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use test_support::cargo::build_tool;
 
-use crate::lab_site::CommandOutput;
+use crate::lab_harness::CommandOutput;
 
 /// Returns the packages of a build, each with its features.
 fn packages(arguments: &str) -> BTreeSet<String> {
@@ -57,10 +57,10 @@ fn set_up_as_user(has_sudo: bool, answer: &str) -> CommandOutput {
 fn missing_packages_are_installed_with_sudo_only_after_a_yes() {
     let (installs, command) = ("sudo .ci/install openssh-client", "/.ci/install openssh-client\n");
     for yes in ["y\n", "\n"] {
-        set_up_as_user(true, yes).expect(0).says("packages: openssh-client").says(installs);
+        set_up_as_user(true, yes).expect(0).prints("packages: openssh-client").prints(installs);
     }
     for no in ["n\n", ""] {
-        set_up_as_user(true, no).expect(1).says("[Y/n]").says(command).never_says(installs);
+        set_up_as_user(true, no).expect(1).prints("[Y/n]").prints(command).never_prints(installs);
     }
-    set_up_as_user(false, "y\n").expect(1).says(command).never_says("[Y/n]");
+    set_up_as_user(false, "y\n").expect(1).prints(command).never_prints("[Y/n]");
 }

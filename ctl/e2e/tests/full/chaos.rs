@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::show;
 use e2e::local_cluster::{
-    SOON, TestCluster, admin, assert_no_lost_writes, call, start, status_of, wait_for_writes,
+    TIMEOUT, TestCluster, admin, assert_no_lost_writes, call, start, status_of, wait_for_writes,
 };
 use proof::load::{Load, Spec as LoadSpec};
 use redis_client::resp::Reply;
@@ -24,7 +24,7 @@ async fn start_allowing_chaos() -> TestCluster {
 }
 
 /// Returns how many times this node was elected leader, according to its log file.
-fn reigns(cluster: &mut TestCluster, id: u32) -> usize {
+fn election_count(cluster: &mut TestCluster, id: u32) -> usize {
     let output = std::fs::read_to_string(cluster.node(id).log_path()).expect("its log");
     output.matches("this node leads").count()
 }
@@ -44,15 +44,15 @@ async fn slow_down(cluster: &mut TestCluster, id: u32) {
 /// PITFALLS 44, 64: the leader's disk becomes slow. Another node must take over, and the slow node
 /// must not become leader again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_with_a_slow_disk_is_replaced_for_good_pitfall_44() {
+async fn leader_with_a_slow_disk_is_replaced_permanently_pitfall_44() {
     let mut cluster = start_allowing_chaos().await;
-    let slow = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let slow = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let load = Load::start(LoadSpec::new(cluster.target(), 8));
     wait_for_writes(&load, 100).await;
     load.stats().reset_gap();
     let began = Instant::now();
     slow_down(&mut cluster, slow).await;
-    cluster.wait_for_leader(SOON, |id| id != slow).await.unwrap();
+    cluster.wait_for_leader(TIMEOUT, |id| id != slow).await.unwrap();
     let replaced_after = began.elapsed();
     wait_for_writes(&load, 100).await;
     let gap = load.stats().longest_gap();
@@ -60,28 +60,28 @@ async fn leader_with_a_slow_disk_is_replaced_for_good_pitfall_44() {
         "fsyncs of {SLOWER_MS} ms: leader replaced within {replaced_after:?}, no write for {gap:?}"
     ));
 
-    let reigns_of_slow = reigns(&mut cluster, slow);
+    let slow_node_elections = election_count(&mut cluster, slow);
     for _ in 0..SLOW_SYNCS {
         tokio::time::sleep(Duration::from_millis(SLOWER_MS)).await;
         wait_for_writes(&load, 100).await;
     }
     assert_eq!(status_of(&cluster, slow).await.chaos, ["disk"], "the disk must still be slow");
     assert_eq!(
-        reigns(&mut cluster, slow),
-        reigns_of_slow,
+        election_count(&mut cluster, slow),
+        slow_node_elections,
         "the slow node must not be elected again"
     );
     let output = admin(&cluster, slow, "chaos heal").unwrap();
     assert!(output.contains("[]"), "{output}");
     until("a fast disk", async || status_of(&cluster, slow).await.can_accept).await;
-    cluster.wait_until_close(SOON, 1_000).await.unwrap();
+    cluster.wait_for_max_lag(TIMEOUT, 1_000).await.unwrap();
     assert_no_lost_writes(load.stop().await, &cluster.target()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_disk_of_a_follower_changes_no_leader() {
+async fn follower_with_a_slow_disk_causes_no_leader_change() {
     let mut cluster = start_allowing_chaos().await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let slow = leader % 3 + 1;
     let ballot = status_of(&cluster, leader).await.ballot;
     let load = Load::start(LoadSpec::new(cluster.target(), 8));
@@ -102,7 +102,7 @@ async fn slow_disk_of_a_follower_changes_no_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitioned_leader_is_replaced_and_follows_when_the_fault_ends() {
     let mut cluster = start_allowing_chaos().await;
-    let old = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let old = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let load = Load::start(LoadSpec::new(cluster.target(), 8));
     wait_for_writes(&load, 100).await;
     for id in 1..=3 {
@@ -112,12 +112,12 @@ async fn partitioned_leader_is_replaced_and_follows_when_the_fault_ends() {
         admin(&cluster, id, &format!("chaos partition {ignored} 600")).unwrap();
         assert_eq!(status_of(&cluster, id).await.chaos, ["partition"]);
     }
-    cluster.wait_for_leader(SOON, |id| id != old).await.unwrap();
+    cluster.wait_for_leader(TIMEOUT, |id| id != old).await.unwrap();
     wait_for_writes(&load, 100).await;
     for id in 1..=3 {
         admin(&cluster, id, "chaos heal").unwrap();
     }
-    cluster.wait_until_close(SOON, 1_000).await.unwrap();
+    cluster.wait_for_max_lag(TIMEOUT, 1_000).await.unwrap();
     assert_no_lost_writes(load.stop().await, &cluster.target()).await;
 }
 
@@ -159,7 +159,7 @@ async fn clock_a_year_off_does_not_change_ttls_pitfall_107() {
     let began = Instant::now();
     let set = call(&mut client, &[b"SET", b"long", b"v", b"PX", b"3600000"]).await;
     assert_eq!(set, Reply::Simple("OK".into()));
-    let mut off = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let mut off = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     for off_ms in [YEAR_MS, -YEAR_MS] {
         let output = admin(&cluster, off, &format!("chaos clock {off_ms} 600"));
         assert!(output.as_ref().is_ok_and(|output| output.contains("clock")), "{output:?}");
@@ -201,7 +201,7 @@ async fn election_expires_no_short_lock_pitfall_108() {
     const AHEAD_MS: i64 = 55_000;
     const TTL_MS: i64 = 30_000;
     let mut cluster = start_allowing_chaos().await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let mut client = Client::new(cluster.target(), 0);
     let began = Instant::now();
     let ttl = TTL_MS.to_string();
@@ -214,7 +214,7 @@ async fn election_expires_no_short_lock_pitfall_108() {
         admin(&cluster, id, &format!("chaos clock {AHEAD_MS} 600")).unwrap();
     }
     cluster.node(leader).kill();
-    cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
+    cluster.wait_for_leader(TIMEOUT, |id| id != leader).await.unwrap();
     for lock in 0..50 {
         let key = format!("lock:{lock}");
         let left_ms = left_ms(&mut client, &key).await;
@@ -241,9 +241,9 @@ async fn left_ms(client: &mut Client, key: &str) -> i64 {
 
 /// Transfers leadership to `to`. Retries, because the leader rejects a transfer to a lagging node.
 async fn transfer(cluster: &mut TestCluster, to: u32) {
-    let deadline = Instant::now() + SOON;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         if leader == to {
             return;
         }

@@ -15,7 +15,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crate::skipped;
-use e2e::local_cluster::{SOON, TestCluster, counter, start};
+use e2e::local_cluster::{TIMEOUT, TestCluster, counter, start};
 use redis::cluster::ClusterClientBuilder;
 use redis_client::Client;
 use test_support::wait::until;
@@ -64,8 +64,8 @@ impl ClientProcess {
 /// Whether the killed leader is restarted while the client is running.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Killed {
-    StaysAway,
-    ComesBack,
+    StaysDown,
+    Restarts,
 }
 
 /// Runs the client, kills the leader after a third of the increments, and checks the counter. The
@@ -77,8 +77,8 @@ async fn through_a_leader_change(name: &'static str, mut command: Command, kille
     command.arg(&key).arg(INCREMENTS.to_string()).args(cluster.follower_addresses().await);
     let program = ClientProcess::start(name, command);
     let leader = kill_leader_when_a_third_is_done(&mut cluster, &key).await;
-    if killed == Killed::ComesBack {
-        cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
+    if killed == Killed::Restarts {
+        cluster.wait_for_leader(TIMEOUT, |id| id != leader).await.unwrap();
         cluster.node(leader).start().unwrap();
     }
     assert_eq!(program.result().await, "ok", "{name}");
@@ -89,7 +89,7 @@ async fn kill_leader_when_a_third_is_done(cluster: &mut TestCluster, key: &str) 
     let mut ours = Client::new(cluster.target(), 0);
     until("a third of the increments", async || counter(&mut ours, key).await >= INCREMENTS / 3)
         .await;
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     cluster.node(leader).kill();
     leader
 }
@@ -102,7 +102,7 @@ async fn check_counter(cluster: &mut TestCluster, killed: u32, key: &str) {
     if !cluster.node(killed).is_started() {
         cluster.node(killed).start().unwrap();
     }
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
 /// Returns true if the command succeeds with these arguments.
@@ -183,7 +183,7 @@ pub(crate) fn redis_rs_builder(nodes: impl IntoIterator<Item = String>) -> Clust
 #[tokio::test]
 async fn redis_py() {
     let Some(python) = python() else { return };
-    through_a_leader_change("redis-py", script(python, "redis_py.py"), Killed::StaysAway).await;
+    through_a_leader_change("redis-py", script(python, "redis_py.py"), Killed::StaysDown).await;
 }
 
 #[tokio::test]
@@ -192,7 +192,7 @@ async fn node_redis() {
     // node-redis refreshes its list of nodes only after a redirect. It queues commands for a dead
     // node until that node is back (node-redis #2806). The cluster cannot prevent this, so the
     // killed leader comes back in this test.
-    through_a_leader_change("node-redis", command, Killed::ComesBack).await;
+    through_a_leader_change("node-redis", command, Killed::Restarts).await;
 }
 
 #[tokio::test]
@@ -200,7 +200,7 @@ async fn ruby_redis() {
     if !has_ruby_redis() {
         return;
     }
-    through_a_leader_change("ruby-redis", script("ruby", "ruby_redis.rb"), Killed::StaysAway).await;
+    through_a_leader_change("ruby-redis", script("ruby", "ruby_redis.rb"), Killed::StaysDown).await;
 }
 
 #[tokio::test]
@@ -208,7 +208,7 @@ async fn redis_cli() {
     if !has_redis_cli() {
         return;
     }
-    through_a_leader_change("redis-cli", script("sh", "redis_cli.sh"), Killed::StaysAway).await;
+    through_a_leader_change("redis-cli", script("sh", "redis_cli.sh"), Killed::StaysDown).await;
 }
 
 /// With the `redirect` setting, followers redirect to the leader, and `redis-cli -c` follows the
@@ -281,12 +281,12 @@ async fn redis_cli_finds_the_whole_keyspace_from_any_node() {
 
 /// Pauses the leader until another node is elected, then resumes it as a follower. Clients may
 /// still send it commands, and it must serve them.
-async fn depose_by_a_pause(cluster: &mut TestCluster) {
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+async fn depose_by_pausing(cluster: &mut TestCluster) {
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     cluster.node(leader).pause();
-    cluster.wait_for_leader(SOON, |other| other != leader).await.unwrap();
+    cluster.wait_for_leader(TIMEOUT, |other| other != leader).await.unwrap();
     cluster.node(leader).resume();
-    let new = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let new = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     assert_ne!(new, leader, "the resumed node must not become leader again");
 }
 
@@ -299,7 +299,7 @@ async fn redis_py_finds_the_whole_keyspace_after_a_leader_change() {
     let mut client = command.spawn().unwrap();
     let mut output = BufReader::new(client.stdout.take().unwrap()).lines();
     assert_eq!(output.next().unwrap().unwrap(), "before");
-    depose_by_a_pause(&mut cluster).await;
+    depose_by_pausing(&mut cluster).await;
     client.stdin.take().unwrap().write_all(b"go on\n").unwrap();
     let last = output.next().unwrap().unwrap();
     assert!(client.wait().unwrap().success());
@@ -316,7 +316,7 @@ async fn redis_rs_finds_the_whole_keyspace_after_a_leader_change() {
         if round == 1 {
             // Change the leader while the client is connected to the old one. The next command has
             // no key, and the old leader must serve it.
-            depose_by_a_pause(&mut cluster).await;
+            depose_by_pausing(&mut cluster).await;
         }
         let size: i64 = redis::cmd("DBSIZE").query_async(&mut connection).await.unwrap();
         assert_eq!(size, 1);

@@ -140,7 +140,7 @@ fn released_inventories_and_settings_stay_valid() {
 
 mod scenarios {
     use super::check_json;
-    use crate::lab_site::{HEALTHY, Site};
+    use crate::lab_harness::{HEALTHY, Site};
 
     #[test]
     #[ignore = "needs root"]

@@ -26,7 +26,7 @@ use self::data_dir::{Kind, flip_bit, offset_of};
 use self::keys::{Keys, client_of};
 use crate::skipped;
 use e2e::local_cluster::{
-    SOON, TestCluster, admin, current_leader, repaired_count, scrub, spec, start, status_of,
+    TIMEOUT, TestCluster, admin, current_leader, repaired_count, scrub, spec, start, status_of,
 };
 
 /// Formats three nodes without starting them. The first nodes keep their directories on `disks`.
@@ -45,12 +45,12 @@ async fn start_nodes(cluster: &mut TestCluster, ids: &[u32]) {
     for &id in ids {
         cluster.node(id).start().unwrap();
     }
-    cluster.wait_until_caught_up(SOON).await.unwrap_or_else(|error| panic!("{error}"));
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap_or_else(|error| panic!("{error}"));
 }
 
 async fn stop_node(cluster: &mut TestCluster, id: u32) {
     cluster.node(id).terminate();
-    until("the node exits", async || cluster.node(id).has_ended()).await;
+    until("the node exits", async || cluster.node(id).has_exited()).await;
 }
 
 fn file_of(cluster: &TestCluster, id: u32, kind: Kind) -> PathBuf {
@@ -91,11 +91,11 @@ async fn change_setting_at_n1(cluster: &mut TestCluster) {
         status_of(cluster, 1).await.configuration.drift_percent == Some(25)
     })
     .await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
 /// Returns a node's open segment and the offset of this key in it.
-fn place_of(cluster: &TestCluster, id: u32, key: &str) -> (PathBuf, usize) {
+fn locate_key(cluster: &TestCluster, id: u32, key: &str) -> (PathBuf, usize) {
     let segment = file_of(cluster, id, Kind::OpenSegment);
     let offset = test_support::wait::blocking::eventually("the key in the journal", || {
         offset_of(&segment, key)
@@ -130,7 +130,7 @@ async fn snapshot_from_another_cluster_is_rejected_and_named_in_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changed_address_in_the_list_of_members_reaches_no_node() {
+async fn corrupt_address_in_the_member_list_does_not_spread() {
     let mut cluster = start(3, |_| ()).await;
     let addresses = cluster.client_addresses();
     stop_node(&mut cluster, 1).await;
@@ -162,7 +162,7 @@ async fn restored_nodes_that_lose_their_first_snapshot_fetch_it() {
         // `until` polls too slowly: the node would finish starting before it is killed.
         let began = Instant::now();
         while copy.exists() {
-            assert!(began.elapsed() < SOON, "n{id} did not install the backup");
+            assert!(began.elapsed() < TIMEOUT, "n{id} did not install the backup");
             std::thread::sleep(Duration::from_micros(100));
         }
         cluster.node(id).kill();
@@ -190,7 +190,7 @@ async fn restored_nodes_that_lose_their_first_snapshot_fetch_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
-async fn unreadable_old_write_at_two_nodes_is_repaired() {
+async fn unreadable_old_write_on_two_nodes_is_repaired() {
     let disks = match Result::<Vec<Btrfs>, String>::from_iter([Btrfs::mount(), Btrfs::mount()]) {
         Ok(disks) => disks,
         Err(why) => return skipped(&why),
@@ -199,10 +199,10 @@ async fn unreadable_old_write_at_two_nodes_is_repaired() {
     start_nodes(&mut cluster, &[1, 2, 3]).await;
     let mut keys = Keys::new("key");
     keys.write(&cluster, 1, 300).await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
-    assert!(cluster.stop(SOON).await.is_empty());
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
+    assert!(cluster.stop(TIMEOUT).await.is_empty());
     for (id, disk) in (1..).zip(&disks) {
-        let (segment, offset) = place_of(&cluster, id, &keys.name(100));
+        let (segment, offset) = locate_key(&cluster, id, &keys.name(100));
         disk.make_unreadable(&segment, offset);
     }
 
@@ -222,7 +222,7 @@ async fn failed_read_for_a_lagging_peer_starts_the_repair() {
     keys.write(&cluster, 1, 300).await;
     // n3 may ask either peer.
     for id in [1, 2] {
-        let (segment, offset) = place_of(&cluster, id, &keys.name(100));
+        let (segment, offset) = locate_key(&cluster, id, &keys.name(100));
         flip_bit(&segment, offset);
     }
 

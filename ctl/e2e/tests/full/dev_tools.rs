@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::inventory::paxosctl;
-use crate::lab_site::CommandOutput;
+use crate::lab_harness::CommandOutput;
 use crate::skipped;
 use e2e::binaries::xtask_binary;
 
@@ -16,7 +16,7 @@ pub(crate) fn xtask(args: &[&str]) -> CommandOutput {
 #[test]
 fn tools_for_developers_are_not_shipped() {
     for tool in ["lab", "load", "greedy", "compose", "dist", "nemesis"] {
-        xtask(&[tool, "--help"]).expect(0).never_says("--inventory");
+        xtask(&[tool, "--help"]).expect(0).never_prints("--inventory");
         paxosctl(&[tool, "--help"]).expect(2);
         paxosctl(&["dev", tool, "--help"]).expect(2);
     }
@@ -58,7 +58,7 @@ fn invalid_compose_project_is_rejected_before_anything_is_written() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_lab_is_made_listed_and_removed() {
+fn lab_is_created_listed_and_removed() {
     if let Err(missing) = lab::requirements() {
         return skipped(&missing.to_string());
     }

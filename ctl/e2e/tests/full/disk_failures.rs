@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use crate::skipped;
 use ctl::local::last_lines;
 use e2e::local_cluster::{
-    SOON, TestCluster, assert_no_lost_writes, call, start, status_of, wait_for_writes,
+    TIMEOUT, TestCluster, assert_no_lost_writes, call, start, status_of, wait_for_writes,
 };
 use proof::load::{Load, Spec as LoadSpec};
 use redis_client::Client;
@@ -63,9 +63,9 @@ impl Drop for FailingSyncs {
 /// PITFALLS 2: after a failed fsync, the process must exit with a clear message and must not retry
 /// the fsync. After a restart, it must still have all acknowledged data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn failed_sync_ends_the_process_and_is_never_retried_pitfall_2() {
+async fn failed_fsync_stops_the_process_and_is_never_retried_pitfall_2() {
     let mut cluster = start(3, |_| ()).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let victim = leader % 3 + 1;
     let load = Load::start(LoadSpec::new(cluster.target(), 4));
     let process = cluster.node(victim).pid().expect("the node is running");
@@ -75,10 +75,10 @@ async fn failed_sync_ends_the_process_and_is_never_retried_pitfall_2() {
     let mut attached = true;
     until("the node exits", async || {
         attached = tracer.strace.try_wait().unwrap().is_none();
-        cluster.node(victim).has_ended() || !attached
+        cluster.node(victim).has_exited() || !attached
     })
     .await;
-    if !cluster.node(victim).has_ended() {
+    if !cluster.node(victim).has_exited() {
         return skipped("strace is not permitted to attach to another process here");
     }
     let code = cluster.node(victim).exit_status().and_then(|status| status.code());
@@ -97,7 +97,7 @@ async fn failed_sync_ends_the_process_and_is_never_retried_pitfall_2() {
     drop(tracer);
     cluster.node(victim).start().unwrap();
     let finished = load.stop().await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     assert_no_lost_writes(finished, &cluster.target()).await;
 }
 
@@ -107,18 +107,18 @@ async fn failed_sync_ends_the_process_and_is_never_retried_pitfall_2() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corrupt_journal_is_reported_with_its_offset_and_a_remedy() {
     let mut cluster = start(3, |_| ()).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let victim = leader % 3 + 1;
     let mut client = Client::new(cluster.target(), 0);
     call(&mut client, &[b"SET", b"k", b"v"]).await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     cluster.node(victim).terminate();
-    until("the node stops", async || cluster.node(victim).has_ended()).await;
-    let (segment, offset) = rot(&cluster.node(victim).data_dir().join("journal"));
-    let rotten = fs::read(&segment).unwrap();
+    until("the node stops", async || cluster.node(victim).has_exited()).await;
+    let (segment, offset) = corrupt_journal(&cluster.node(victim).data_dir().join("journal"));
+    let corrupted = fs::read(&segment).unwrap();
 
     cluster.node(victim).start().unwrap();
-    until("the node exits", async || cluster.node(victim).has_ended()).await;
+    until("the node exits", async || cluster.node(victim).has_exited()).await;
     let code = cluster.node(victim).exit_status().and_then(|status| status.code());
     assert_eq!(code, Some(EXIT_DATA));
     let output = last_lines(&cluster.node(victim).log_path(), 6);
@@ -130,10 +130,10 @@ async fn corrupt_journal_is_reported_with_its_offset_and_a_remedy() {
     assert!(at.is_some_and(|at| at <= offset && offset - at < 64 << 10), "{offset}: {output}");
     let name = segment.file_name().unwrap().to_str().unwrap();
     assert!(output.contains(name), "{output}");
-    let way_back = format!("paxosctl member rebuild {}", cluster.node(victim).name);
-    assert!(output.contains(&way_back), "{output}");
-    assert_eq!(fs::read(&segment).unwrap(), rotten, "the node must not change the journal");
-    others_serve(&mut cluster, &mut client).await;
+    let remedy = format!("paxosctl member rebuild {}", cluster.node(victim).name);
+    assert!(output.contains(&remedy), "{output}");
+    assert_eq!(fs::read(&segment).unwrap(), corrupted, "the node must not change the journal");
+    assert_others_serve(&mut cluster, &mut client).await;
 }
 
 /// PITFALLS 75: two of three nodes have lost their disks and were reformatted. They start before
@@ -144,7 +144,7 @@ async fn reformatted_majority_forms_no_second_cluster_pitfall_75() {
     let mut cluster = start(3, |_| ()).await;
     let mut client = Client::new(cluster.target(), 0);
     call(&mut client, &[b"SET", b"precious", b"v"]).await;
-    let intact_node = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let intact_node = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let wiped = [1, 2, 3].into_iter().filter(|id| *id != intact_node);
     (1..=3).for_each(|id| cluster.node(id).kill());
     for id in wiped.clone() {
@@ -152,7 +152,7 @@ async fn reformatted_majority_forms_no_second_cluster_pitfall_75() {
         cluster.node(id).command("format").unwrap();
         cluster.node(id).start().unwrap();
     }
-    until("both nodes exit", async || wiped.clone().all(|id| cluster.node(id).has_ended())).await;
+    until("both nodes exit", async || wiped.clone().all(|id| cluster.node(id).has_exited())).await;
     for id in wiped.clone() {
         let output = last_lines(&cluster.node(id).log_path(), 6);
         assert!(output.contains("If the directory was reformatted"), "{output}");
@@ -163,7 +163,7 @@ async fn reformatted_majority_forms_no_second_cluster_pitfall_75() {
     assert!(status.leader.is_none() && status.chosen_slot > 0, "{status:?}");
 }
 
-async fn others_serve(cluster: &mut TestCluster, client: &mut Client) {
+async fn assert_others_serve(cluster: &mut TestCluster, client: &mut Client) {
     call(client, &[b"SET", b"more", b"v"]).await;
     until("a status of both other nodes", async || {
         cluster.statuses().await.into_iter().flatten().count() == 2
@@ -173,7 +173,7 @@ async fn others_serve(cluster: &mut TestCluster, client: &mut Client) {
 
 /// Corrupts the journal by flipping a bit in the last marker of its fullest file. Returns the
 /// file's path and the offset of the byte.
-fn rot(journal: &Path) -> (PathBuf, u64) {
+fn corrupt_journal(journal: &Path) -> (PathBuf, u64) {
     let files = fs::read_dir(journal).unwrap().map(|entry| entry.unwrap().path());
     let written = |path: &PathBuf| {
         let bytes = fs::read(path).unwrap_or_default();

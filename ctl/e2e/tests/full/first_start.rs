@@ -3,7 +3,7 @@
 use std::fs;
 
 use ctl::local::{LocalCluster, last_lines};
-use e2e::local_cluster::{SOON, TestCluster, call, spec};
+use e2e::local_cluster::{TIMEOUT, TestCluster, call, spec};
 use tempfile::TempDir;
 use test_support::wait::until;
 
@@ -23,7 +23,7 @@ async fn first_start_completes_an_interrupted_format() {
 
     for _ in 0..2 {
         cluster.node(1).start().unwrap();
-        until("the node exits", async || cluster.node(1).has_ended()).await;
+        until("the node exits", async || cluster.node(1).has_exited()).await;
         let node = cluster.node(1);
         assert!(node.exit_status().is_some_and(|status| !status.success()));
         let output = last_lines(&node.log_path(), 10);
@@ -32,7 +32,7 @@ async fn first_start_completes_an_interrupted_format() {
 
     fs::remove_file(&in_the_way).unwrap();
     cluster.node(1).start().unwrap();
-    cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let mut client = redis_client::Client::new(cluster.target(), 0);
     call(&mut client, &[b"SET", b"k", b"v"]).await;
     cluster.node(1).kill();
@@ -40,7 +40,7 @@ async fn first_start_completes_an_interrupted_format() {
     // The node has now acknowledged a write, so it must refuse to start without its journal.
     fs::remove_dir_all(data.join("journal")).unwrap();
     cluster.node(1).start().unwrap();
-    until("the node exits without its journal", async || cluster.node(1).has_ended()).await;
+    until("the node exits without its journal", async || cluster.node(1).has_exited()).await;
     let output = last_lines(&cluster.node(1).log_path(), 10);
     assert!(output.contains("journal"), "{output}");
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::clients::{has_ruby_redis, node_js, path_of, python, redis_rs_builder, script};
 use crate::show;
 use ctl::local::LocalNode;
-use e2e::local_cluster::{SOON, TestCluster, ask_node, counter, start};
+use e2e::local_cluster::{TIMEOUT, TestCluster, counter, run_node_command, start};
 use monitoring::exposition::metric_value;
 use redis::cluster_read_routing::RandomReplicaStrategy;
 use redis_client::Client;
@@ -23,7 +23,7 @@ const ROUNDS: i64 = 200;
 /// followers after a leader change.
 fn followers_have_served_reads(cluster: &TestCluster, name: &str) {
     let reads = |node: &LocalNode| {
-        let metrics = ask_node(node, ["get", "/metrics"]).unwrap();
+        let metrics = run_node_command(node, ["get", "/metrics"]).unwrap();
         metric_value(&metrics, "paxos_reads_total{path=\"follower\"}").expect("one series per path")
     };
     let count: f64 = cluster.nodes.iter().map(reads).sum();
@@ -34,12 +34,12 @@ fn followers_have_served_reads(cluster: &TestCluster, name: &str) {
 /// Pauses the leader until another node is elected, then resumes it as a follower with its client
 /// connections still open.
 async fn change_the_leader(cluster: &mut TestCluster, key: &str) {
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     // Read from the leader, so that all follower reads come from the client under test.
     let mut ours = Client::new(cluster.target(), leader as usize - 1);
     until("a third of the rounds", async || counter(&mut ours, key).await >= ROUNDS / 3).await;
     cluster.node(leader).pause();
-    cluster.wait_for_leader(SOON, |other| other != leader).await.unwrap();
+    cluster.wait_for_leader(TIMEOUT, |other| other != leader).await.unwrap();
     cluster.node(leader).resume();
 }
 

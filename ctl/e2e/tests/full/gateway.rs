@@ -15,7 +15,7 @@ use test_support::wait::until;
 
 use self::process::{Client, Gateway};
 use crate::tls::Encrypted;
-use e2e::local_cluster::{SOON, TestCluster, resident_bytes, start};
+use e2e::local_cluster::{TIMEOUT, TestCluster, resident_bytes, start};
 
 async fn until_blocked(cluster: &TestCluster, count: usize) {
     let are_blocked = async || {
@@ -31,7 +31,7 @@ async fn until_blocked(cluster: &TestCluster, count: usize) {
 /// Returns the leader's id, and a gateway that is given only the leader's address and must discover
 /// the other members.
 async fn gateway_at_leader(cluster: &mut TestCluster, options: &str) -> (u32, Gateway) {
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let gateway = Gateway::start(&format!("{} {options}", cluster.node(leader).listen.client));
     gateway.until_metric("serving_nodes", |count| count == cluster.nodes.len() as f64).await;
     (leader, gateway)
@@ -60,7 +60,7 @@ async fn all_kinds_of_clients_survive_a_kill_with_auth_and_tls() {
         mut subscriber,
         mut cache,
         mut other,
-    ] = std::array::from_fn(|_| gateway.log_in());
+    ] = std::array::from_fn(|_| gateway.connect_authenticated());
     let large = other.set_large();
     transaction.call("SELECT 1|MULTI|INCR t", "+OK|+OK|+QUEUED");
     watcher.call("WATCH w", "+OK");
@@ -102,13 +102,17 @@ async fn gateway_waits_for_its_cluster_and_replies_before_it_stops() {
     let mut cluster = start(1, |_| {}).await;
     cluster.node(1).kill();
     let mut gateway = Gateway::start(&cluster.client_addresses()[0]);
-    let [mut writer, mut worker, idle, mut deaf] = std::array::from_fn(|_| gateway.connect());
+    let [mut writer, mut worker, idle, mut not_reading] =
+        std::array::from_fn(|_| gateway.connect());
     writer.send("INCR n");
-    gateway.says("is not reachable: Connection refused");
-    assert_eq!([gateway.code_of("/readyz").await, gateway.code_of("/healthz").await], [503, 200]);
+    gateway.wait_for_log("is not reachable: Connection refused");
+    assert_eq!(
+        [gateway.http_status("/readyz").await, gateway.http_status("/healthz").await],
+        [503, 200]
+    );
     cluster.node(1).start().unwrap();
     writer.expect(":1");
-    until("it is ready", async || gateway.code_of("/readyz").await == 200).await;
+    until("it is ready", async || gateway.http_status("/readyz").await == 200).await;
 
     worker.send("BLPOP jobs 0");
     until_blocked(&cluster, 1).await;
@@ -116,22 +120,24 @@ async fn gateway_waits_for_its_cluster_and_replies_before_it_stops() {
     // The replies do not fit in the socket buffers, so the `INCR` is still pending.
     let pipeline = format!("PING|{}INCR n", "GET large|".repeat(20));
     writer.call(&pipeline, "+PONG");
-    deaf.call(&pipeline, "+PONG");
+    not_reading.call(&pipeline, "+PONG");
     gateway.terminate();
-    gateway.says("stopping");
+    gateway.wait_for_log("stopping");
     for _ in 0..20 {
         writer.expect(&large);
     }
     writer.expect(":2");
     for client in [writer, worker, idle] {
-        client.expect_end();
+        client.expect_eof();
     }
     assert_eq!(gateway.exit_code(), Some(0));
-    assert!(gateway.says("stopped before all clients had their replies").ends_with("clients=1"));
+    assert!(
+        gateway.wait_for_log("stopped before all clients had their replies").ends_with("clients=1")
+    );
 }
 
 #[tokio::test]
-async fn client_that_does_not_read_harms_no_other_and_its_memory_returns() {
+async fn client_that_does_not_read_affects_no_other_and_its_memory_is_released() {
     let mut cluster = start(1, |_| {}).await;
     let (_, gateway) = gateway_at_leader(&mut cluster, "--memory 64MiB").await;
     let [mut slow, mut greedy, mut normal] = std::array::from_fn(|_| gateway.connect());
@@ -157,7 +163,7 @@ async fn client_that_does_not_read_harms_no_other_and_its_memory_returns() {
         slow.expect(&large);
     }
     slow.expect("+OK");
-    slow.expect_end();
+    slow.expect_eof();
 }
 
 #[tokio::test]
@@ -171,18 +177,18 @@ async fn clients_beyond_the_open_file_limit_are_rejected_and_the_others_are_serv
     }
     for mut rejected in clients.split_off(100) {
         rejected.expect("-ERR max number of clients reached");
-        rejected.expect_end();
+        rejected.expect_eof();
     }
     drop(clients);
     gateway.until_metric("commands_total", |count| count == 100.0).await;
     gateway.until_metric("clients", |count| count == 0.0).await;
     gateway.connect().call("INCR n", ":101");
     gateway.terminate();
-    gateway.says("allows only 100 clients");
+    gateway.wait_for_log("allows only 100 clients");
 }
 
 #[tokio::test]
-async fn gateway_listens_at_a_name_and_at_a_socket_that_a_crash_has_left() {
+async fn gateway_listens_on_a_hostname_and_on_a_socket_left_by_a_crash() {
     let (cluster, directory) = (start(1, |_| {}).await, tempfile::tempdir().unwrap());
     let (node, path) = (&cluster.client_addresses()[0], directory.path().join("redis.sock"));
     drop(UnixListener::bind(&path).unwrap());
@@ -214,7 +220,7 @@ mod long_runs {
 
     #[tokio::test]
     #[ignore = "long run"]
-    async fn five_thousand_blocked_clients_with_tls_ride_through_a_kill() {
+    async fn five_thousand_blocked_clients_with_tls_survive_a_kill() {
         let Encrypted { cluster, ca, .. } = Encrypted::start(3).await;
         kill_under_blocked_clients(cluster, &format!("--ca {}", ca.display())).await;
     }
@@ -236,19 +242,19 @@ mod long_runs {
         crate::show(&format!(
             "all clients are blocked again after {pause:?}; the gateway uses {megabytes} MiB"
         ));
-        let mut producer = gateway.log_in();
+        let mut producer = gateway.connect_authenticated();
         producer.call(&format!("RPUSH jobs{}", " j".repeat(COUNT + 1)), &format!(":{}", COUNT + 1));
         for worker in &mut workers {
             worker.expect("+OK|*2|$4|jobs|$1|j");
         }
         producer.call("LLEN jobs", ":1");
-        gateway.says("lost their upstream connections");
+        gateway.wait_for_log("lost their upstream connections");
         assert!(gateway.log().lines().count() < 200);
     }
 }
 
 #[tokio::test]
-async fn writes_that_were_given_up_at_a_frozen_gateway_are_counted() {
+async fn writes_abandoned_at_a_frozen_gateway_are_counted() {
     let mut cluster = start(1, |_| {}).await;
     let (_, gateway) = gateway_at_leader(&mut cluster, "").await;
     let mut client = gateway.connect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bench::greedy::{self, KINDS};
 use config::Behaviour;
-use e2e::local_cluster::{SOON, admin, as_by_default, start, status_of};
+use e2e::local_cluster::{TIMEOUT, admin, default_timeouts, start, status_of};
 use redis_client::Connection;
 use redis_client::resp::Reply;
 
@@ -14,21 +14,21 @@ use redis_client::resp::Reply;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn held_data_threads_cause_no_election() {
     let mut cluster = start(3, |spec| {
-        as_by_default(spec);
+        default_timeouts(spec);
         spec.behaviour.chaos = true;
     })
     .await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let ballot = status_of(&cluster, leader).await.ballot;
     let mut connections = Vec::new();
     for address in cluster.client_addresses() {
-        connections.push(Connection::open(&address, SOON).await.unwrap());
+        connections.push(Connection::open(&address, TIMEOUT).await.unwrap());
     }
     (1..=3).for_each(|id| drop(admin(&cluster, id, "chaos data 2").unwrap()));
     for (connection, count) in connections.iter_mut().zip(1..) {
         assert_eq!(connection.call(&[b"INCR", b"n"]).await.unwrap(), Reply::Integer(count));
     }
-    assert_eq!(cluster.wait_until_caught_up(SOON).await.unwrap(), leader);
+    assert_eq!(cluster.wait_until_caught_up(TIMEOUT).await.unwrap(), leader);
     let after = status_of(&cluster, leader).await;
     assert_eq!(after.ballot, ballot, "there was an election");
 }
@@ -40,7 +40,7 @@ mod long_runs {
     /// be served.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long run"]
-    async fn greedy_clients_change_no_leader() {
+    async fn greedy_clients_cause_no_leader_change() {
         let mut cluster = start(3, |spec| {
             // Test clusters have smaller size limits than real ones. Restore the default limits here,
             // so that greedy clients can request as much as from a real cluster.
@@ -49,7 +49,7 @@ mod long_runs {
             spec.behaviour.segment_bytes = segment_bytes;
         })
         .await;
-        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         let status = status_of(&cluster, leader).await;
         let address = cluster.node(leader).listen.client.to_string();
         let follower = cluster.node(leader % 3 + 1).listen.client.to_string();
@@ -66,7 +66,7 @@ mod long_runs {
                 kind.name
             );
         }
-        assert_eq!(cluster.wait_until_caught_up(SOON).await.unwrap(), leader);
+        assert_eq!(cluster.wait_until_caught_up(TIMEOUT).await.unwrap(), leader);
         let after = status_of(&cluster, leader).await;
         assert_eq!(after.ballot, status.ballot, "there was an election");
     }

@@ -125,19 +125,19 @@ fn calls_of(program: &str) -> Vec<String> {
 }
 
 /// Returns the content of a file, or of all files under a directory.
-fn texts(place: &Path) -> Vec<String> {
+fn read_all_files(place: &Path) -> Vec<String> {
     let Ok(entries) = std::fs::read_dir(place) else {
         let bytes = std::fs::read(place).expect("read a project file");
         return vec![String::from_utf8_lossy(&bytes).into_owned()];
     };
     let paths = entries.map(|entry| entry.expect("read a project directory").path());
     // The fuzzer has its own build directory.
-    paths.filter(|path| !path.ends_with("target")).flat_map(|path| texts(&path)).collect()
+    paths.filter(|path| !path.ends_with("target")).flat_map(|path| read_all_files(&path)).collect()
 }
 
 /// Returns the source of all tests that run commands.
 fn tests() -> String {
-    texts(&checkout().join("ctl/e2e")).concat()
+    read_all_files(&checkout().join("ctl/e2e")).concat()
 }
 
 /// Returns the error message if `paxosctl` rejects these arguments. The appended `--help` makes it
@@ -184,7 +184,7 @@ fn named_commands(text: &str) -> Vec<String> {
 #[test]
 fn messages_name_existing_commands() {
     let places = [".ci", "Makefile", "config", "ctl", "deploy", "hosts", "monitoring", "node"];
-    let texts = places.iter().flat_map(|place| texts(&checkout().join(place)));
+    let texts = places.iter().flat_map(|place| read_all_files(&checkout().join(place)));
     let commands: BTreeSet<String> = texts.flat_map(|text| named_commands(&text)).collect();
     assert!(commands.len() > 25, "only {commands:?} were found");
     let wrong: Vec<&String> =
@@ -192,12 +192,12 @@ fn messages_name_existing_commands() {
     assert!(wrong.is_empty(), "these paxosctl commands are mentioned but do not exist: {wrong:?}");
 }
 
-/// A guide's script that creates a cluster must use commands that `five_minutes.rs` runs, in the
-/// same order.
+/// A guide's script that creates a cluster must use commands that `quickstart.rs` runs, in the same
+/// order.
 #[test]
 fn scripts_that_create_a_cluster_are_tested_in_their_order() {
-    let test = std::fs::read_to_string(checkout().join("ctl/e2e/tests/full/five_minutes.rs"));
-    let test = test.expect("read five_minutes.rs");
+    let test = std::fs::read_to_string(checkout().join("ctl/e2e/tests/full/quickstart.rs"));
+    let test = test.expect("read quickstart.rs");
     let creates =
         |script: &Vec<String>| script.iter().any(|line| line.starts_with("paxosctl init"));
     let guides = Guide::all();
@@ -209,7 +209,7 @@ fn scripts_that_create_a_cluster_are_tested_in_their_order() {
         for arguments in script.iter().filter_map(|line| line.strip_prefix("paxosctl ")) {
             let verb = arguments.split_whitespace().next().expect("a command has a verb");
             let place = test[from..].find(&format!("[\"{verb}\""));
-            from += place.unwrap_or_else(|| panic!("five_minutes.rs does not run `{verb}` there"));
+            from += place.unwrap_or_else(|| panic!("quickstart.rs does not run `{verb}` there"));
         }
     }
 }
@@ -230,7 +230,7 @@ fn make_knows_every_command_of_the_guides() {
 fn xtask_accepts_every_command_that_is_named() {
     let places = [".ci", ".github", "config", "ctl", "deploy", "hosts", "monitoring", "node"];
     let mut calls = BTreeSet::from_iter(calls_of("cargo xtask"));
-    for text in places.iter().flat_map(|place| texts(&checkout().join(place))) {
+    for text in places.iter().flat_map(|place| read_all_files(&checkout().join(place))) {
         for rest in text.split(concat!("cargo ", "xtask ")).skip(1) {
             let call = rest
                 .split(['`', '"', '\n', '|', '&', ',', '\'', '{'])
@@ -244,8 +244,8 @@ fn xtask_accepts_every_command_that_is_named() {
         let words = Vec::from_iter(call.split_whitespace().chain(["--help"]));
         let output = crate::dev_tools::xtask(&words);
         // The split above removed the quoted or computed value of a known option.
-        let is_cut_off = output.stderr.contains("a value is required for");
-        assert!(output.code == 0 || is_cut_off, "{call}: {}", output.stderr);
+        let is_truncated = output.stderr.contains("a value is required for");
+        assert!(output.code == 0 || is_truncated, "{call}: {}", output.stderr);
     }
 }
 
@@ -258,7 +258,7 @@ fn actionlint_accepts_all_workflows() {
     let workflows = std::fs::read_dir(checkout().join(".github/workflows")).unwrap();
     let mut command = Command::new(actionlint);
     command.args(workflows.map(|file| file.unwrap().path()));
-    crate::lab_site::CommandOutput::of(command.output().unwrap()).expect(0);
+    crate::lab_harness::CommandOutput::of(command.output().unwrap()).expect(0);
 }
 
 #[test]

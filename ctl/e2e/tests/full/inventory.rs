@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::Command;
 
-use crate::lab_site::CommandOutput;
+use crate::lab_harness::CommandOutput;
 use e2e::binaries::paxosctl_binary;
 
 pub(crate) fn paxosctl(args: &[&str]) -> CommandOutput {
@@ -15,7 +15,7 @@ pub(crate) fn paxosctl(args: &[&str]) -> CommandOutput {
 }
 
 /// Creates an inventory of three machines in a new directory.
-fn initialised() -> (tempfile::TempDir, String) {
+fn initialized() -> (tempfile::TempDir, String) {
     let directory = tempfile::tempdir().unwrap();
     let output = paxosctl(&["init", "10.0.0.11", "ops@10.0.0.12", "10.0.0.13:8022"]);
     assert_eq!(output.code, 0, "{}", output.stderr);
@@ -30,8 +30,8 @@ fn read(path: &str) -> hosts::Inventory {
 }
 
 #[test]
-fn init_writes_an_inventory_for_a_closed_cluster() {
-    let (_directory, path) = initialised();
+fn init_writes_an_inventory_that_requires_authentication() {
+    let (_directory, path) = initialized();
     let inventory = read(&path);
     assert_eq!(inventory.hosts.len(), 3);
     assert_eq!(inventory.hosts[2].ssh.port, Some(8022));
@@ -47,7 +47,7 @@ fn init_rejects_what_ssh_would_take_for_an_option() {
 
 #[test]
 fn invalid_inventory_shows_all_errors_and_exits_with_2() {
-    let (_directory, path) = initialised();
+    let (_directory, path) = initialized();
     let text = std::fs::read_to_string(&path).unwrap();
     let text = text.replace("id = 2", "id = 1").replace("max_lag_slots", "max_lag_slot");
     std::fs::write(&path, text).unwrap();
@@ -60,24 +60,24 @@ fn invalid_inventory_shows_all_errors_and_exits_with_2() {
 
 #[test]
 fn bootstrap_needs_an_account_and_a_public_key() {
-    let (_directory, path) = initialised();
+    let (_directory, path) = initialized();
     paxosctl(&["-i", &path, "bootstrap"])
         .expect(2)
-        .says("does not specify an account for the node");
-    paxosctl(&["-i", &path, "-n", "n2", "bootstrap", "--dry-run"]).expect(0).says("account ops");
+        .prints("does not specify an account for the node");
+    paxosctl(&["-i", &path, "-n", "n2", "bootstrap", "--dry-run"]).expect(0).prints("account ops");
     let private = paxosctl(&["-i", &path, "-n", "n2", "bootstrap", "--key", &path]);
     assert_eq!(private.code, 2, "not one line with a public key");
     let word = path.replace("mine.toml", "word.pub");
     std::fs::write(&word, "END_OF_KEYS\n").unwrap();
     paxosctl(&["-i", &path, "-n", "n2", "bootstrap", "--key", &word])
         .expect(2)
-        .says("with a public key");
+        .prints("with a public key");
 }
 
 #[test]
-fn misspelt_command_gets_a_suggestion_and_no_arguments_print_the_groups() {
-    paxosctl(&["-i", "mine.toml", "destory"]).expect(2).says("'destroy'");
-    let help = paxosctl(&["--help"]).expect(0).says("\nSet up  init ").stdout;
+fn misspelled_command_gets_a_suggestion_and_no_arguments_print_the_help() {
+    paxosctl(&["-i", "mine.toml", "destory"]).expect(2).prints("'destroy'");
+    let help = paxosctl(&["--help"]).expect(0).prints("\nSet up  init ").stdout;
     assert_eq!(paxosctl(&[]).expect(2).stderr, help);
 }
 
@@ -100,21 +100,21 @@ fn inventory_on_stdin_is_never_taken_for_a_directory() {
 
 #[test]
 fn paths_that_other_tools_would_misread_are_rejected() {
-    let (directory, path) = initialised();
+    let (directory, path) = initialized();
     let run = |current: &Path, line: &str| {
         let mut command = Command::new(paxosctl_binary());
         CommandOutput::of(command.args(line.split(' ')).current_dir(current).output().unwrap())
     };
     let plain = |line: &str| run(directory.path(), &format!("-i mine.toml {line}"));
     // Prometheus would treat the path as a glob, and also read the rules in `run1`.
-    plain("monitor render --dir run[1]").expect(2).says("its path contains '['");
+    plain("monitor render --dir run[1]").expect(2).prints("its path contains '['");
     // The ssh and Prometheus configurations would point to a different directory, with U+FFFD in
     // its name.
     let latin = directory.path().join(OsStr::from_bytes(b"caf\xe9"));
     std::fs::create_dir(&latin).unwrap();
     std::fs::copy(&path, latin.join("mine.toml")).unwrap();
     for line in ["-i mine.toml status", &format!("-i {path} monitor render")] {
-        run(&latin, line).expect(2).says("is not valid UTF-8");
+        run(&latin, line).expect(2).prints("is not valid UTF-8");
     }
 }
 
@@ -126,8 +126,8 @@ fn paxosctl_without_a_node_binary_explains_how_to_build_it() {
     let output = Command::new(alone).arg("run").current_dir(&directory).output();
     CommandOutput::of(output.unwrap())
         .expect(2)
-        .says("cannot find the node binary")
-        .says("make compile");
+        .prints("cannot find the node binary")
+        .prints("make compile");
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn passwords_are_rejected_as_arguments() {
         (&["call", "AUTH", "ann", "secret"], "PAXOS_PASSWORD"),
         (&["call", "hello", "3", "auth", "ann", "secret"], "PAXOS_PASSWORD"),
     ] {
-        let output = paxosctl(&[&["-i", path], args].concat()).expect(2).says(variable);
+        let output = paxosctl(&[&["-i", path], args].concat()).expect(2).prints(variable);
         assert!(!output.stderr.contains("secret"), "{}", output.stderr);
     }
 }

@@ -10,8 +10,8 @@ use crate::inventory::paxosctl;
 use crate::make_target::{checkout, free_base_port};
 use ctl::local::{metric, spawn_child};
 use e2e::binaries::{node_binary, paxosctl_binary};
-use e2e::local_cluster::{SOON, TestCluster, call, copy_dir, start, status_of};
-use monitoring::health::{ClusterStatus, Expectations, Health, judge};
+use e2e::local_cluster::{TIMEOUT, TestCluster, call, copy_dir, start, status_of};
+use monitoring::health::{ClusterStatus, Expectations, Health, evaluate};
 use monitoring::sample::{Reading, Sample, Target, Via};
 use redis_client::Client;
 use redis_client::resp::Reply;
@@ -60,7 +60,7 @@ async fn forked_cluster() -> TestCluster {
     status_of(&cluster, 3).await;
 
     cluster.node(2).start().unwrap();
-    until("n1 is fenced", async || cluster.node(1).has_ended()).await;
+    until("n1 is fenced", async || cluster.node(1).has_exited()).await;
     cluster
 }
 
@@ -73,14 +73,14 @@ async fn saved_file(cluster: &TestCluster) -> String {
 }
 
 /// Returns the cluster status that `paxosctl status` would derive from the two running nodes.
-async fn judged(cluster: &TestCluster) -> ClusterStatus {
+async fn cluster_status(cluster: &TestCluster) -> ClusterStatus {
     let mut samples = Vec::new();
     for id in [2, 3] {
         let status = status_of(cluster, id).await;
         let target = Target { node: status.name.clone(), id, host: "".into(), http: "".into() };
         samples.push(Sample { target, outcome: Ok(Reading { status, via: Via::Http }) });
     }
-    judge(&samples, &Expectations::default())
+    evaluate(&samples, &Expectations::default())
 }
 
 /// Returns the arguments of the guide's command that starts with `paxosctl VERB`.
@@ -99,13 +99,13 @@ async fn existing_user_keys(cluster: &TestCluster) -> Reply {
 }
 
 #[tokio::test]
-async fn keys_that_a_fork_has_lost_are_imported_from_the_saved_state() {
+async fn keys_lost_in_a_fork_are_imported_from_the_saved_state() {
     let mut cluster = forked_cluster().await;
     let file = saved_file(&cluster).await;
     assert_eq!(existing_user_keys(&cluster).await, Reply::Integer(0));
     let http = cluster.spec.listen(2).http;
     assert_eq!(metric(http, "paxos_last_copy_saved").await, Some(1.0));
-    let status = judged(&cluster).await;
+    let status = cluster_status(&cluster).await;
     assert_ne!(status.verdict, Health::Unavailable);
     let hint = status.hints.iter().map(ToString::to_string).find(|hint| hint.contains(&file));
     assert!(hint.is_some_and(|hint| hint.contains("may hold")), "{:?}", status.hints);
@@ -126,7 +126,7 @@ async fn keys_that_a_fork_has_lost_are_imported_from_the_saved_state() {
     let _run = spawn_child(run).unwrap();
     until("the gateway listens", async || TcpStream::connect(("127.0.0.1", port + 3)).is_ok())
         .await;
-    cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let import = command_of_guide("import")
         .replace("7382", &(port + 3).to_string())
         .replace("mine.toml", cluster.dir.path().to_str().unwrap());

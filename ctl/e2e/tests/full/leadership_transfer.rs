@@ -11,19 +11,19 @@ use std::time::{Duration, Instant};
 use crate::show;
 use e2e::binaries::node_binary;
 use e2e::local_cluster::{
-    SOON, TestCluster, admin, assert_no_lost_writes, number_from_env, show_times, start,
-    start_with_long_timeouts, wait_for_writes, within,
+    TIMEOUT, TestCluster, admin, assert_no_lost_writes, assert_within, number_from_env, show_times,
+    start, start_with_long_timeouts, wait_for_writes,
 };
 use monitoring::metrics::FAILOVERS;
 use proof::load::{Load, Spec as LoadSpec};
 use redis_client::Target;
 use test_support::wait::until;
 
-const CLOSE_SLOTS: u64 = 200;
+const LAG_SLOTS_MAX: u64 = 200;
 
 fn load_on(cluster: &TestCluster, clients: usize) -> LoadSpec {
     let mut target = cluster.target();
-    target.timeout = SOON;
+    target.timeout = TIMEOUT;
     LoadSpec::new(target, clients)
 }
 
@@ -55,13 +55,13 @@ async fn assert_no_errors(loads: [Load; 2], target: &Target) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transfer_costs_clients_no_error() {
+async fn transfer_causes_no_client_errors() {
     let mut cluster = start_with_long_timeouts().await;
     let load = Load::start(load_on(&cluster, 8));
     let pipelines = Load::start(pipelined(&cluster));
     let (mut gaps, mut undisturbed) = (Vec::new(), Vec::new());
     for _ in 0..rounds() {
-        let leader = cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+        let leader = cluster.wait_for_max_lag(TIMEOUT, LAG_SLOTS_MAX).await.unwrap();
         let stats = load.stats();
         wait_for_writes(&load, 20).await;
         stats.reset_gap();
@@ -69,7 +69,7 @@ async fn transfer_costs_clients_no_error() {
         let to = leader % 3 + 1;
         let response = admin(&cluster, leader, &format!("transfer {to}"));
         assert!(response.as_ref().is_ok_and(|text| text.contains("took_us")), "{response:?}");
-        assert_eq!(cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap(), to);
+        assert_eq!(cluster.wait_for_leader(TIMEOUT, |id| id != leader).await.unwrap(), to);
         wait_for_writes(&load, 100).await;
         gaps.push(stats.longest_gap());
         // For comparison, measure the longest time without a write while no transfer happens.
@@ -79,7 +79,7 @@ async fn transfer_costs_clients_no_error() {
         undisturbed.push(stats.longest_gap());
     }
     let (_, worst) = show_times("transfer, time without a write", gaps);
-    within("transfer", worst, Duration::from_millis(50));
+    assert_within("transfer", worst, Duration::from_millis(50));
     show_times("the same without a transfer", undisturbed);
     assert_no_errors([load, pipelines], &cluster.target()).await;
 }
@@ -91,13 +91,13 @@ async fn stopping_leader_transfers_its_leadership_first() {
     let pipelines = Load::start(pipelined(&cluster));
     let mut gaps = Vec::new();
     for _ in 0..rounds().min(20) {
-        let leader = cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+        let leader = cluster.wait_for_max_lag(TIMEOUT, LAG_SLOTS_MAX).await.unwrap();
         let stats = load.stats();
         wait_for_writes(&load, 20).await;
         stats.reset_gap();
         cluster.node(leader).terminate();
-        until("the node exits", async || cluster.node(leader).has_ended()).await;
-        cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
+        until("the node exits", async || cluster.node(leader).has_exited()).await;
+        cluster.wait_for_leader(TIMEOUT, |id| id != leader).await.unwrap();
         wait_for_writes(&load, 100).await;
         gaps.push(stats.longest_gap());
         let status = cluster.node(leader).exit_status();
@@ -106,7 +106,7 @@ async fn stopping_leader_transfers_its_leadership_first() {
         cluster.node(leader).start().unwrap();
     }
     let (_, worst) = show_times("SIGTERM of the leader, time without a write", gaps);
-    within("SIGTERM of the leader", worst, Duration::from_millis(50));
+    assert_within("SIGTERM of the leader", worst, Duration::from_millis(50));
     assert_no_errors([load, pipelines], &cluster.target()).await;
 }
 
@@ -122,7 +122,7 @@ async fn failovers(cluster: &mut TestCluster, id: u32) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolling_restart_is_no_failover_but_a_crash_is() {
+async fn crash_counts_as_a_failover_but_rolling_restart_does_not() {
     let mut cluster = start_with_long_timeouts().await;
     // On a busy machine, cluster startup may have needed more than one election.
     let mut expected = BTreeMap::new();
@@ -130,19 +130,19 @@ async fn rolling_restart_is_no_failover_but_a_crash_is() {
         expected.insert(id, failovers(&mut cluster, id).await);
     }
     for _ in 0..4 {
-        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         cluster.node(leader).terminate();
-        until("the node exits", async || cluster.node(leader).has_ended()).await;
+        until("the node exits", async || cluster.node(leader).has_exited()).await;
         cluster.node(leader).kill();
         cluster.node(leader).start().unwrap();
         expected.insert(leader, 0.0);
-        cluster.wait_until_caught_up(SOON).await.unwrap();
+        cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         for (id, count) in &expected {
             assert_eq!(failovers(&mut cluster, *id).await, *count, "n{id}, after a planned stop");
         }
     }
 
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     cluster.node(leader).kill();
     expected.remove(&leader);
     for (id, before) in expected {
@@ -153,17 +153,17 @@ async fn rolling_restart_is_no_failover_but_a_crash_is() {
 /// A transfer is requested during a membership change. The leader must finish the change, and tell
 /// the caller to try again. `paxosctl` then retries the request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transfer_during_a_membership_change_can_be_repeated() {
+async fn transfer_during_a_membership_change_can_be_retried() {
     let mut cluster = start(3, |_| ()).await;
     let (mut rejected, mut round) = (0, 0);
     while rejected == 0 || round < 5 {
         round += 1;
         assert!(round < 200, "no transfer was requested during a change");
-        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         // This round's membership change adds a learner that is never started. It succeeds, because
         // the leader does not wait for learners.
         let id = 10 + round;
-        let port = |door: u32| format!("127.0.0.1:{}", 20_000 + 10 * id + door);
+        let port = |offset: u32| format!("127.0.0.1:{}", 20_000 + 10 * id + offset);
         let words = [
             ["admin", "member", "add"].map(str::to_owned).to_vec(),
             vec![id.to_string(), format!("x{id}"), format!("{id:016x}"), format!("{id:064x}")],
@@ -195,7 +195,7 @@ async fn transfer_during_a_membership_change_can_be_repeated() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_to_a_node_that_cannot_lead_is_rejected() {
     let mut cluster = start(3, |_| ()).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let follower = leader % 3 + 1;
     for (at, to, reason) in [
         (leader, leader.to_string().as_str(), "already the leader"),
@@ -217,5 +217,5 @@ async fn transfer_to_a_node_that_cannot_lead_is_rejected() {
     let rejection = admin(&cluster, leader, &format!("transfer {follower}")).unwrap_err();
     assert!(rejection.contains("is unreachable"), "{rejection}");
     tokio::time::sleep(Duration::from_millis(300)).await;
-    assert_eq!(cluster.wait_for_leader(SOON, |_| true).await.unwrap(), leader);
+    assert_eq!(cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap(), leader);
 }

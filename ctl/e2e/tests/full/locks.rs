@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use crate::show;
-use e2e::local_cluster::{SOON, TestCluster, call, start, within};
+use e2e::local_cluster::{TIMEOUT, TestCluster, assert_within, call, start};
 use redis_client::resp::Reply;
 use redis_client::{Client, Command, CommandResult};
 use test_support::wait::until;
@@ -16,7 +16,7 @@ const TTL_MS: &str = "600000";
 
 /// Acquires the lock for the client `token`. Returns the new fencing token, or `None` if another
 /// client holds the lock.
-async fn take(cluster: &TestCluster, token: &str) -> Option<i64> {
+async fn acquire(cluster: &TestCluster, token: &str) -> Option<i64> {
     let lines = [
         "MULTI".to_owned(),
         format!("SET lock {token} NX PX {TTL_MS}"),
@@ -62,21 +62,21 @@ impl Guarded {
 async fn paused_lock_holder_is_rejected_after_expiry_pitfall_83() {
     let mut cluster = start(3, |_| ()).await;
     let mut guarded = Guarded::default();
-    let first = take(&cluster, "first").await.expect("the lock is free");
+    let first = acquire(&cluster, "first").await.expect("the lock is free");
     guarded.write(first).expect("the first holder");
-    assert_eq!(take(&cluster, "second").await, None, "the lock is taken");
+    assert_eq!(acquire(&cluster, "second").await, None, "the lock is taken");
 
     // The first holder is paused until its lock has expired, and the leader changes meanwhile.
     // Shorten the TTL, so that the test does not have to wait for ten minutes.
     let mut client = Client::new(cluster.target(), 0);
     call(&mut client, &[b"PEXPIRE", b"lock", b"400"]).await;
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     cluster.node(leader).kill();
-    cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
+    cluster.wait_for_leader(TIMEOUT, |id| id != leader).await.unwrap();
     let mut second = None;
     until("the lock expires", async || {
         tokio::time::sleep(Duration::from_millis(50)).await;
-        second = take(&cluster, "second").await;
+        second = acquire(&cluster, "second").await;
         second.is_some()
     })
     .await;
@@ -94,7 +94,7 @@ async fn paused_lock_holder_is_rejected_after_expiry_pitfall_83() {
         "the first holder must not release the second holder's lock"
     );
     cluster.node(leader).start().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
 /// Runs `command`, which sets a key with a time to live. Returns the time from the start of the
@@ -114,22 +114,22 @@ async fn lifetime(client: &mut Client, command: &str) -> Duration {
 /// has no leader. A key that is set after the next election must still live exactly as long as the
 /// client asked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_set_after_a_time_without_a_leader_live_as_long_as_asked() {
+async fn keys_set_after_a_leaderless_period_get_their_full_ttl() {
     const DOWN: Duration = Duration::from_secs(3);
     const TTL: Duration = Duration::from_secs(2);
     let mut cluster = start(3, |_| ()).await;
     let mut client = Client::new(cluster.target(), 0);
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     cluster.node(leader).kill();
-    cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
+    cluster.wait_for_leader(TIMEOUT, |id| id != leader).await.unwrap();
     let after_election = lifetime(&mut client, "SET k v PX 2000").await;
 
     cluster.node(leader).start().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     (1..=3).for_each(|id| cluster.node(id).kill());
     tokio::time::sleep(DOWN).await;
     (1..=3).for_each(|id| cluster.node(id).start().unwrap());
-    cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let after_restart = lifetime(&mut client, "SET lock A NX PX 2000").await;
 
     show(&format!(
@@ -137,6 +137,6 @@ async fn keys_set_after_a_time_without_a_leader_live_as_long_as_asked() {
     ));
     for lived in [after_election, after_restart] {
         assert!(lived >= TTL * 99 / 100, "a key with a TTL of {TTL:?} expired after {lived:?}");
-        within("lifetime of a key", lived, TTL * 101 / 100 + Duration::from_millis(20));
+        assert_within("lifetime of a key", lived, TTL * 101 / 100 + Duration::from_millis(20));
     }
 }

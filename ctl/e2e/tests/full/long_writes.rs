@@ -6,7 +6,7 @@ use redis_client::Connection;
 use redis_client::resp::Reply;
 use test_support::wait::until;
 
-use e2e::local_cluster::{SOON, TestCluster, admin, as_by_default, start, status_of};
+use e2e::local_cluster::{TIMEOUT, TestCluster, admin, default_timeouts, start, status_of};
 
 const VALUE_BYTES: usize = 64 << 20;
 
@@ -18,7 +18,7 @@ async fn cluster(change: fn(&mut Spec)) -> (TestCluster, u32) {
         spec.behaviour.chaos = true;
     })
     .await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     for id in 1..=3 {
         admin(&cluster, id, "chaos disk 50 600").unwrap();
     }
@@ -26,7 +26,7 @@ async fn cluster(change: fn(&mut Spec)) -> (TestCluster, u32) {
 }
 
 async fn connect(cluster: &TestCluster, id: u32) -> Connection {
-    Connection::open(&cluster.client_addresses()[id as usize - 1], SOON).await.unwrap()
+    Connection::open(&cluster.client_addresses()[id as usize - 1], TIMEOUT).await.unwrap()
 }
 
 /// Returns a value whose parts all differ.
@@ -38,15 +38,15 @@ mod alone_on_machine {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn write_of_64_mib_with_slow_syncs_causes_no_election() {
-        let (mut cluster, leader) = cluster(as_by_default).await;
+    async fn write_of_64_mib_with_slow_fsyncs_causes_no_election() {
+        let (mut cluster, leader) = cluster(default_timeouts).await;
         let ballot = status_of(&cluster, leader).await.ballot;
         let (mut writer, value) = (connect(&cluster, leader % 3 + 1).await, value());
         let reply = writer.call(&[b"SET", &[b'k'; 200], &value, b"EX", b"600"]).await.unwrap();
         assert_eq!(reply, Reply::Simple("OK".into()));
         let read = connect(&cluster, leader).await.call(&[b"GET", &[b'k'; 200]]).await.unwrap();
         assert!(read == Reply::Bulk(value.into()));
-        assert_eq!(cluster.wait_until_caught_up(SOON).await.unwrap(), leader);
+        assert_eq!(cluster.wait_until_caught_up(TIMEOUT).await.unwrap(), leader);
         assert_eq!(status_of(&cluster, leader).await.ballot, ballot, "there was an election");
     }
 }
@@ -68,7 +68,7 @@ async fn write_of_64_mib_is_atomic_when_the_leader_is_killed() {
     assert_eq!(writes.remove(0).await.unwrap().unwrap(), Reply::Integer(VALUE_BYTES as i64));
     let has_reply = writes.remove(0).await.unwrap().is_ok();
     cluster.node(leader).start().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let (mut reader, complete) = (connect(&cluster, leader).await, Reply::Bulk(value().into()));
     assert!(reader.call(&[b"GET", b"f"]).await.unwrap() == complete);
     let read = reader.call(&[b"GET", b"l"]).await.unwrap();

@@ -9,7 +9,7 @@ use e2e::binaries::{binary_dir, static_binary_dir};
 pub(crate) use test_support::cargo::checkout;
 
 use crate::guides;
-use crate::lab_site::CommandOutput;
+use crate::lab_harness::CommandOutput;
 
 /// Returns `command`. Panics if no guide shows this command.
 #[track_caller]

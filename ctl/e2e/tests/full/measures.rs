@@ -14,9 +14,9 @@ use crate::show;
 use api::status::Ballot;
 use bytes::BytesMut;
 use e2e::local_cluster::{
-    SOON, TestCluster, as_by_default, bytes_below, call, description, held_by, member,
-    number_from_env, request_snapshot, start, status_of, trim_logs, wait_for_writes, within,
-    writes_per_second,
+    TIMEOUT, TestCluster, assert_within, call, default_timeouts, dir_size, member, member_args,
+    number_from_env, request_snapshot, resource_usage, start, status_of, trim_logs,
+    wait_for_writes, writes_per_second,
 };
 use proof::check::{Limits, Verdict};
 use proof::load::{Load, Mix, Spec as LoadSpec};
@@ -31,10 +31,10 @@ const VALUE_BYTES: usize = 100;
 const WRITE_BYTES: u64 = 150;
 const CLIENTS: usize = 16;
 /// Under load, a node counts as caught up if it lags by fewer slots than this.
-const CLOSE_SLOTS: u64 = 200;
+const LAG_SLOTS_MAX: u64 = 200;
 /// Timeout for writing, sending or reading a million keys.
-const LONG: Duration = Duration::from_secs(600);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const LONG_TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MIB: u64 = 1 << 20;
 /// Many connections with many writes in flight, for the highest throughput.
 const MANY: Writers = Writers { connections: 16, pipeline: 64 };
@@ -60,46 +60,46 @@ fn keys() -> u64 {
 
 /// Duration of each observation. It is longer for a large store, because only the numbers of a
 /// large store matter.
-fn watched() -> Duration {
+fn observation_time() -> Duration {
     Duration::from_secs(if keys() >= 100_000 { 15 } else { 2 })
 }
 
 /// An empty node joins a cluster with many keys under load. Then snapshots are taken under load,
 /// and all nodes restart. No write may be lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_a_join_and_restarts_of_a_large_store() {
+async fn large_store_handles_a_join_snapshots_and_restarts() {
     let mut cluster = start(3, |spec| {
         // There are several snapshots while the store is filled.
         spec.behaviour.snapshot_every_bytes = (keys() * WRITE_BYTES / 4).max(1 << 20);
         spec.behaviour.segment_bytes = spec.behaviour.snapshot_every_bytes.min(64 << 20);
         spec.behaviour.command_bytes_max = 256 << 10;
         if keys() >= 100_000 {
-            as_by_default(spec);
+            default_timeouts(spec);
         }
     })
     .await;
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     fill(&cluster, leader, keys(), keys(), MANY).await;
     trim_logs(&cluster, &[1, 2, 3]).await;
 
     let load = Load::start(load_of_sets(&cluster));
     let stats = load.stats().clone();
     wait_for_writes(&load, 500).await;
-    let before = writes_per_second(&load, watched()).await;
+    let before = writes_per_second(&load, observation_time()).await;
 
     let new = cluster.prepare_another().unwrap();
     let (writes, began) = (stats.total().writes_ok, Instant::now());
     cluster.node(new.id).start().unwrap();
-    tell(&mut cluster, &description("add", &new)).await;
+    change_members(&mut cluster, &member_args("add", &new)).await;
     until("the learner catching up", async || {
         let status = status_of(&cluster, leader).await;
         let peer = status.peers.iter().find(|peer| peer.id == new.id);
-        peer.is_some_and(|peer| peer.connected && peer.lag_slots < CLOSE_SLOTS)
+        peer.is_some_and(|peer| peer.connected && peer.lag_slots < LAG_SLOTS_MAX)
     })
     .await;
     let took = began.elapsed();
     let meanwhile = (stats.total().writes_ok - writes) as f64 / took.as_secs_f64();
-    let sent = bytes_below(&cluster.node(new.id).data_dir().join("snapshots"));
+    let sent = dir_size(&cluster.node(new.id).data_dir().join("snapshots"));
     assert!(sent > 0, "no snapshot was sent");
     show(&format!(
         "join of an empty node at {} keys under {CLIENTS} clients: caught up after {:.1} s; \
@@ -107,8 +107,8 @@ async fn snapshots_a_join_and_restarts_of_a_large_store() {
         keys(),
         took.as_secs_f64(),
     ));
-    tell(&mut cluster, &["remove".to_owned(), new.name]).await;
-    until("the removed node exits", async || cluster.node(new.id).has_ended()).await;
+    change_members(&mut cluster, &["remove".to_owned(), new.name]).await;
+    until("the removed node exits", async || cluster.node(new.id).has_exited()).await;
     cluster.nodes.pop();
 
     // PITFALLS 46: bulk work, such as a node joining, must not delay heartbeats, so the same leader
@@ -135,7 +135,7 @@ async fn snapshots_a_join_and_restarts_of_a_large_store() {
     // on chance. A CPU quota distorts both medians: it stops a busy virtual machine every 100 ms, and
     // the stops are longer than the gaps that a snapshot causes.
     let promised = quiet.median + Duration::from_secs_f64(sync / 1e3);
-    within("gap while a snapshot is taken", taking.median, promised);
+    assert_within("gap while a snapshot is taken", taking.median, promised);
     assert!(gaps.snapshots > 0, "no snapshot was taken during the observation");
     assert!(
         keys() < 100_000 || taking.count >= 5,
@@ -145,7 +145,7 @@ async fn snapshots_a_join_and_restarts_of_a_large_store() {
 
     let target = cluster.target();
     let mut finished = load.stop().await;
-    let verification = finished.verify(&target, LONG, Limits::default()).await;
+    let verification = finished.verify(&target, LONG_TIMEOUT, Limits::default()).await;
     assert_eq!(verification.verdict, Verdict::Holds, "{:#?}", verification.audit.findings);
 
     restart(&mut cluster, "a snapshot and the journal after it").await;
@@ -154,10 +154,10 @@ async fn snapshots_a_join_and_restarts_of_a_large_store() {
 }
 
 /// Asks the leader for a membership change, retrying if it is rejected.
-async fn tell(cluster: &mut TestCluster, words: &[String]) {
+async fn change_members(cluster: &mut TestCluster, words: &[String]) {
     let mut rejection = String::new();
     until(&format!("{words:?}"), async || {
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         let response = member(cluster, leader, words);
         rejection = response.err().unwrap_or_default();
         rejection.is_empty()
@@ -181,7 +181,7 @@ fn load_of_sets(cluster: &TestCluster) -> LoadSpec {
 
 /// Restarts a follower, then all nodes together. Prints how long they take to catch up.
 async fn restart(cluster: &mut TestCluster, from: &str) {
-    let leader = cluster.wait_until_caught_up(LONG).await.unwrap();
+    let leader = cluster.wait_until_caught_up(LONG_TIMEOUT).await.unwrap();
     let slots = status_of(cluster, leader).await.chosen_slot;
     let follower = leader % 3 + 1;
     let data = cluster.node(follower).data_dir();
@@ -190,7 +190,7 @@ async fn restart(cluster: &mut TestCluster, from: &str) {
         (newest_bytes(&data.join("snapshots")), written_bytes(&data.join("journal")));
     let began = Instant::now();
     cluster.node(follower).start().unwrap();
-    cluster.wait_until_caught_up(LONG).await.unwrap();
+    cluster.wait_until_caught_up(LONG_TIMEOUT).await.unwrap();
     let took = began.elapsed().as_secs_f64();
     let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
     show(&format!(
@@ -208,7 +208,7 @@ async fn restart(cluster: &mut TestCluster, from: &str) {
     for id in 1..=3 {
         cluster.node(id).start().unwrap();
     }
-    cluster.wait_until_caught_up(LONG).await.unwrap();
+    cluster.wait_until_caught_up(LONG_TIMEOUT).await.unwrap();
     show(&format!("restart of all three at once: {:.2} s", began.elapsed().as_secs_f64()));
 }
 
@@ -239,11 +239,11 @@ impl Gaps {
         let windows_min = if keys() >= 100_000 { 10 * WINDOWS } else { 0 };
         let is_few = |gaps: &Gaps| {
             let quiet_enough = gaps.quiet.len() >= gaps.taking.len().max(windows_min);
-            let is_long = began.elapsed() >= 20 * watched();
+            let is_long = began.elapsed() >= 20 * observation_time();
             let all = gaps.snapshots >= 9
                 && gaps.taking.len() >= windows_min
-                && began.elapsed() >= watched();
-            began.elapsed() < LONG && !(all && (quiet_enough || is_long))
+                && began.elapsed() >= observation_time();
+            began.elapsed() < LONG_TIMEOUT && !(all && (quiet_enough || is_long))
         };
         while is_few(&gaps) {
             // Under this load, a large store would take minutes to trigger a snapshot on its own.
@@ -254,7 +254,7 @@ impl Gaps {
             let window = Instant::now();
             stats.reset_gap();
             while window.elapsed() < WINDOW {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 for directory in &directories {
                     let (complete, unfinished) = files(directory);
                     let new = complete.into_iter().filter(|path| named.insert(path.clone()));
@@ -363,7 +363,7 @@ async fn fill(cluster: &TestCluster, leader: u32, count: u64, among: u64, writer
     for writer in 0..connections {
         let address = address.clone();
         writers.spawn(async move {
-            let mut connection = Connection::open(&address, SOON).await.unwrap();
+            let mut connection = Connection::open(&address, TIMEOUT).await.unwrap();
             let value = [b'v'; VALUE_BYTES];
             let mut numbers = (writer..count).step_by(connections as usize).peekable();
             while numbers.peek().is_some() {
@@ -405,7 +405,7 @@ mod manual {
             spec.behaviour.segment_bytes = 64 << 20;
         })
         .await;
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         // Send more writes than there are keys. The journal then has at least as many slots as keys,
         // although some writes share a slot.
         fill(&cluster, leader, keys() * 5 / 4, keys(), FEW).await;
@@ -432,12 +432,12 @@ mod manual {
             spec.behaviour.command_bytes_max = 256 << 10;
         })
         .await;
-        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         let mut held = Vec::new();
         for connections in [MANY, FEW, MANY, MANY, MANY, FEW] {
             fill(&cluster, leader, keys(), AMONG, connections).await;
-            cluster.wait_until_caught_up(LONG).await.unwrap();
-            let nodes: Vec<_> = cluster.nodes.iter().map(held_by).collect();
+            cluster.wait_until_caught_up(LONG_TIMEOUT).await.unwrap();
+            let nodes: Vec<_> = cluster.nodes.iter().map(resource_usage).collect();
             held.push([0, 1, 2].map(|kind| nodes.iter().map(|held| held[kind]).max().unwrap()));
         }
         let mebibytes: Vec<_> = held.iter().map(|held| held.map(|bytes| bytes / MIB)).collect();
@@ -458,7 +458,7 @@ mod manual {
     /// Compares the bytes that the leader writes to its disk with the bytes of the keys and values.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "a measurement that needs the whole machine; `cargo xtask measures` runs it"]
-    async fn bytes_on_disk_for_each_written_byte() {
+    async fn write_amplification() {
         const ROUNDS: u64 = 5;
         let mut cluster = start(3, |spec| {
             spec.behaviour.snapshot_every_bytes = (keys() * WRITE_BYTES / 16).max(MIB);
@@ -466,7 +466,7 @@ mod manual {
             spec.behaviour.command_bytes_max = 256 << 10;
         })
         .await;
-        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         let counters = format!("/proc/{}/io", cluster.node(leader).pid().unwrap());
         let disk_bytes = || {
             let text = fs::read_to_string(&counters).unwrap();

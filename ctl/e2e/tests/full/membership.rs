@@ -13,8 +13,8 @@ use api::status::{MemberRole, Role};
 use config::{MemberConfig, Members, PeerSecurity};
 use ctl::local::{LocalCluster, last_lines};
 use e2e::local_cluster::{
-    SOON, TestCluster, admin, ask_node, assert_no_lost_writes, call, description, member, start,
-    status_of, wait_for_writes,
+    TIMEOUT, TestCluster, admin, assert_no_lost_writes, call, member, member_args,
+    run_node_command, start, status_of, wait_for_writes,
 };
 use proof::load::{Load, Spec as LoadSpec};
 use redis_client::{Client, Target};
@@ -22,19 +22,19 @@ use serde_json::Value;
 use test_support::wait::until;
 
 const CLIENTS: usize = 8;
-const CLOSE_SLOTS: u64 = 500;
+const LAG_SLOTS_MAX: u64 = 500;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_come_and_go_over_tls() {
-    come_and_go(PeerSecurity::Tls).await;
+async fn members_join_and_leave_over_tls() {
+    join_and_leave(PeerSecurity::Tls).await;
 }
 
 /// Adds a learner and promotes it, removes a follower, replaces another follower in one step, and
 /// removes the leader. PITFALLS 24: a removed member must stop, stay stopped, and disturb no other
 /// node.
-async fn come_and_go(peers: PeerSecurity) {
+async fn join_and_leave(peers: PeerSecurity) {
     let mut cluster = start(3, |spec| spec.peers = peers).await;
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let follower = |nth: u32| (leader - 1 + nth) % 3 + 1;
     let load = start_load(&cluster);
 
@@ -46,20 +46,20 @@ async fn come_and_go(peers: PeerSecurity) {
 
     let gone = follower(1);
     let removed = change(&mut cluster, &load, &["remove", &gone.to_string()]).await;
-    stops_for_good(&mut cluster, gone).await;
+    assert_stops_permanently(&mut cluster, gone).await;
 
     let five = join(&mut cluster, &load).await;
     let swapped = follower(2);
     let (old, new) = (format!("n{swapped}"), format!("n{five}"));
     let replaced = change(&mut cluster, &load, &["replace", &old, &new]).await;
-    stops_for_good(&mut cluster, swapped).await;
+    assert_stops_permanently(&mut cluster, swapped).await;
     let mut left = vec![leader, four, five];
     left.sort_unstable();
     assert_eq!(voters(&mut cluster).await, left);
 
-    let led_by = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let led_by = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let removed_leader = change(&mut cluster, &load, &["remove", &led_by.to_string()]).await;
-    stops_for_good(&mut cluster, led_by).await;
+    assert_stops_permanently(&mut cluster, led_by).await;
     left.retain(|id| *id != led_by);
     assert_eq!(voters(&mut cluster).await, left);
     show(&format!(
@@ -79,7 +79,7 @@ async fn one_change_replaces_all_three_voters() {
     }
     let pause = change(&mut cluster, &load, &["voters", "n4", "n5", "n6"]).await;
     for id in 1..=3 {
-        stops_for_good(&mut cluster, id).await;
+        assert_stops_permanently(&mut cluster, id).await;
     }
     assert_eq!(voters(&mut cluster).await, [4, 5, 6]);
     show(&format!("replacing all three voters at once: no write for {pause:?}"));
@@ -98,17 +98,17 @@ async fn unsafe_change_is_rejected_with_its_reason() {
     // Write 150 large values, each in its own slot. A new node with a slow disk needs a while to
     // catch up.
     fill(&cluster, 150, 200 << 10).await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let before = configuration(&mut cluster).await;
     let four = start_another(&mut cluster);
     let five = cluster.prepare_another().unwrap();
 
-    cannot(&mut cluster, &["promote", "n4"], "n4 is not a member: add it first").await;
-    cannot(&mut cluster, &["promote", "n1"], "n1 is already a voter").await;
-    cannot(&mut cluster, &["remove", "somebody"], "no member is named `somebody`").await;
-    cannot(&mut cluster, &["replace", "n1", "n9"], "n9 is not a member").await;
+    assert_rejected(&mut cluster, &["promote", "n4"], "n4 is not a member: add it first").await;
+    assert_rejected(&mut cluster, &["promote", "n1"], "n1 is already a voter").await;
+    assert_rejected(&mut cluster, &["remove", "somebody"], "no member is named `somebody`").await;
+    assert_rejected(&mut cluster, &["replace", "n1", "n9"], "n9 is not a member").await;
     until("a follower names the leader", async || {
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         rejection_of(&cluster, leader % 3 + 1, &["promote", "n1"])
             .contains("is not the leader: ask")
     })
@@ -118,10 +118,10 @@ async fn unsafe_change_is_rejected_with_its_reason() {
     // While n4's disk is slow, n4 lags and its promotion is rejected. Once the test clears the
     // fault, n4 is promoted.
     chaos(&cluster, four.id, "disk 300 600").await;
-    make(&mut cluster, &description("add", &four)).await;
+    apply_change(&mut cluster, &member_args("add", &four)).await;
     let mut reasons = Vec::new();
     until("n4 becoming a voter", async || {
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         let response = member(&cluster, leader, &["promote", "n4"]);
         if let Err(reason) = &response {
             if reason.contains("slots behind") {
@@ -135,23 +135,23 @@ async fn unsafe_change_is_rejected_with_its_reason() {
     assert!(reasons.iter().any(|reason| reason.contains("slots behind")), "{reasons:?}");
 
     // n5 was never started, so the leader cannot reach it and must not make it a voter.
-    make(&mut cluster, &description("add", &five)).await;
+    apply_change(&mut cluster, &member_args("add", &five)).await;
     for words in [&["promote", "n5"][..], &["replace", "n1", "n5"]] {
-        cannot(&mut cluster, words, "n5 is unreachable").await;
+        assert_rejected(&mut cluster, words, "n5 is unreachable").await;
     }
-    make(&mut cluster, &["remove", "n5"]).await;
+    apply_change(&mut cluster, &["remove", "n5"]).await;
     // n5's id cannot be reused, even though n5 never ran.
-    cannot(&mut cluster, &description("add", &five), "ids cannot be reused").await;
+    assert_rejected(&mut cluster, &member_args("add", &five), "ids cannot be reused").await;
 
     // If too few of the new voters are reachable, the leader must reject the change without
     // proposing it.
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let others: Vec<u32> = (1..=4).filter(|id| *id != leader).collect();
     cluster.node(others[0]).kill();
     let to_three = format!("n{}", others[1]);
     let dead = format!("n{}", others[0]);
     until("the leader notices the dead node", async || {
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         let status = cluster.nodes[leader as usize - 1].status().await;
         status.is_some_and(|s| s.peers.iter().any(|peer| peer.name == dead && !peer.connected))
     })
@@ -159,13 +159,13 @@ async fn unsafe_change_is_rejected_with_its_reason() {
     let two = ["voters", &dead, &format!("n{leader}")];
     let missing =
         format!("can be reached and can accept writes, but a quorum needs 2; unavailable: {dead}");
-    cannot(&mut cluster, &two, &missing).await;
+    assert_rejected(&mut cluster, &two, &missing).await;
     assert_eq!(voters(&mut cluster).await.len(), 4);
     // A running member may be removed, because two of the remaining three voters can be reached.
-    make(&mut cluster, &["remove", &to_three]).await;
-    stops_for_good(&mut cluster, others[1]).await;
+    apply_change(&mut cluster, &["remove", &to_three]).await;
+    assert_stops_permanently(&mut cluster, others[1]).await;
     cluster.node(others[0]).start().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
 /// PITFALLS 74: after every change and every restart, all nodes must report the same members.
@@ -182,7 +182,7 @@ async fn all_nodes_report_the_same_members_after_changes_and_restarts() {
     join(&mut cluster, &load).await;
     change(&mut cluster, &load, &["promote", "n4"]).await;
     change(&mut cluster, &load, &["remove", "n1"]).await;
-    stops_for_good(&mut cluster, 1).await;
+    assert_stops_permanently(&mut cluster, 1).await;
     fill(&cluster, 60, 200 << 10).await;
     verify(&mut cluster, load).await;
     for id in 2..=4 {
@@ -191,7 +191,7 @@ async fn all_nodes_report_the_same_members_after_changes_and_restarts() {
     let output = configuration(&mut cluster).await;
     assert_eq!(output["removed"], serde_json::json!([1]));
     let agree = async |cluster: &mut TestCluster| {
-        cluster.wait_until_caught_up(SOON).await.unwrap();
+        cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         for id in 2..=4 {
             let mut own = member(cluster, id, &["list"]).unwrap();
             own["change_under_way"] = Value::Bool(false);
@@ -213,7 +213,8 @@ async fn all_nodes_report_the_same_members_after_changes_and_restarts() {
     // PITFALLS 27: the id of a removed node must never be reused. After the restart, only the
     // snapshots of the nodes show that n1 was removed.
     let members = Members::load(cluster.node(1).dir.join("members.toml")).unwrap();
-    cannot(&mut cluster, &description("add", &members.members[0]), "ids cannot be reused").await;
+    assert_rejected(&mut cluster, &member_args("add", &members.members[0]), "ids cannot be reused")
+        .await;
 }
 
 /// Changes the lease duration and the clock drift bound under write load. A restarted node must use
@@ -237,7 +238,7 @@ async fn cluster_settings_change_under_load() {
     let shorter = change(&mut cluster, &load, &["settings", "--lease-ms", "60"]).await;
     let both = ["settings", "--lease-ms", "80", "--drift-percent", "30"];
     let both = change(&mut cluster, &load, &both).await;
-    let follower = cluster.wait_for_leader(SOON, |_| true).await.unwrap() % 3 + 1;
+    let follower = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap() % 3 + 1;
     cluster.node(follower).kill();
     cluster.node(follower).start().unwrap();
     for id in 1..=3 {
@@ -251,20 +252,29 @@ async fn cluster_settings_change_under_load() {
         assert_eq!(differs[1], "drift_percent = 20, but the cluster uses 30", "n{id}");
     }
     until("a lease under the new settings", async || {
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         status_of(&cluster, leader).await.lease_remaining_us > 0
     })
     .await;
 
-    cannot(&mut cluster, &["settings", "--lease-ms", "101"], "does not fit the timing").await;
-    cannot(&mut cluster, &["settings", "--lease-ms", "80"], "these settings are already in effect")
+    assert_rejected(&mut cluster, &["settings", "--lease-ms", "101"], "does not fit the timing")
         .await;
-    cannot(&mut cluster, &["settings", "--store-version", "0"], "cannot be lowered").await;
+    assert_rejected(
+        &mut cluster,
+        &["settings", "--lease-ms", "80"],
+        "these settings are already in effect",
+    )
+    .await;
+    assert_rejected(&mut cluster, &["settings", "--store-version", "0"], "cannot be lowered").await;
     let newest = e2e::binaries::store_version();
     let next = (newest + 1).to_string();
     let beyond = ["settings", "--store-version", &next];
-    cannot(&mut cluster, &beyond, &format!("supports store versions up to {newest}, not {next}"))
-        .await;
+    assert_rejected(
+        &mut cluster,
+        &beyond,
+        &format!("supports store versions up to {newest}, not {next}"),
+    )
+    .await;
     show(&format!("no write for: a shorter L {shorter:?}, L and ρ {both:?}"));
     verify(&mut cluster, load).await;
 }
@@ -316,12 +326,12 @@ async fn join(cluster: &mut TestCluster, load: &Load) -> u32 {
 /// Adds a learner and waits until it has caught up. Returns the longest time without a successful
 /// write.
 async fn add(cluster: &mut TestCluster, load: &Load, new: &MemberConfig) -> Duration {
-    let pause = change(cluster, load, &description("add", new)).await;
+    let pause = change(cluster, load, &member_args("add", new)).await;
     until("the learner catching up", async || {
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         let status = status_of(cluster, leader).await;
         let peer = status.peers.iter().find(|peer| peer.id == new.id);
-        peer.is_some_and(|peer| peer.connected && peer.lag_slots < CLOSE_SLOTS)
+        peer.is_some_and(|peer| peer.connected && peer.lag_slots < LAG_SLOTS_MAX)
     })
     .await;
     pause
@@ -331,21 +341,21 @@ async fn add(cluster: &mut TestCluster, load: &Load, new: &MemberConfig) -> Dura
 async fn change(cluster: &mut TestCluster, load: &Load, words: &[impl AsRef<str>]) -> Duration {
     wait_for_writes(load, 50).await;
     load.stats().reset_gap();
-    make(cluster, words).await;
+    apply_change(cluster, words).await;
     wait_for_writes(load, 200).await;
     load.stats().longest_gap()
 }
 
 /// Changes the membership, retrying if the request is rejected for a transient reason.
-async fn make(cluster: &mut TestCluster, words: &[impl AsRef<str>]) {
+async fn apply_change(cluster: &mut TestCluster, words: &[impl AsRef<str>]) {
     until("the change", async || {
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         match member(cluster, leader, words) {
             Ok(response) => response["configuration"].as_u64().is_some(),
             Err(rejection) => {
-                let passes =
+                let transient =
                     ["slots behind", "no leader that can serve requests", "is not the leader: ask"];
-                assert!(passes.iter().any(|words| rejection.contains(words)), "{rejection}");
+                assert!(transient.iter().any(|words| rejection.contains(words)), "{rejection}");
                 false
             }
         }
@@ -361,12 +371,12 @@ async fn chaos(cluster: &LocalCluster, id: u32, fault: &str) {
 
 /// Checks that the leader rejects the change for this reason. Retries while the cluster has no
 /// leader.
-async fn cannot(cluster: &mut TestCluster, words: &[impl AsRef<str>], reason: &str) {
+async fn assert_rejected(cluster: &mut TestCluster, words: &[impl AsRef<str>], reason: &str) {
     until(reason, async || {
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         let rejection = rejection_of(cluster, leader, words);
-        let passes = ["no leader that can serve requests", "is not the leader: ask"];
-        let is_early = passes.iter().any(|words| rejection.contains(words));
+        let transient = ["no leader that can serve requests", "is not the leader: ask"];
+        let is_early = transient.iter().any(|words| rejection.contains(words));
         assert!(is_early || rejection.contains(reason), "{rejection}");
         !is_early
     })
@@ -378,12 +388,12 @@ fn rejection_of(cluster: &LocalCluster, at: u32, words: &[impl AsRef<str>]) -> S
 }
 
 async fn configuration(cluster: &mut TestCluster) -> Value {
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     member(cluster, leader, &["list"]).unwrap()
 }
 
 async fn voters(cluster: &mut TestCluster) -> Vec<u32> {
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let status = status_of(cluster, leader).await;
     let voters = status.configuration.members.iter();
     voters.filter(|member| member.role == MemberRole::Voter).map(|member| member.id).collect()
@@ -391,14 +401,14 @@ async fn voters(cluster: &mut TestCluster) -> Vec<u32> {
 
 /// Checks that a removed node exits on its own with code 0 and leaves a `tombstone` file in its
 /// data directory. It must then refuse to start, with an error saying that it was removed.
-async fn stops_for_good(cluster: &mut TestCluster, id: u32) {
-    until(&format!("n{id} stopping"), async || cluster.node(id).has_ended()).await;
+async fn assert_stops_permanently(cluster: &mut TestCluster, id: u32) {
+    until(&format!("n{id} stopping"), async || cluster.node(id).has_exited()).await;
     let node = cluster.node(id);
     let status = node.exit_status().expect("the node exited on its own");
     assert!(status.success(), "n{id} {status}: {}", last_lines(&node.log_path(), 10));
     let tombstone = fs::read_to_string(node.data_dir().join("tombstone")).expect("a tombstone");
     assert!(tombstone.starts_with("removed by configuration "), "{tombstone}");
-    let output = ask_node(node, []).expect_err("a removed node must not start again");
+    let output = run_node_command(node, []).expect_err("a removed node must not start again");
     let first = tombstone.lines().next().expect("a line");
     for words in ["was removed from the cluster", first, "never reused"] {
         assert!(output.contains(words), "no `{words}` in: {output}");
@@ -427,7 +437,7 @@ async fn verify(cluster: &mut TestCluster, load: Load) {
         "  {} writes, errors: {:?}, unknown outcome {}",
         total.writes_ok, total.error_codes, total.unknown
     ));
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     assert_no_lost_writes(finished, &target).await;
 }
 
@@ -448,10 +458,10 @@ mod long_runs {
             promoted.push(change(&mut cluster, &load, &["promote", &id.name]).await);
             assert_eq!(voters(&mut cluster).await.len(), size);
         }
-        cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+        cluster.wait_for_max_lag(TIMEOUT, LAG_SLOTS_MAX).await.unwrap();
         let (mut removed, mut removed_leader) = (Vec::new(), Vec::new());
         for size in (1..9).rev() {
-            let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+            let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
             let of_leader = size % 2 == 0;
             let voters_now = voters(&mut cluster).await;
             let goes = voters_now.iter().find(|id| (**id == leader) == of_leader).expect("a voter");
@@ -461,7 +471,7 @@ mod long_runs {
             } else {
                 removed.push(pause)
             }
-            stops_for_good(&mut cluster, *goes).await;
+            assert_stops_permanently(&mut cluster, *goes).await;
             assert_eq!(voters(&mut cluster).await.len(), size);
         }
         show("1 to 9 and back to 1, no write for (median, worst of each kind):");
@@ -481,6 +491,6 @@ mod long_runs {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long run"]
     async fn members_join_and_leave_over_plain_tcp() {
-        come_and_go(PeerSecurity::Plain).await;
+        join_and_leave(PeerSecurity::Plain).await;
     }
 }

@@ -2,18 +2,18 @@
 //! finish their commands must not use up the memory. Under overload, additional writes must wait at
 //! the clients.
 
-mod arrivals;
+mod open_loop;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use crate::show;
-use arrivals::Arrivals;
 use ctl::local::{last_lines, metric};
 use e2e::local_cluster::{
-    SOON, TestCluster, admin, call, number_from_env, resident_bytes, start, wait_for_writes,
+    TIMEOUT, TestCluster, admin, call, number_from_env, resident_bytes, start, wait_for_writes,
 };
+use open_loop::Arrivals;
 use proof::load::{Load, Mix, Spec as LoadSpec};
 use redis_client::resp::Reply;
 use redis_client::{Client, CommandResult};
@@ -24,7 +24,7 @@ const MIB: usize = 1 << 20;
 /// PITFALLS 45: many short `COPY` commands would create a lot of data. The leader must reject them
 /// at the limit, and no node may exceed it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_data_stays_within_its_limit_on_all_nodes() {
+async fn data_stays_within_its_limit_on_all_nodes() {
     const LIMIT: usize = 64 * MIB;
     let mut cluster = start(3, |spec| spec.behaviour.store_bytes_max = LIMIT as u64).await;
     let mut client = Client::new(cluster.target(), 0);
@@ -55,7 +55,7 @@ async fn the_data_stays_within_its_limit_on_all_nodes() {
     call(&mut client, &[b"DEL", b"copy1", b"copy2"]).await;
     call(&mut client, &[b"COPY", b"long", b"again"]).await;
     assert!(matches!(call(&mut client, &[b"GET", b"again"]).await, Reply::Bulk(_)));
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
 /// A script writes the data, so that the log stays short. Its deletions leave a gap in each page of the
@@ -104,7 +104,7 @@ async fn many_unfinished_commands_stay_within_the_memory_limit() {
     let mut cluster = start(1, |spec| spec.behaviour.clients_bytes_max = LIMIT as u64).await;
     let (address, http) = (cluster.node(1).listen.client, cluster.node(1).listen.http);
     let flood: Vec<_> =
-        (0..60).map(|_| std::thread::spawn(move || begin(address, FRAME))).collect();
+        (0..60).map(|_| std::thread::spawn(move || send_partial_command(address, FRAME))).collect();
     let mut most = 0;
     until("some connections are closed", async || {
         most = most.max(gauge(http, "paxos_client_memory_bytes").await);
@@ -136,7 +136,7 @@ async fn overload_stays_within_the_memory_limits() {
     /// Maximum growth of the leader's memory. It allows for batches in flight, the log, snapshots
     /// and connections to peers, and for freed memory that the allocator still keeps.
     const GROWTH_MAX: u64 = 64 * MIB as u64;
-    let lasts = Duration::from_secs(number_from_env("OVERLOAD_SECONDS").unwrap_or(5));
+    let duration = Duration::from_secs(number_from_env("OVERLOAD_SECONDS").unwrap_or(5));
     let mut cluster = start(3, |spec| {
         spec.behaviour.chaos = true;
         (spec.behaviour.command_bytes_max, spec.behaviour.window_bytes) = (64 << 10, 512 << 10);
@@ -147,8 +147,8 @@ async fn overload_stays_within_the_memory_limits() {
     .await;
     // Slow down the disks, so that they limit write throughput and other processes on this machine
     // barely affect it.
-    slow_disks(&cluster, lasts);
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    slow_disks(&cluster, duration);
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let address = cluster.node(leader).listen.client;
     let began = Instant::now();
     let full = Arrivals::at_rate(address, 1e6, Duration::from_secs(2)).await;
@@ -160,9 +160,9 @@ async fn overload_stays_within_the_memory_limits() {
     // The test needs more than twice as many writes as the cluster can execute. Send six times as
     // many, because the measured capacity may be too low. The additional writes in `noticed` would
     // exceed `GROWTH_MAX` if the leader kept them in memory.
-    let noticed = 2.0 * GROWTH_MAX as f64 / arrivals::VALUE_BYTES as f64 / lasts.as_secs_f64();
+    let noticed = 2.0 * GROWTH_MAX as f64 / open_loop::VALUE_BYTES as f64 / duration.as_secs_f64();
     let rate = 6.0 * capacity + noticed;
-    let arriving = tokio::spawn(Arrivals::at_rate(address, rate, lasts));
+    let arriving = tokio::spawn(Arrivals::at_rate(address, rate, duration));
     let (mut resident, mut held) = (0, 0);
     while !arriving.is_finished() {
         resident = resident.max(resident_bytes(pid));
@@ -178,11 +178,11 @@ async fn overload_stays_within_the_memory_limits() {
     .await;
     let growth = resident.saturating_sub(resident_before);
     show(&format!(
-        "capacity {capacity:.0} writes/s. Offered {rate:.0} writes/s for {lasts:?}: {arrived:?}; \
-         the leader grew by {growth} bytes, clients held {held}; a write took {before:?} before \
-         and {after:?} after"
+        "capacity {capacity:.0} writes/s. Offered {rate:.0} writes/s for {duration:?}: \
+         {arrived:?}; the leader grew by {growth} bytes, clients held {held}; a write took \
+         {before:?} before and {after:?} after"
     ));
-    let excess = (arrived.count - arrived.done) * arrivals::VALUE_BYTES as u64;
+    let excess = (arrived.count - arrived.done) * open_loop::VALUE_BYTES as u64;
     assert!(arrived.count > 2 * arrived.done, "{arrived:?}: the cluster was not overloaded");
     assert!(excess > GROWTH_MAX, "{excess} waiting bytes are too few to show a leak");
     assert!(growth < GROWTH_MAX, "{growth} bytes");
@@ -190,18 +190,18 @@ async fn overload_stays_within_the_memory_limits() {
     // Overload must not make throughput collapse. Require only a tenth of the capacity, because a
     // busy machine may also slow the node down.
     assert!(
-        arrived.done as f64 > capacity * lasts.as_secs_f64() / 10.0,
+        arrived.done as f64 > capacity * duration.as_secs_f64() / 10.0,
         "throughput collapsed under overload"
     );
     assert!(arrived.rejected.keys().all(|word| word == "TRYAGAIN"), "{:?}", arrived.rejected);
     assert_eq!(arrived.without_reply, 0, "every write that was sent must get a reply");
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
 /// Adds 50 ms to every fsync on all nodes for the rest of the test.
-fn slow_disks(cluster: &TestCluster, lasts: Duration) {
+fn slow_disks(cluster: &TestCluster, duration: Duration) {
     for id in 1..=3 {
-        admin(cluster, id, &format!("chaos disk 50 {}", lasts.as_secs() + 120)).unwrap();
+        admin(cluster, id, &format!("chaos disk 50 {}", duration.as_secs() + 120)).unwrap();
     }
 }
 
@@ -217,7 +217,7 @@ async fn latency_of_one(cluster: &TestCluster) -> Duration {
 }
 
 /// Connects and sends a `SET` command without its last byte.
-fn begin(address: SocketAddr, frame: usize) -> Option<TcpStream> {
+fn send_partial_command(address: SocketAddr, frame: usize) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(address).ok()?;
     stream.set_write_timeout(Some(Duration::from_millis(500))).ok()?;
     stream.write_all(format!("*3\r\n$3\r\nSET\r\n$1\r\nf\r\n${frame}\r\n").as_bytes()).ok()?;

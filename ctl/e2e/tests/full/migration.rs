@@ -5,8 +5,8 @@ mod assumptions;
 mod connections;
 mod memory;
 mod races;
+mod reporting;
 pub(crate) mod servers;
-mod verdicts;
 
 use std::fs;
 
@@ -15,7 +15,7 @@ use test_support::wait::blocking::eventually;
 use self::servers::{Cluster, INSTALLED, Redis};
 use crate::guides;
 use crate::inventory::paxosctl;
-use crate::lab_site::CommandOutput;
+use crate::lab_harness::CommandOutput;
 
 /// Keys of all types and sizes. The stream `jobs` has pending entries that were trimmed and deleted.
 const ALL_TYPES: &str = r##"
@@ -68,18 +68,18 @@ fn all_types_survive_an_import_and_an_export() {
         cluster
             .ctl(&["import", &old.url, "--dry-run"])
             .expect(0)
-            .says("\"backlog\" is the largest");
+            .prints("\"backlog\" is the largest");
         assert_eq!(cluster.call("DBSIZE"), "0");
         let output = cluster.ctl(&["import", &old.url]).expect(0);
-        output.says("imported and compared 15 keys").says("with an expiry time: 2");
+        output.prints("imported and compared 15 keys").prints("with an expiry time: 2");
         assert_eq!(cluster.call(DETAILS), old.call(DETAILS), "{name}");
         let output = cluster.ctl(&["export", &new.url, "-o", "json"]).expect(0);
         crate::compatibility::check_json("export", &output.json().to_string());
         for lines in ["DEBUG DIGEST", "XINFO GROUPS jobs", DETAILS] {
             assert_eq!(new.call(lines), old.call(lines), "{name}: {lines}");
         }
-        cluster.ctl(&["import", &old.url]).expect(7).says("already has 15 keys");
-        cluster.ctl(&["export", &new.url]).expect(7).says("--delete");
+        cluster.ctl(&["import", &old.url]).expect(7).prints("already has 15 keys");
+        cluster.ctl(&["export", &new.url]).expect(7).prints("--delete");
     }
 }
 
@@ -96,7 +96,7 @@ fn hash_field_expires_after_its_import() {
     cluster
         .ctl(&["export", &older.url])
         .expect(2)
-        .says("the target does not support hash field expiry");
+        .prints("the target does not support hash field expiry");
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn all_masters_of_a_redis_cluster_are_read_and_written() {
     let (Some(one), Some(other)) = (start(), start()) else { return };
     let cluster = Cluster::start(1);
     one.call("CLUSTER ADDSLOTSRANGE 0 8000");
-    cluster.ctl(&["import", &one.url]).expect(2).says("some hash slots have no master");
+    cluster.ctl(&["import", &one.url]).expect(2).prints("some hash slots have no master");
     other.call(&format!(
         "CLUSTER ADDSLOTSRANGE 8001 16383\nCLUSTER MEET {} 7379 7380",
         one.address.ip()
@@ -120,7 +120,7 @@ fn all_masters_of_a_redis_cluster_are_read_and_written() {
     other.call(
         "FUNCTION LOAD \"#!lua name=lib\\nredis.register_function('f', function() return 7 end)\"",
     );
-    following.switch().says("compared 1000 keys");
+    following.cut_over().prints("compared 1000 keys");
     assert_eq!(cluster.call("FCALL f 0"), "7");
 
     let digests = || [&one, &other].map(|master| master.call("DEBUG DIGEST"));
@@ -144,43 +144,43 @@ fn guide_commands_import_and_export_despite_killing_paxosctl_and_the_leader() {
     cluster.ctl(&line("paxosctl import redis://old --dry-run")).expect(0);
     drop(cluster.follow(&import));
     redis.call("DEL done\nLPOP jobs");
-    cluster.ctl(&import).expect(2).says("replace up to 2 keys and delete 1 key?");
-    cluster.ctl(&[&import[..], &["--yes"]].concat()).expect(2).says("stdin is closed");
+    cluster.ctl(&import).expect(2).prints("replace up to 2 keys and delete 1 key?");
+    cluster.ctl(&[&import[..], &["--yes"]].concat()).expect(2).prints("stdin is closed");
     assert_eq!(redis.call("CONFIG GET min-replicas-to-write"), "min-replicas-to-write 0");
 
     let following = cluster.follow(&[&import[..], &["--yes", "--block-source"]].concat());
     redis.call("RPUSH jobs c");
-    following.switch().says("`CONFIG SET min-replicas-to-write 0`");
+    following.cut_over().prints("`CONFIG SET min-replicas-to-write 0`");
     assert_eq!(cluster.call("DBSIZE\nLRANGE jobs 0 -1"), "2 b c");
     assert!(redis.call("SET forgotten 1").starts_with("NOREPLICAS"));
     cluster.ctl(&[&import[..], &["--yes"]].concat()).expect(7);
 
     let export = [line("paxosctl export redis://old --follow --delete"), vec!["--yes"]].concat();
     cluster.call("DEL kept");
-    cluster.ctl(&export).expect(4).says("if an import blocked this server");
+    cluster.ctl(&export).expect(4).prints("if an import blocked this server");
     redis.call("CONFIG SET min-replicas-to-write 0");
     let following = cluster.follow(&export);
     cluster.kill_leader();
     cluster.call("RPUSH jobs d\nSET new 1");
-    following.switch();
+    following.cut_over();
     assert_eq!(redis.call("DBSIZE\nGET new\nLRANGE jobs 0 -1"), "2 1 b c d");
 }
 
 #[test]
-fn block_without_effect_and_early_worker_are_reported() {
+fn ineffective_write_block_and_early_worker_are_reported() {
     let redis = Redis::start(INSTALLED, "--min-replicas-max-lag 0");
     let (Some(redis), cluster) = (redis, Cluster::start(1)) else { return };
     redis.call("RPUSH jobs a b");
     let import = ["import", &redis.url, "--follow", "--block-source", "--yes"];
     let following = cluster.follow(&import);
     cluster.call("LPOP jobs");
-    following.end().expect(4).says("the key \"jobs\" changed on the cluster");
-    let output = cluster.follow(&import).switch();
-    output.says("so it still accepts them").never_says("now rejects writes");
+    following.end().expect(4).prints("the key \"jobs\" changed on the cluster");
+    let output = cluster.follow(&import).cut_over();
+    output.prints("so it still accepts them").never_prints("now rejects writes");
 }
 
 #[test]
-fn write_after_the_switch_is_reported() {
+fn write_after_the_cutover_is_reported() {
     let (Some(redis), cluster) = (Redis::start(INSTALLED, ""), Cluster::start(1)) else { return };
     for write in ["XGROUP CREATE late g 0 MKSTREAM", "XGROUP SETID late g 1", "FLUSHALL"] {
         let mut following =
@@ -188,7 +188,7 @@ fn write_after_the_switch_is_reported() {
         following.press_enter();
         following.until("Now start your programs");
         redis.call(write);
-        following.end().expect(9).says("it changed the key \"late\"");
+        following.end().expect(9).prints("it changed the key \"late\"");
     }
 }
 
@@ -200,30 +200,37 @@ fn dry_run_names_each_obstacle_and_unsupported_keys_need_consent() {
     };
     redis.call("SET k v\nVADD vectors VALUES 1 0.5 a\nSETRANGE huge 70000000 x\nDEBUG SLEEP 0");
     let output =
-        cluster.ctl(&["import", &redis.url, "--dry-run"]).expect(7).says("found 3 problems");
+        cluster.ctl(&["import", &redis.url, "--dry-run"]).expect(7).prints("found 3 problems");
     output
-        .says("problem  commands: the target does not support VADD")
-        .says("which are mostly used by tools: COMMAND DOCS, DEBUG")
-        .says("\"vectors\": the type vectorset belongs to a module")
-        .says("\"huge\": the target does not accept strings or elements larger than")
-        .says("the source may evict keys")
-        .says("the source has notify-keyspace-events xE");
-    cluster.ctl(&["import", &redis.url]).expect(2).says("\"huge\"").says("the copy is incomplete");
+        .prints("problem  commands: the target does not support VADD")
+        .prints("which are mostly used by tools: COMMAND DOCS, DEBUG")
+        .prints("\"vectors\": the type vectorset belongs to a module")
+        .prints("\"huge\": the target does not accept strings or elements larger than")
+        .prints("the source may evict keys")
+        .prints("the source has notify-keyspace-events xE");
+    cluster
+        .ctl(&["import", &redis.url])
+        .expect(2)
+        .prints("\"huge\"")
+        .prints("the copy is incomplete");
     let output = cluster.ctl(&["import", &redis.url, "--skip-unsupported", "--yes"]).expect(0);
-    output.says("skipped: 2");
+    output.prints("skipped: 2");
     assert_eq!(cluster.call("KEYS *"), "k");
 
     redis.call("SELECT 3\nSET third 3\nCONFIG SET requirepass secret");
     let third = ["import", &format!("{}/3", redis.url), "--replace"];
-    cluster.ctl(&third).expect(4).says("REDISCLI_AUTH");
+    cluster.ctl(&third).expect(4).prints("REDISCLI_AUTH");
     let output =
         CommandOutput::of(cluster.command(&third).env("REDISCLI_AUTH", "secret").output().unwrap());
-    output.expect(0).says("these databases are not copied: 0").says("other keys on the target: 1");
+    output
+        .expect(0)
+        .prints("these databases are not copied: 0")
+        .prints("other keys on the target: 1");
     assert_eq!(cluster.call("MGET k third"), "v 3");
 }
 
 #[test]
-fn missing_keys_come_back_from_another_cluster_and_no_other_key_changes() {
+fn missing_keys_are_restored_from_another_cluster_and_no_other_key_changes() {
     if !crate::clients::has_redis_cli() {
         return crate::skipped("import, because there is no redis-cli");
     }
@@ -234,15 +241,15 @@ fn missing_keys_come_back_from_another_cluster_and_no_other_key_changes() {
     cluster
         .ctl(&["import", &url, "--match", "user:*", "--missing"])
         .expect(0)
-        .says("compared 1 key ");
+        .prints("compared 1 key ");
     let found = cluster.call("DBSIZE\nGET user:1\nLRANGE user:2 0 -1\nPEXPIRETIME user:2");
     assert_eq!(found, "3 new a b 9999999999999");
-    backup.ctl(&["import", &url, "--replace"]).expect(2).says("are the same");
+    backup.ctl(&["import", &url, "--replace"]).expect(2).prints("are the same");
     assert_eq!(backup.call("DBSIZE"), "3");
 }
 
 #[test]
-fn rdb_file_is_recognised_and_the_hint_imports_it() {
+fn rdb_file_is_recognized_and_the_hint_imports_it() {
     let cluster = Cluster::start(1);
     let inventory = cluster.directory.path().join("mine.toml");
     fs::write(&inventory, paxosctl(&["init", "127.0.0.1:1"]).expect(0).stdout).unwrap();
@@ -253,10 +260,10 @@ fn rdb_file_is_recognised_and_the_hint_imports_it() {
         let file = format!("{directory}/dump.rdb");
         let output = paxosctl(&["-i", inventory.to_str().unwrap(), "restore", &file]).expect(2);
         output
-            .says("it is a Redis or Valkey RDB file")
-            .says("--dir DIR --dbfilename NAME")
-            .never_says("corrupt");
-        cluster.ctl(&["import", &file]).expect(2).says("--dbfilename");
+            .prints("it is a Redis or Valkey RDB file")
+            .prints("--dir DIR --dbfilename NAME")
+            .never_prints("corrupt");
+        cluster.ctl(&["import", &file]).expect(2).prints("--dbfilename");
         let loaded =
             Redis::start(name, &format!("--dir {directory} --dbfilename dump.rdb")).unwrap();
         eventually("the file is loaded", || (loaded.call("DBSIZE") == "1").then_some(()));

@@ -13,7 +13,7 @@ use test_support::wait::until;
 
 use crate::skipped;
 use e2e::local_cluster::{
-    SOON, TestCluster, admin, assert_no_lost_writes, call, start, status_of, wait_for_writes,
+    TIMEOUT, TestCluster, admin, assert_no_lost_writes, call, start, status_of, wait_for_writes,
 };
 
 /// With these settings, a node constantly starts new segments, writes snapshots and trims its log.
@@ -33,7 +33,7 @@ async fn start_load(cluster: &TestCluster) -> Load {
 /// Waits until the node reports whether its data directory is gone. Fails if a node exits.
 async fn await_report(cluster: &mut TestCluster, id: u32, is_gone: bool) {
     until("a report about the data directory", async || {
-        cluster.nobody_died().unwrap();
+        cluster.check_no_node_exited().unwrap();
         let status = cluster.node(id).status().await;
         status.is_some_and(|it| it.has_lost_data == is_gone && it.can_accept != is_gone)
     })
@@ -45,11 +45,11 @@ async fn assert_disks_have_all_writes(cluster: &mut TestCluster, load: Load) {
     // The checker needs a minimum number of operations for a verdict.
     wait_for_writes(&load, 250).await;
     let finished = load.stop().await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
-    cluster.nobody_died().unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
+    cluster.check_no_node_exited().unwrap();
     (1..=3).for_each(|id| cluster.node(id).kill());
     (1..=3).for_each(|id| cluster.node(id).start().unwrap());
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     assert_no_lost_writes(finished, &cluster.target()).await;
 }
 
@@ -68,7 +68,7 @@ async fn nodes_survive_renames_of_their_data_directories_and_lose_no_write() {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         dirs.iter().for_each(|dir| back(dir));
         until("more acknowledged writes", async || {
-            cluster.nobody_died().unwrap();
+            cluster.check_no_node_exited().unwrap();
             load.stats().total().writes_ok >= enough
         })
         .await;
@@ -106,8 +106,8 @@ async fn nodes_survive_the_deletion_of_their_data_directories() {
     // Deletions use up the open segments, and no node can create another one.
     until("a node with a blocked journal", async || {
         let deletion: [&[u8]; 2] = [b"DEL", &[b'k'; 8 << 10]];
-        let _ = tokio::time::timeout(SOON / 100, client.call(&deletion)).await;
-        cluster.nobody_died().unwrap();
+        let _ = tokio::time::timeout(TIMEOUT / 100, client.call(&deletion)).await;
+        cluster.check_no_node_exited().unwrap();
         cluster.statuses().await.into_iter().flatten().any(|it| it.journal_is_blocked)
     })
     .await;
@@ -148,14 +148,14 @@ async fn node_survives_a_lazy_unmount_and_writes_nothing_into_the_mount_point() 
     fs::create_dir(&dir).unwrap();
     let Some(mount) = Mount::bind(&volume, &dir) else { return };
     cluster.node(1).start().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let load = start_load(&cluster).await;
 
     drop(mount);
     await_report(&mut cluster, 1, true).await;
     wait_for_writes(&load, 50).await;
     // Each node records a leader change in a small file.
-    let leader = cluster.wait_for_leader(SOON, |id| id != 1).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |id| id != 1).await.unwrap();
     let changes = || fs::read(volume.join("leader_changes")).unwrap_or_default();
     let before = changes();
     until("a leadership transfer", async || {

@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 
 use crate::show;
 use e2e::local_cluster::{
-    SOON, TestCluster, admin, assert_no_lost_writes, call, current_leader, start, status_of,
+    TIMEOUT, TestCluster, admin, assert_no_lost_writes, call, current_leader, start, status_of,
     trim_logs,
 };
 
@@ -31,10 +31,10 @@ async fn run_load_of_all_types(cluster: &mut TestCluster, leader: u32) {
     until("the chosen leader", async || keep_leader(cluster, leader).await).await;
     // The direct clients wait for the slow ARM node, and check its replies.
     let address = vec![cluster.node(ARM).listen.client.to_string()];
-    let target = Target { timeout: SOON, ..Target::open(address.clone()) };
+    let target = Target { timeout: TIMEOUT, ..Target::open(address.clone()) };
     call(&mut Client::new(target.clone(), 0), &[b"FLUSHALL"]).await;
     let options = Options::new(address, (cluster.spec.address, 0).into());
-    let gateway = LocalGateway::start(Options { hold: SOON, ..options }).unwrap();
+    let gateway = LocalGateway::start(Options { hold: TIMEOUT, ..options }).unwrap();
     let load = Load::start(Spec { history_max: 0, ..Spec::new(target.clone(), 1) });
     let routes = Routes::new(target.clone(), gateway.target(), Arc::clone(load.stats()));
     let mixed = Clients::start(&Handle::current(), &routes, leader.into());
@@ -46,8 +46,8 @@ async fn run_load_of_all_types(cluster: &mut TestCluster, leader: u32) {
 
     // Before they stop, the clients send any request kinds that are not yet covered.
     let ((shared, history), mut finished, (delivery, _)) =
-        tokio::join!(mixed.stop(), load.stop(), actors.finish(SOON));
-    cluster.nobody_died().unwrap();
+        tokio::join!(mixed.stop(), load.stop(), actors.finish(TIMEOUT));
+    cluster.check_no_node_exited().unwrap();
     assert_eq!(shared.impossible_replies(), [""; 0]);
     assert_eq!(shared.missing(), [""; 0]);
     assert_eq!(delivery, Verdict::Holds);
@@ -59,7 +59,7 @@ async fn run_load_of_all_types(cluster: &mut TestCluster, leader: u32) {
 
 /// Returns true if this node is the leader, or if a leadership transfer to it succeeds.
 async fn keep_leader(cluster: &mut TestCluster, id: u32) -> bool {
-    cluster.nobody_died().unwrap();
+    cluster.check_no_node_exited().unwrap();
     let Some(leader) = current_leader(cluster).await else { return false };
     leader == id || admin(cluster, leader, &format!("transfer {id}")).is_ok()
 }
@@ -72,7 +72,7 @@ async fn send_snapshot(cluster: &mut TestCluster, sender: u32, receiver: u32) {
     cluster.node(OTHER_X86).kill();
     cluster.node(receiver).start().unwrap();
     until(&format!("n{receiver} installs a snapshot from n{sender}"), async || {
-        cluster.nobody_died().unwrap();
+        cluster.check_no_node_exited().unwrap();
         metric(cluster.node(receiver).listen.http, INSTALLED).await >= Some(1.0)
     })
     .await;
@@ -82,12 +82,12 @@ async fn send_snapshot(cluster: &mut TestCluster, sender: u32, receiver: u32) {
 /// Nodes publish state hashes for only some slots, so this keeps writing until all of them have
 /// published a new one.
 async fn wait_for_equal_states(cluster: &mut TestCluster) {
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let slot = status_of(cluster, leader).await.chosen_slot;
     let mut client = Client::new(cluster.target(), 0);
     until("the same state hash on all nodes", async || {
         call(&mut client, &[b"INCR", b"filler"]).await;
-        cluster.nobody_died().unwrap();
+        cluster.check_no_node_exited().unwrap();
         let mut statuses = cluster.statuses().await;
         for status in statuses.iter_mut().flatten() {
             status.state_hashes.retain(|hash| hash.slot > slot);
@@ -110,9 +110,10 @@ mod manual {
         cluster.node(ARM).kill();
         cluster.node(ARM).binary = binary.into();
         cluster.node(ARM).start().unwrap();
-        cluster.wait_until_caught_up(SOON).await.unwrap();
+        cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         for node in &cluster.nodes {
-            let metrics = http::get(&node.listen.http.to_string(), "/metrics", SOON).await.unwrap();
+            let metrics =
+                http::get(&node.listen.http.to_string(), "/metrics", TIMEOUT).await.unwrap();
             assert_eq!(metrics.text.contains("arch=\"aarch64\""), node.id == ARM, "{}", node.name);
         }
 

@@ -6,7 +6,7 @@ use std::fs;
 use crate::show;
 use config::{NodeConfig, preset, preset_names};
 use ctl::local::LocalCluster;
-use e2e::local_cluster::{SOON, TestCluster, assert_no_lost_writes, spec, wait_for_writes};
+use e2e::local_cluster::{TIMEOUT, TestCluster, assert_no_lost_writes, spec, wait_for_writes};
 use proof::load::{Load, Spec as LoadSpec};
 
 /// Number of acknowledged writes that the test waits for, before and after it kills the leader.
@@ -24,15 +24,15 @@ async fn nodes_with_different_presets_survive_a_leader_kill_pitfall_88() {
 }
 
 async fn serves_and_survives(cluster: &mut TestCluster) {
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let load = Load::start(LoadSpec::new(cluster.target(), 4));
     wait_for_writes(&load, WRITES).await;
     cluster.node(leader).kill();
-    cluster.wait_for_leader(SOON, |other| other != leader).await.unwrap();
+    cluster.wait_for_leader(TIMEOUT, |other| other != leader).await.unwrap();
     wait_for_writes(&load, WRITES).await;
     cluster.node(leader).start().unwrap();
     let finished = load.stop().await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     assert_no_lost_writes(finished, &cluster.target()).await;
 }
 

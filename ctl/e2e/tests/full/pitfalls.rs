@@ -6,31 +6,31 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 #[test]
-fn no_pitfall_is_without_its_test() {
+fn every_pitfall_has_a_test() {
     let repository = Repository::new();
     let table = repository.read("ctl/e2e/pitfalls.md");
     for row in rows(&table, "| no.") {
-        let [_, _, held] = cells(row)[..] else { panic!("three cells: {row}") };
-        if !held.starts_with("cannot happen: ") {
-            repository.holds(held, row);
-            assert!(can_be_broken(held), "{row}");
+        let [_, _, references] = cells(row)[..] else { panic!("three cells: {row}") };
+        if !references.starts_with("cannot happen: ") {
+            repository.assert_references_exist(references, row);
+            assert!(can_be_broken(references), "{row}");
         }
     }
 }
 
 #[test]
-fn no_promise_is_without_its_test() {
+fn every_guarantee_has_a_test() {
     each_row("promises.md", "| promise");
 }
 
 #[test]
-fn no_promise_about_security_is_without_its_test() {
+fn every_security_guarantee_has_a_test() {
     let repository = Repository::new();
     let text = repository.read("deploy/SECURITY.md");
     let (_, promises) = text.split_once("| promise | tests |").expect("a table of guarantees");
     let promises = promises.split("\n## ").next().expect("a first part");
     for row in rows(promises, "| promise") {
-        repository.holds(cells(row)[1], row);
+        repository.assert_references_exist(cells(row)[1], row);
     }
 }
 
@@ -51,7 +51,7 @@ fn each_wait_in_the_design_names_a_test() {
 /// Every protocol rule must have a mutant (code that deliberately breaks the rule) or a reason for
 /// not having one. For lease rules, a test is enough.
 #[test]
-fn no_rule_of_the_protocol_is_without_its_mutant() {
+fn every_protocol_rule_has_a_mutant() {
     each_row("rules.md", "| rule");
     let text = Repository::new().read("ctl/e2e/rules.md");
     for section in
@@ -74,8 +74,8 @@ fn each_row(table: &str, head: &str) {
     let repository = Repository::new();
     let text = repository.read(&format!("ctl/e2e/{table}"));
     for row in rows(&text, head) {
-        let [_, held] = cells(row)[..] else { panic!("two cells: {row}") };
-        repository.holds(held, row);
+        let [_, references] = cells(row)[..] else { panic!("two cells: {row}") };
+        repository.assert_references_exist(references, row);
     }
 }
 
@@ -129,20 +129,20 @@ impl Repository {
     }
 
     /// Checks that every test, script, rule and mutant in the last cell of a row exists.
-    fn holds(&self, held: &str, row: &str) {
-        for holder in held.split(" · ") {
-            let name = holder.split('`').nth(1).unwrap_or_default();
-            if holder.starts_with("no mutant: ") {
-                assert!(held.contains("`"), "no test or script: {row}");
-            } else if holder.starts_with("script ") {
+    fn assert_references_exist(&self, references: &str, row: &str) {
+        for reference in references.split(" · ") {
+            let name = reference.split('`').nth(1).unwrap_or_default();
+            if reference.starts_with("no mutant: ") {
+                assert!(references.contains("`"), "no test or script: {row}");
+            } else if reference.starts_with("script ") {
                 self.read(&format!("node/paxos/tests/scripts/{name}.txt"));
-            } else if holder.starts_with("rule ") {
-                assert!(self.rules.contains(&format!(" {name},")), "no {holder}: {row}");
-            } else if holder.starts_with("mutant ") {
-                assert!(self.mutants.contains(&format!(" {name},")), "no {holder}: {row}");
+            } else if reference.starts_with("rule ") {
+                assert!(self.rules.contains(&format!(" {name},")), "no {reference}: {row}");
+            } else if reference.starts_with("mutant ") {
+                assert!(self.mutants.contains(&format!(" {name},")), "no {reference}: {row}");
             } else {
                 let Some((file, test)) = name.split_once("::") else {
-                    panic!("neither script nor rule nor mutant nor test: {holder}: {row}")
+                    panic!("neither script nor rule nor mutant nor test: {reference}: {row}")
                 };
                 let text = self.read(file);
                 let before = text.split_once(&format!("fn {test}(")).map(|(before, _)| before);

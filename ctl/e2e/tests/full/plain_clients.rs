@@ -9,24 +9,24 @@ use crate::clients::{
     ClientProcess, has_redis_cli, has_ruby_redis, node_js, path_of, python, run_redis_cli, script,
 };
 use e2e::local_cluster::{
-    APP, PASSWORD, SOON, TestCluster, admin, call, counter, start, start_with_long_timeouts,
+    APP, PASSWORD, TIMEOUT, TestCluster, admin, call, counter, start, start_with_long_timeouts,
     start_with_users,
 };
 use redis_client::Client;
 use test_support::wait::until;
 
 async fn transfer(cluster: &mut TestCluster) {
-    let leader = cluster.wait_until_close(SOON, 200).await.unwrap();
+    let leader = cluster.wait_for_max_lag(TIMEOUT, 200).await.unwrap();
     let to = leader % 3 + 1;
     admin(cluster, leader, &format!("transfer {to}")).unwrap();
-    cluster.wait_for_leader(SOON, |id| id == to).await.unwrap();
+    cluster.wait_for_leader(TIMEOUT, |id| id == to).await.unwrap();
 }
 
 /// Each library increments a counter on a follower in a tight loop while the leader is killed. They
 /// would retry a write if its connection closed (PITFALLS 82). Each client stops at the first reply
 /// that is not the next number, and reports by how much it is too high.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn libraries_at_a_follower_count_exactly_when_the_leader_is_killed() {
+async fn libraries_on_a_follower_count_exactly_when_the_leader_is_killed() {
     /// The test adds this number to each counter, to stop its client.
     const JUMP: &str = "1000000000";
     let mut cluster = start_with_long_timeouts().await;
@@ -51,7 +51,7 @@ async fn libraries_at_a_follower_count_exactly_when_the_leader_is_killed() {
     });
     let mut ours = Client::new(cluster.target(), 0);
     all_counters_grow(&mut ours, &keys).await;
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     cluster.node(leader).kill();
     all_counters_grow(&mut ours, &keys).await;
     for key in keys {
@@ -73,7 +73,7 @@ async fn all_counters_grow(client: &mut Client, keys: &[&str]) {
 /// redis-py sends `INCR`, pipelines and transactions with `WATCH` to every node, across leader
 /// changes. Each command must be executed exactly once, and none may fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn redis_py_works_at_every_node_through_changes_of_leader() {
+async fn redis_py_works_on_every_node_across_leader_changes() {
     let Some(python) = python() else { return };
     let mut cluster = start_with_long_timeouts().await;
     let clients: Vec<_> = (0..3)
@@ -112,19 +112,19 @@ async fn redis_py_with_sentinels_outlives_the_leader() {
         command.args(["sentinel", "300"]).args(sentinels).stdout(Stdio::piped()).spawn().unwrap();
     let mut ours = Client::new(cluster.target(), 0);
     until("some increments", async || counter(&mut ours, "sentinel").await >= 10).await;
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     cluster.node(leader).kill();
     let output = tokio::task::spawn_blocking(|| client.wait_with_output()).await.unwrap().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stdout), "ok\n");
 }
 
 #[tokio::test]
-async fn redis_cli_sees_a_standalone_redis_at_every_node() {
+async fn redis_cli_sees_a_standalone_redis_on_every_node() {
     if !has_redis_cli() {
         return;
     }
     let mut cluster = start_with_users(3, &[APP]).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let leader = cluster.node(leader).listen.client.to_string();
     for (place, address) in cluster.client_addresses().iter().enumerate() {
         let with = |words: &[&str]| {

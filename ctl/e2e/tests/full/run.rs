@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use crate::clients::python;
-use crate::lab_site::CommandOutput;
+use crate::lab_harness::CommandOutput;
 use crate::make_target::{checkout, free_base_port};
 use e2e::binaries::{node_binary, paxosctl_binary};
 use rustix::process::{Pid, Signal, kill_process};
@@ -47,7 +47,7 @@ fn bad_numbers_get_one_clear_line() {
 }
 
 #[test]
-fn a_taken_port_is_found_before_anything_starts() {
+fn port_in_use_is_detected_before_anything_starts() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let dir = tempfile::tempdir().unwrap();
@@ -96,7 +96,7 @@ pub(crate) fn nodes_of(dir: &Path) -> Vec<u32> {
 }
 
 #[test]
-fn runs_end_with_a_summary_and_a_verdict_and_can_go_on() {
+fn runs_end_with_a_summary_and_a_verdict_and_can_be_resumed() {
     let dir = tempfile::tempdir().unwrap();
     let port = free_base_port();
     let run = |more: &[&str]| {
@@ -110,17 +110,17 @@ fn runs_end_with_a_summary_and_a_verdict_and_can_go_on() {
         "{out}"
     );
 
-    let (out, talk) = run(&["--duration", "3s", "--clients", "4"]);
+    let (out, messages) = run(&["--duration", "3s", "--clients", "4"]);
     assert!(out.contains("leader n") && out.contains("writes/s") && out.contains("lag n"), "{out}");
     assert!(out.contains("check   passed: "), "{out}");
-    assert!(!talk.contains("warning"), "{talk}");
+    assert!(!messages.contains("warning"), "{messages}");
     let data = dir.path().join(port.to_string());
     let removed = format!("removed the data of the previous run in {} (`--keep`", data.display());
-    assert!(talk.contains(&removed), "{talk}");
+    assert!(messages.contains(&removed), "{messages}");
     assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process may be left");
 
-    let (out, talk) = run(&["--duration", "3s", "--clients", "4", "--keep"]);
-    assert!(out.contains("check   passed: ") && !talk.contains("removed"), "{out}\n{talk}");
+    let (out, messages) = run(&["--duration", "3s", "--clients", "4", "--keep"]);
+    assert!(out.contains("check   passed: ") && !messages.contains("removed"), "{out}\n{messages}");
     // The existing data belongs to a cluster with a different number of servers, so the command is
     // rejected.
     let others = args(dir.path(), port, &["--keep", "--servers", "5", "--duration", "1s"]);
@@ -128,8 +128,11 @@ fn runs_end_with_a_summary_and_a_verdict_and_can_go_on() {
     assert!(output.contains("a cluster of 3") && output.contains("KEEP"), "{output}");
 
     let more = ["--servers", "2", "--config", "highest-id", "--duration", "2s", "-o", "json"];
-    let (out, talk) = run(&[&more[..], &["--clients", "4"]].concat());
-    assert!(talk.contains("warning: a cluster of 2 servers tolerates no more failures"), "{talk}");
+    let (out, messages) = run(&[&more[..], &["--clients", "4"]].concat());
+    assert!(
+        messages.contains("warning: a cluster of 2 servers tolerates no more failures"),
+        "{messages}"
+    );
     let last: serde_json::Value = serde_json::from_str(out.lines().last().unwrap()).unwrap();
     crate::compatibility::check_json("run", &last.to_string());
     assert_eq!(last["event"], "result", "{out}");
@@ -137,12 +140,12 @@ fn runs_end_with_a_summary_and_a_verdict_and_can_go_on() {
 }
 
 /// Returns the output up to and including the first line that contains `word`.
-fn lines_until(voice: &mut impl BufRead, word: &str) -> String {
+fn lines_until(reader: &mut impl BufRead, word: &str) -> String {
     let mut output = String::new();
     loop {
         let before = output.len();
         assert!(
-            voice.read_line(&mut output).unwrap() > 0,
+            reader.read_line(&mut output).unwrap() > 0,
             "the output ended without `{word}`:\n{output}"
         );
         if output[before..].contains(word) {
@@ -165,7 +168,7 @@ pub(crate) fn connect_as_in_readme(readme: &str, gateway_port: u16) {
 /// leader, and the tail of the dead node's log must be shown. SIGTERM must stop the run like
 /// Ctrl-C, with a summary.
 #[test]
-fn run_survives_its_leader_as_readme_says() {
+fn run_survives_a_leader_kill_as_described_in_the_readme() {
     let readme = std::fs::read_to_string(checkout().join("README.md")).unwrap();
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path().join(".run");
@@ -176,10 +179,10 @@ fn run_survives_its_leader_as_readme_says() {
     let mut out: String = (0..3).map(|_| lines_until(&mut stdout, "leader n")).collect();
     connect_as_in_readme(&readme, port + 3);
     let terminal = other_terminal::Terminal { directory: directory.path(), port };
-    let mut talk = lines_until(&mut stderr, "pkill");
-    terminal.uses_the_cluster(&talk);
+    let mut messages = lines_until(&mut stderr, "pkill");
+    terminal.uses_the_cluster(&messages);
     let leader = terminal.leader();
-    let (_, offered) = talk.trim_end_matches("`\n").split_once("`pkill -9 -f ").unwrap();
+    let (_, offered) = messages.trim_end_matches("`\n").split_once("`pkill -9 -f ").unwrap();
     let pattern = offered.replace("n1", &leader);
     let [victim] = nodes_of(pattern.as_ref())[..] else { panic!("{pattern} must match one node") };
     let gateway = redis::Client::open(("127.0.0.1", port + 3)).unwrap();
@@ -188,7 +191,7 @@ fn run_survives_its_leader_as_readme_says() {
     assert_eq!(count(), 1);
     kill_process(Pid::from_raw(victim as i32).unwrap(), Signal::KILL).unwrap();
     assert_eq!(count(), 2);
-    talk += &lines_until(&mut stderr, " exited (");
+    messages += &lines_until(&mut stderr, " exited (");
     out += &lines_until(&mut stdout, &format!("{leader} down"));
     out += &lines_until(&mut stdout, "leader n");
     let log_file =
@@ -196,18 +199,18 @@ fn run_survives_its_leader_as_readme_says() {
     terminal.starts_the_dead_node(&leader);
     kill_process(Pid::from_raw(child.id() as i32).unwrap(), Signal::TERM).unwrap();
     stdout.read_to_string(&mut out).unwrap();
-    stderr.read_to_string(&mut talk).unwrap();
+    stderr.read_to_string(&mut messages).unwrap();
     let status = child.wait().unwrap();
-    assert!(out.contains("check   passed: "), "{out}\n{talk}");
+    assert!(out.contains("check   passed: "), "{out}\n{messages}");
     assert!(out.contains("rejected 0, unknown outcome 0\n"), "{out}");
-    assert!(status.success(), "{status}\n{out}\n{talk}");
-    assert!(talk.contains("exited (signal: 9 (SIGKILL)); last lines of"), "{talk}");
+    assert!(status.success(), "{status}\n{out}\n{messages}");
+    assert!(messages.contains("exited (signal: 9 (SIGKILL)); last lines of"), "{messages}");
     assert!(
-        talk.contains(&format!("\n  {}\n", log_file.lines().last().unwrap())),
-        "the last log lines must be shown: {talk}"
+        messages.contains(&format!("\n  {}\n", log_file.lines().last().unwrap())),
+        "the last log lines must be shown: {messages}"
     );
     assert_eq!(nodes_of(&dir), Vec::<u32>::new(), "no process may be left");
-    terminal.finds_the_run_ended();
+    terminal.reports_that_the_run_exited();
 }
 
 /// If `paxosctl` is killed, the kernel must kill its nodes too.

@@ -16,7 +16,7 @@ use rand::{Rng, SeedableRng};
 use test_support::wait::until;
 
 use crate::corruption::data_dir::used_offsets;
-use e2e::local_cluster::{SOON, TestCluster, scrub, start, wait_for_writes};
+use e2e::local_cluster::{TIMEOUT, TestCluster, scrub, start, wait_for_writes};
 
 /// Path prefixes of all files that a node needs at startup.
 const KINDS: [&str; 6] = [
@@ -27,7 +27,7 @@ const KINDS: [&str; 6] = [
     "members.toml",
     "longest_lease_us",
 ];
-const HARMS: [&str; 3] = ["changed", "cut", "removed"];
+const CORRUPTIONS: [&str; 3] = ["changed", "cut", "removed"];
 
 fn files(data_dir: &Path, kind: &str) -> Vec<PathBuf> {
     let prefix = data_dir.join(kind);
@@ -38,12 +38,12 @@ fn files(data_dir: &Path, kind: &str) -> Vec<PathBuf> {
 }
 
 /// Corrupts the file at a random byte within the first `percent` of its content.
-fn spoil(path: &Path, harm: &str, percent: usize, random: &mut SmallRng) {
+fn corrupt_file(path: &Path, corruption: &str, percent: usize, random: &mut SmallRng) {
     let bytes = fs::read(path).unwrap();
     let used = used_offsets(&bytes);
     let at = *used[..(used.len() * percent).div_ceil(100)].choose(random).unwrap();
     let file = fs::File::options().write(true).open(path).unwrap();
-    match harm {
+    match corruption {
         "changed" => file.write_all_at(&[!bytes[at]], at as u64).unwrap(),
         "cut" => file.set_len(at as u64).unwrap(),
         _ => fs::remove_file(path).unwrap(),
@@ -68,9 +68,9 @@ struct Experiment {
 impl Experiment {
     async fn start(seed: u64) -> Experiment {
         let mut cluster = start(3, |spec| spec.behaviour.segment_bytes = 2 << 20).await;
-        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         let options = gateway::Options::new(cluster.client_addresses(), ([127, 0, 0, 1], 0).into());
-        let gateway = LocalGateway::start(gateway::Options { hold: SOON, ..options }).unwrap();
+        let gateway = LocalGateway::start(gateway::Options { hold: TIMEOUT, ..options }).unwrap();
         let load = Load::start(Spec::new(gateway.target(), 2));
         wait_for_writes(&load, 50).await;
         let random = SmallRng::seed_from_u64(seed);
@@ -86,12 +86,17 @@ impl Experiment {
         }
     }
 
-    async fn corrupt_running_node(&mut self, id: u32, kind: &'static str, harm: &str) {
+    async fn corrupt_running_node(&mut self, id: u32, kind: &'static str, corruption: &str) {
         let before = scrub(&self.cluster, id).await;
         let (kind, path) = self.choose_file(id, kind);
         // The end of a segment may not be fsynced yet.
-        spoil(&path, harm, 50, &mut self.random);
-        assert_eq!(scrub(&self.cluster, id).await, before + 1, "{} was {harm}", path.display());
+        corrupt_file(&path, corruption, 50, &mut self.random);
+        assert_eq!(
+            scrub(&self.cluster, id).await,
+            before + 1,
+            "{} was {corruption}",
+            path.display()
+        );
         *self.counts.entry(("running, repaired", kind)).or_default() += 1;
         wait_for_writes(&self.load, 20).await;
     }
@@ -102,7 +107,7 @@ impl Experiment {
         &mut self,
         id: u32,
         kind: &'static str,
-        harm: &str,
+        corruption: &str,
         is_killed: bool,
     ) {
         let node = self.cluster.node(id);
@@ -111,19 +116,19 @@ impl Experiment {
         } else {
             node.terminate()
         }
-        until("the node exits", async || self.cluster.node(id).has_ended()).await;
+        until("the node exits", async || self.cluster.node(id).has_exited()).await;
         let data_dir = self.cluster.node(id).data_dir();
         let copy = data_dir.with_extension("whole");
         copy_dir(&data_dir, &copy);
         let (kind, path) = self.choose_file(id, kind);
-        spoil(&path, harm, 100, &mut self.random);
+        corrupt_file(&path, corruption, 100, &mut self.random);
         let needs_rebuild = self.start_corrupt_node(id).await;
         if needs_rebuild {
             self.cluster.node(id).kill();
             copy_dir(&copy, &data_dir);
             self.cluster.node(id).start().unwrap();
         }
-        self.cluster.wait_until_close(SOON, 100).await.unwrap();
+        self.cluster.wait_for_max_lag(TIMEOUT, 100).await.unwrap();
         scrub(&self.cluster, id).await;
         let outcome = if needs_rebuild { "stopped, needs rebuild" } else { "stopped, repaired" };
         *self.counts.entry((outcome, kind)).or_default() += 1;
@@ -135,7 +140,7 @@ impl Experiment {
         let node = self.cluster.node(id);
         node.start().unwrap();
         until("the node serves or exits", async || {
-            if node.has_ended() {
+            if node.has_exited() {
                 let output = last_lines(&node.log_path(), 20);
                 let code = node.exit_status().and_then(|status| status.code());
                 assert!(
@@ -150,7 +155,7 @@ impl Experiment {
             is_accepted && status.cannot_serve.is_none() && status.leader.is_some()
         })
         .await;
-        node.has_ended()
+        node.has_exited()
     }
 
     /// Checks that no client saw an error, and that all nodes can restart from their disks.
@@ -165,19 +170,19 @@ impl Experiment {
         for id in 1..=3 {
             cluster.node(id).start().unwrap();
         }
-        cluster.wait_until_caught_up(SOON).await.unwrap();
-        let verification = finished.verify(&cluster.target(), SOON, Limits::default()).await;
+        cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
+        let verification = finished.verify(&cluster.target(), TIMEOUT, Limits::default()).await;
         assert_eq!(verification.verdict, Verdict::Holds, "{:#?}", verification.audit.findings);
         crate::show(&format!("during {} writes: {counts:#?}", total.writes_ok));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_notice_no_repair_at_any_node() {
+async fn repairs_on_any_node_are_invisible_to_clients() {
     let mut experiment = Experiment::start(1).await;
-    for (id, harm) in (1..).zip(HARMS) {
+    for (id, corruption) in (1..).zip(CORRUPTIONS) {
         for kind in &KINDS[..2] {
-            experiment.corrupt_running_node(id, kind, harm).await;
+            experiment.corrupt_running_node(id, kind, corruption).await;
         }
     }
     let before = scrub(&experiment.cluster, 1).await;
@@ -204,11 +209,12 @@ mod long_runs {
         for number in 0..200 {
             let random = &mut experiment.random;
             let kinds = if random.random_bool(0.5) { &KINDS[..2] } else { &KINDS[..] };
-            let (kind, harm) = (*kinds.choose(random).unwrap(), *HARMS.choose(random).unwrap());
+            let (kind, corruption) =
+                (*kinds.choose(random).unwrap(), *CORRUPTIONS.choose(random).unwrap());
             let (id, is_killed) = (random.random_range(1..=3), random.random_bool(0.5));
             match number % 2 {
-                0 => experiment.corrupt_running_node(id, kind, harm).await,
-                _ => experiment.corrupt_stopped_node(id, kind, harm, is_killed).await,
+                0 => experiment.corrupt_running_node(id, kind, corruption).await,
+                _ => experiment.corrupt_stopped_node(id, kind, corruption, is_killed).await,
             }
         }
         experiment.finish().await;

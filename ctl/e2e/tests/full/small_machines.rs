@@ -13,7 +13,7 @@ use crate::{show, skipped};
 use bench::groups::{Group, confine};
 use bytes::Bytes;
 use ctl::local::LocalCluster;
-use e2e::local_cluster::{SOON, TestCluster, memory_bytes, spec, trim_logs};
+use e2e::local_cluster::{TIMEOUT, TestCluster, memory_bytes, spec, trim_logs};
 use redis_client::resp::Reply;
 use redis_client::{Client, Command, CommandResult, Connection, Target};
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -55,7 +55,7 @@ impl SmallMachines {
         spec.behaviour.segment_bytes = shipped.segment_bytes;
         let cluster = LocalCluster::start(spec).unwrap_or_else(|error| panic!("{error}"));
         let mut cluster = TestCluster { cluster, dir };
-        cluster.wait_until_caught_up(SOON).await.unwrap_or_else(|error| panic!("{error}"));
+        cluster.wait_until_caught_up(TIMEOUT).await.unwrap_or_else(|error| panic!("{error}"));
         Some(SmallMachines { mib, cluster, groups, peak: 0 })
     }
 
@@ -71,12 +71,12 @@ impl SmallMachines {
         ));
         assert_eq!(kills, 0, "the kernel killed nodes after {after}");
         for node in &mut self.cluster.nodes {
-            node.still_runs().unwrap_or_else(|error| panic!("{error}"));
+            node.check_running().unwrap_or_else(|error| panic!("{error}"));
         }
     }
 
     async fn leader(&mut self) -> u32 {
-        self.cluster.wait_until_caught_up(SOON).await.unwrap_or_else(|error| panic!("{error}"))
+        self.cluster.wait_until_caught_up(TIMEOUT).await.unwrap_or_else(|error| panic!("{error}"))
     }
 }
 
@@ -103,7 +103,7 @@ async fn overwrite(target: &Target, bytes: u64) {
                     break;
                 }
                 assert!(
-                    began.elapsed() < 2 * SOON,
+                    began.elapsed() < 2 * TIMEOUT,
                     "{done:?} of {count} writes, the last: {result:?}"
                 );
             }
@@ -129,13 +129,13 @@ async fn fill(target: &Target, value_bytes: usize) -> usize {
         {
             return first + done;
         }
-        assert!(began.elapsed() < 2 * SOON, "{first} keys, and still no write was rejected");
+        assert!(began.elapsed() < 2 * TIMEOUT, "{first} keys, and still no write was rejected");
     }
     unreachable!("the loop returns at the first rejection")
 }
 
 /// Deletes keys while the memory is full. The deletions must succeed and make room for new data.
-async fn delete_and_go_on(target: &Target, count: usize, value_bytes: usize) {
+async fn delete_and_continue(target: &Target, count: usize, value_bytes: usize) {
     let mut client = Client::new(target.clone(), 0);
     let deletions: Vec<Command> =
         (0..count / 2).map(|nth| command(&[b"DEL", format!("fill{nth}").as_bytes()])).collect();
@@ -168,7 +168,7 @@ fn flood(node: SocketAddr) -> Vec<TcpStream> {
     connections.collect()
 }
 
-async fn holds(mib: u64) {
+async fn check_memory_size(mib: u64) {
     let Some(mut machines) = SmallMachines::start(mib).await else { return };
     let target = machines.cluster.target();
 
@@ -179,7 +179,7 @@ async fn holds(mib: u64) {
     machines.check(&format!("{count} new keys of 1 KB, then a rejection"));
     assert!(count as u64 * 1_000 > mib * MIB / 10, "{count} keys are too few for this memory");
 
-    delete_and_go_on(&target, count, 1_000).await;
+    delete_and_continue(&target, count, 1_000).await;
     machines.check("deletions");
 
     // A follower falls far behind. It catches up first from the journals, and then from a snapshot.
@@ -231,7 +231,10 @@ mod long_runs {
     async fn small_machines_reject_data_before_the_kernel_kills_them() {
         let sizes = std::env::var("SMALL_MACHINES").unwrap_or_else(|_| "256".to_owned());
         for size in sizes.split(',') {
-            holds(size.parse().expect("SMALL_MACHINES is a list of MiB, such as 512,1024")).await;
+            check_memory_size(
+                size.parse().expect("SMALL_MACHINES is a list of MiB, such as 512,1024"),
+            )
+            .await;
         }
     }
 
@@ -246,7 +249,7 @@ mod long_runs {
             let addresses = machines.cluster.client_addresses();
             let mut writers = JoinSet::new();
             for (writer, node) in [0, 0, 0, 0, 0, 0, 1, 2].into_iter().enumerate() {
-                let mut connection = Connection::open(&addresses[node], 4 * SOON).await.unwrap();
+                let mut connection = Connection::open(&addresses[node], 4 * TIMEOUT).await.unwrap();
                 let (key, value) = (format!("k{}", writer % key_count), value.clone());
                 writers.spawn(async move {
                     for _ in 0..2 {
@@ -272,7 +275,7 @@ mod long_runs {
         let target = machines.cluster.target();
         overwrite(&target, 40 * MIB).await;
         let count = fill(&target, 1_000).await;
-        delete_and_go_on(&target, count / 4, 1_000).await;
+        delete_and_continue(&target, count / 4, 1_000).await;
         let leader = machines.leader().await;
         let nodes =
             [0, 1, 2].map(|nth| machines.cluster.node((leader + nth - 1) % 3 + 1).listen.client);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ctl::local::{Spec, last_lines};
-use e2e::local_cluster::{SOON, TestCluster, bytes_below, call, start, status_of};
+use e2e::local_cluster::{TIMEOUT, TestCluster, call, dir_size, start, status_of};
 use redis_client::resp::Reply;
 use redis_client::{Client, CommandResult};
 use test_support::wait::until;
@@ -90,7 +90,7 @@ fn slot_of(snapshot: &Path) -> u64 {
     name.rsplit('-').next().unwrap().parse().unwrap()
 }
 
-fn rot(file: &Path) {
+fn corrupt_file(file: &Path) {
     let mut bytes = fs::read(file).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -98,14 +98,14 @@ fn rot(file: &Path) {
 }
 
 /// Checks that `node` votes again: another node is stopped, so writes need the vote of `node`.
-async fn is_needed_and_there(cluster: &mut TestCluster, node: u32) {
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+async fn assert_node_votes(cluster: &mut TestCluster, node: u32) {
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let other = node % 3 + 1;
     cluster.node(other).kill();
     let mut client = Client::new(cluster.target(), 0);
     overwrite(&mut client, 50, 1, b'n').await;
     cluster.node(other).start().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
 /// A stopped node's newest snapshot is corrupt. The older snapshot and the log after it are intact,
@@ -114,7 +114,7 @@ async fn is_needed_and_there(cluster: &mut TestCluster, node: u32) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_starts_from_the_older_snapshot_if_the_newest_is_corrupt() {
     let mut cluster = small_snapshots().await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let victim = leader % 3 + 1;
     let data_dir = cluster.node(victim).data_dir();
     let mut client = Client::new(cluster.target(), 0);
@@ -123,13 +123,13 @@ async fn node_starts_from_the_older_snapshot_if_the_newest_is_corrupt() {
         snapshots(&data_dir).len() == 2
     })
     .await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     cluster.node(victim).kill();
     let files = snapshots(&data_dir);
     let newest = files.last().unwrap();
-    rot(newest);
+    corrupt_file(newest);
     cluster.node(victim).start().unwrap();
-    is_needed_and_there(&mut cluster, victim).await;
+    assert_node_votes(&mut cluster, victim).await;
     let log = fs::read_to_string(cluster.node(victim).log_path()).unwrap();
     assert!(log.contains("a corrupt snapshot at startup; trying the previous one"), "{log}");
     let name = newest.file_name().unwrap().to_str().unwrap();
@@ -143,7 +143,7 @@ async fn node_starts_from_the_older_snapshot_if_the_newest_is_corrupt() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_with_a_corrupt_received_snapshot_is_not_rejected() {
     let mut cluster = small_snapshots().await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let victim = leader % 3 + 1;
     let data_dir = cluster.node(victim).data_dir();
     let mut client = Client::new(cluster.target(), 0);
@@ -152,10 +152,10 @@ async fn node_with_a_corrupt_received_snapshot_is_not_rejected() {
         !snapshots(&data_dir).is_empty()
     })
     .await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     cluster.node(victim).kill();
     let own = slot_of(snapshots(&data_dir).last().unwrap());
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     trim_entries_that_are_missing(&cluster, victim, &mut client, 50).await;
     // Configure the node so that it takes no more snapshots of its own. Its next snapshot then
     // comes from a peer.
@@ -166,7 +166,7 @@ async fn node_with_a_corrupt_received_snapshot_is_not_rejected() {
     fs::write(&config, text.replace(&format!("{every}{MIB}"), &format!("{every}{}", MIB << 20)))
         .unwrap();
     cluster.node(victim).start().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     until("two files", async || snapshots(&data_dir).len() == 2).await;
     // The peers must know up to which slot the node has data. The node reports this to them twice a
     // second, so wait for a few reports.
@@ -177,16 +177,16 @@ async fn node_with_a_corrupt_received_snapshot_is_not_rejected() {
     let [_, installed] = &files[..] else { panic!("two files are kept: {files:?}") };
     // Check that the newest snapshot came from a peer, and was not written by the node itself.
     assert!(slot_of(installed) > own && log.contains("snapshot installed"), "{files:?}: {log}");
-    rot(installed);
+    corrupt_file(installed);
     cluster.node(victim).start().unwrap();
     // No client is writing now, so the node can catch up only by requesting the missing data.
-    let caught_up = cluster.wait_until_caught_up(SOON).await;
+    let caught_up = cluster.wait_until_caught_up(TIMEOUT).await;
     let log = fs::read_to_string(cluster.node(victim).log_path()).unwrap();
     assert!(log.contains("a corrupt snapshot at startup; trying the previous one"), "{log}");
     if let Err(error) = caught_up {
         panic!("{error}\n{}", last_lines(&cluster.node(victim).log_path(), 20));
     }
-    is_needed_and_there(&mut cluster, victim).await;
+    assert_node_votes(&mut cluster, victim).await;
 }
 
 /// The newest snapshots of two running nodes are corrupt, and must not be sent. The third node,
@@ -194,7 +194,7 @@ async fn node_with_a_corrupt_received_snapshot_is_not_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corrupt_snapshot_is_not_sent() {
     let mut cluster = small_snapshots().await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let victim = leader % 3 + 1;
     let others = [leader, victim % 3 + 1];
     let mut client = Client::new(cluster.target(), 0);
@@ -213,23 +213,23 @@ async fn corrupt_snapshot_is_not_sent() {
             name.starts_with("snapshot-") && name.ends_with(".part")
         })
     };
-    let mut rotten = newest();
+    let mut corrupted = newest();
     until("snapshots that stay the newest", async || {
-        rotten = newest();
+        corrupted = newest();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        !is_writing() && rotten == newest()
+        !is_writing() && corrupted == newest()
     })
     .await;
-    rotten.iter().for_each(|file| rot(file));
+    corrupted.iter().for_each(|file| corrupt_file(file));
     cluster.node(victim).start().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let log = |id: u32| fs::read_to_string(cluster.nodes[id as usize - 1].log_path()).unwrap();
     let found =
         others.iter().filter(|id| log(**id).contains("cannot read the snapshot that a peer needs"));
     assert!(found.count() > 0, "no node detected its corrupt snapshot: {}", log(leader));
     assert!(!log(victim).contains("receive a snapshot"), "{}", log(victim));
-    is_needed_and_there(&mut cluster, victim).await;
-    cluster.nobody_died().unwrap();
+    assert_node_votes(&mut cluster, victim).await;
+    cluster.check_no_node_exited().unwrap();
 }
 
 /// PITFALLS 71: the other nodes must not keep their log for a dead node, so their disk use stays
@@ -239,17 +239,17 @@ async fn log_is_trimmed_while_a_peer_is_dead() {
     const KEYS: usize = 100;
     const WRITTEN_MIB: usize = 8;
     let mut cluster = small_snapshots().await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let dead = leader % 3 + 1;
     cluster.node(dead).kill();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let mut client = Client::new(cluster.target(), 0);
     overwrite(&mut client, KEYS, WRITTEN_MIB, b'd').await;
     trim_entries_that_are_missing(&cluster, dead, &mut client, KEYS).await;
     let alive = cluster.nodes.iter().filter(|node| node.pid().is_some());
     let dirs: Vec<PathBuf> = alive.map(|node| node.data_dir()).collect();
     assert_eq!(dirs.len(), 2);
-    let held = || dirs.iter().map(|dir| bytes_below(dir)).max().expect("two of them");
+    let held = || dirs.iter().map(|dir| dir_size(dir)).max().expect("two of them");
     let before = held();
     overwrite(&mut client, KEYS, 4 * WRITTEN_MIB, b'f').await;
     // A node keeps the log after its second newest snapshot. If a snapshot was slow, this log is
@@ -262,7 +262,7 @@ async fn log_is_trimmed_while_a_peer_is_dead() {
     .await;
 
     cluster.node(dead).start().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let status = status_of(&cluster, dead).await;
     assert!(status.snapshot_slot > 0, "the node must have received a snapshot");
     assert!(was_sent_a_snapshot(&cluster, dead));
@@ -281,7 +281,7 @@ async fn restarted_node_needs_no_snapshot() {
     let mut client = Client::new(cluster.target(), 0);
     overwrite(&mut client, KEYS, 8, b'a').await;
     for round in [b'b', b'c', b'd'] {
-        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         let away = leader % 3 + 1;
         cluster.node(away).kill();
         // Write so little that no node takes two new snapshots. A node keeps the log after its
@@ -289,7 +289,7 @@ async fn restarted_node_needs_no_snapshot() {
         // missed. Only half of them are in memory.
         overwrite(&mut client, KEYS, 1, round).await;
         cluster.node(away).start().unwrap();
-        cluster.wait_until_caught_up(SOON).await.unwrap();
+        cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         assert!(!was_sent_a_snapshot(&cluster, away), "n{away} was away for 1 MiB only");
     }
 }

@@ -13,18 +13,20 @@ use std::time::Duration;
 use deploy::Kind;
 use deploy::execute::under_lock;
 use deploy::progress::Progress;
-use deploy::protocol::{Exec, Output, Place, ReadClock, ReadLogs, TakeLock, TextFile, WriteFile};
-use deploy::reach::fleet::Fleet;
-use deploy::reach::ssh::known_hosts::{State, examine};
-use deploy::reach::ssh::{Destination, HostKeys, Session};
+use deploy::protocol::{
+    Exec, Output, PutTarget, ReadClock, ReadLogs, TakeLock, TextFile, WriteFile,
+};
+use deploy::remote::fleet::Fleet;
+use deploy::remote::ssh::known_hosts::{State, examine};
+use deploy::remote::ssh::{Destination, HostKeys, Session};
 use e2e::sshd::{Sshd, await_file, free_port, keygen};
 
 async fn exec(session: &Session, line: &str, seconds: u64) -> deploy::Result<Output> {
-    session.ask("run a command", Exec { line: line.to_owned(), as_node: false, seconds }).await
+    session.call("run a command", Exec { line: line.to_owned(), as_node: false, seconds }).await
 }
 
 #[tokio::test]
-async fn a_script_runs_and_says_how_it_ended() {
+async fn script_runs_and_reports_its_exit_status() {
     let Some(sshd) = Sshd::start() else { return };
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     let output = exec(&session, "echo hello; cat; echo oops >&2; exit 3", 60).await.unwrap();
@@ -38,7 +40,7 @@ async fn idle_connection_stays_open_until_it_is_dropped() {
     let Some(sshd) = Sshd::start() else { return };
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     tokio::time::sleep(Duration::from_secs(12)).await;
-    session.ask("use the connection", ReadClock).await.unwrap();
+    session.call("use the connection", ReadClock).await.unwrap();
     assert!(sshd.clients() > 0);
     drop(session);
     sshd.await_no_clients().await;
@@ -132,7 +134,7 @@ async fn unresponsive_host_times_out() {
 }
 
 #[tokio::test]
-async fn scan_of_keys_leaves_no_connection() {
+async fn key_scan_leaves_no_connection() {
     let Some(sshd) = Sshd::start() else { return };
     examine(&sshd.destination()).await.unwrap();
     sshd.await_no_clients().await;
@@ -151,7 +153,7 @@ async fn endless_response_from_a_host_is_rejected() {
 
 /// Before the key exchange, the server sends packets of an unknown type. ssh logs a line for each.
 #[tokio::test]
-async fn long_log_of_ssh_is_cut_in_the_error() {
+async fn long_ssh_log_is_truncated_in_the_error() {
     let Some(sshd) = Sshd::start() else { return };
     let (listener, mut host) = (TcpListener::bind("127.0.0.1:0").unwrap(), sshd.trusted());
     host.ssh.port = Some(listener.local_addr().unwrap().port());
@@ -209,15 +211,15 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
         () = await_file(&trace) => {}
     }
     test_support::wait::until("a free lock", async || {
-        deploy::reach::lock::live(&next).await.is_none()
+        deploy::remote::lock::active_holder(&next).await.is_none()
     })
     .await;
     let progress = Progress::new(move |_| fs::write(&waits, "").unwrap());
-    deploy::reach::lock::await_last_requests(&next, &progress).await;
+    deploy::remote::lock::await_last_requests(&next, &progress).await;
     let second = async |fleet: &Fleet| {
         exec(&fleet.members[0].session, &say("second"), 60).await?;
         let late = WriteFile { file: TextFile::Wiping, text: Some(String::new()) };
-        Ok(killed.members[0].session.ask("change the host", late).await.unwrap_err())
+        Ok(killed.members[0].session.call("change the host", late).await.unwrap_err())
     };
     let (_, error) = under_lock(&inventory, &next, "second", &silent, second).await.unwrap();
     assert_eq!(error.kind, Kind::Lock);
@@ -235,8 +237,8 @@ async fn host_without_a_writable_directory_can_be_skipped() {
     // No user can create a file in /sys/kernel, not even root.
     hosts[1].deploy_dir = "/sys/kernel/paxos".into();
     let destination = |host: &hosts::Host| Destination::of(&inventory, host);
-    let mut fleet = deploy::reach::fleet::connect(&Vec::from_iter(&hosts), 2, destination).await;
-    let errors = deploy::reach::lock::skip_unwritable(&mut fleet).await;
+    let mut fleet = deploy::remote::fleet::connect(&Vec::from_iter(&hosts), 2, destination).await;
+    let errors = deploy::remote::lock::skip_unwritable(&mut fleet).await;
     assert_eq!((fleet.members.len(), errors.len()), (1, 1), "{errors:?}");
     assert_eq!(errors[0].host.as_deref(), Some("n2"));
     assert!(errors[0].to_string().contains("/sys"), "{errors:?}");
@@ -248,15 +250,17 @@ async fn uploads_are_atomic() {
     let Some(sshd) = Sshd::start() else { return };
     sshd.create_node_dirs("n1");
     let session = Session::connect(&sshd.trusted()).await.unwrap();
-    session.ask("take the lock", TakeLock(Default::default())).await.unwrap();
+    session.call("take the lock", TakeLock(Default::default())).await.unwrap();
     let clear = deploy::protocol::ClearRecovery { keeps_dir: true };
-    session.ask("create the directory", clear).await.unwrap();
+    session.call("create the directory", clear).await.unwrap();
     let source = sshd.directory.path().join("source");
     let target = sshd.directory.path().join("n1-data").join(deploy::layout::recovered_log(2));
     let upload = async |bytes: &[u8], expected: &[u8]| {
         fs::write(&source, bytes).unwrap();
         let digest = deploy::digest::of_bytes(expected);
-        session.upload("copy", &source, Place::RecoveredLog { id: 2 }, &digest, &|_, _| {}).await
+        session
+            .upload("copy", &source, PutTarget::RecoveredLog { id: 2 }, &digest, &|_, _| {})
+            .await
     };
     upload(b"one", b"one").await.unwrap();
     let long = vec![7; 3_000_000];
@@ -330,28 +334,28 @@ async fn destination_cannot_run_code_on_this_machine() {
     let run = format!("ProxyCommand touch {}", mark.display());
     let trusted = sshd.trusted();
     let dial = |change: &dyn Fn(&mut Destination)| {
-        let mut sly = trusted.clone();
-        change(&mut sly);
-        sly
+        let mut malicious = trusted.clone();
+        change(&mut malicious);
+        malicious
     };
-    let slies = [
-        dial(&|sly| sly.address = format!("-o{run}")),
-        dial(&|sly| sly.address = format!("127.0.0.1\n{run}")),
-        dial(&|sly| sly.ssh.user = Some(format!("-o{run}"))),
-        dial(&|sly| sly.ssh.jump = vec![format!("-o{run}")]),
-        dial(&|sly| sly.ssh.known_hosts = format!("/tmp/x\"\n{run}\n#").into()),
-        dial(&|sly| sly.ssh.identity_file = Some(format!("/tmp/x\"\n{run}\n#").into())),
+    let destinations = [
+        dial(&|malicious| malicious.address = format!("-o{run}")),
+        dial(&|malicious| malicious.address = format!("127.0.0.1\n{run}")),
+        dial(&|malicious| malicious.ssh.user = Some(format!("-o{run}"))),
+        dial(&|malicious| malicious.ssh.jump = vec![format!("-o{run}")]),
+        dial(&|malicious| malicious.ssh.known_hosts = format!("/tmp/x\"\n{run}\n#").into()),
+        dial(&|malicious| malicious.ssh.identity_file = Some(format!("/tmp/x\"\n{run}\n#").into())),
     ];
-    for sly in slies {
-        let error = Session::connect(&sly).await.unwrap_err();
+    for malicious in destinations {
+        let error = Session::connect(&malicious).await.unwrap_err();
         assert_eq!(error.kind, Kind::Usage, "{error}");
-        assert!(examine(&sly).await.is_err());
-        assert!(!mark.exists(), "{sly:?} ran a command here");
+        assert!(examine(&malicious).await.is_err());
+        assert!(!mark.exists(), "{malicious:?} ran a command here");
     }
 }
 
 #[tokio::test]
-async fn a_percent_sign_in_a_path_is_no_token() {
+async fn percent_sign_in_a_path_is_not_expanded() {
     let Some(sshd) = Sshd::start() else { return };
     let mut odd = sshd.trusted();
     let moved = sshd.directory.path().join("100%known %h");

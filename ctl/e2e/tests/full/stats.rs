@@ -6,7 +6,7 @@ use redis_client::{Client, CommandResult, Target};
 use serde_json::Value;
 use test_support::wait::until;
 
-use e2e::local_cluster::{SOON, TestCluster, admin, as_by_default, call, start, status_of};
+use e2e::local_cluster::{TIMEOUT, TestCluster, admin, call, default_timeouts, start, status_of};
 
 const LEADER_CHANGES: &str = "paxos_leader_changes_total";
 
@@ -25,7 +25,7 @@ fn logged_changes(cluster: &LocalCluster) -> u64 {
 
 /// Waits until every node reports the same count as the log files.
 async fn until_counts_agree(cluster: &mut TestCluster, after: &str) {
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     until(&format!("all counts match the log files after {after}"), async || {
         let logged = logged_changes(cluster);
         for node in &cluster.nodes {
@@ -39,14 +39,14 @@ async fn until_counts_agree(cluster: &mut TestCluster, after: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_count_leader_changes_like_an_observer_through_cuts_and_restarts() {
+async fn all_nodes_count_leader_changes_correctly_across_partitions_and_restarts() {
     let mut cluster = start(3, |spec| {
-        as_by_default(spec);
+        default_timeouts(spec);
         spec.behaviour.chaos = true;
     })
     .await;
     for _ in 0..2 {
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         let (follower, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
         admin(&cluster, follower, &format!("chaos partition {leader},{other} 3600")).unwrap();
         until("the follower loses its leader", async || {
@@ -60,15 +60,15 @@ async fn all_nodes_count_leader_changes_like_an_observer_through_cuts_and_restar
     // A killed leader misses the change that it causes.
     let before = logged_changes(&cluster);
     for _ in 0..3 {
-        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         cluster.node(leader).kill();
-        cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
+        cluster.wait_for_leader(TIMEOUT, |id| id != leader).await.unwrap();
         cluster.node(leader).start().unwrap();
         until_counts_agree(&mut cluster, "a killed leader").await;
     }
     assert!(logged_changes(&cluster) >= before + 3);
 
-    cluster.stop(SOON).await;
+    cluster.stop(TIMEOUT).await;
     for node in &mut cluster.nodes {
         node.start().unwrap();
     }
@@ -78,7 +78,7 @@ async fn all_nodes_count_leader_changes_like_an_observer_through_cuts_and_restar
 #[tokio::test(flavor = "multi_thread")]
 async fn lag_of_a_dead_follower_equals_the_slots_since_its_death_or_is_unknown() {
     let mut cluster = start(3, |_| {}).await;
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let (dead, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let http = |id: u32| cluster.nodes[id as usize - 1].listen.http;
     let (of_leader, of_other) = (http(leader), http(other));
@@ -86,7 +86,7 @@ async fn lag_of_a_dead_follower_equals_the_slots_since_its_death_or_is_unknown()
     let mut client =
         Client::new(Target::open(vec![cluster.node(leader).listen.client.to_string()]), 0);
     call(&mut client, &[b"SET", b"k", b"v"]).await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let slot_at_death = status_of(&cluster, dead).await.chosen_slot;
     until("the leader knows this slot of the follower", async || {
         let peers = status_of(&cluster, leader).await.peers;
@@ -106,15 +106,15 @@ async fn lag_of_a_dead_follower_equals_the_slots_since_its_death_or_is_unknown()
     })
     .await;
 
-    cluster.stop(SOON).await;
+    cluster.stop(TIMEOUT).await;
     for id in [leader, other] {
         cluster.node(id).start().unwrap();
     }
-    let new_leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let new_leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let http = if new_leader == leader { of_leader } else { of_other };
     assert_eq!(metric(http, "paxos_is_leader").await, Some(1.0));
     assert_eq!(metric(http, &lag).await, None, "the entire log must not be reported as its lag");
-    let response = monitoring::http::get(&http.to_string(), "/cluster", SOON).await.unwrap();
+    let response = monitoring::http::get(&http.to_string(), "/cluster", TIMEOUT).await.unwrap();
     let graph = &serde_json::from_str::<Value>(&response.text).unwrap()["graphs"][2];
     assert!(graph["text"] == "unknown" && graph["values"][0].is_null(), "{graph}");
 }

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use crate::skipped;
-use e2e::local_cluster::{SOON, start, status_of};
+use e2e::local_cluster::{TIMEOUT, start, status_of};
 use monitoring::graphs::Point;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -71,7 +71,7 @@ impl Browser {
     }
 
     /// Hovers over the first occurrence of `word` with a dotted underline, if there is one.
-    fn point_at(&mut self, word: &str) {
+    fn hover_over(&mut self, word: &str) {
         let place = self.evaluate(&format!(
             "{{
                 const isMarked = (span) => getComputedStyle(span).textDecorationStyle === 'dotted';
@@ -98,7 +98,7 @@ impl Drop for Browser {
 #[tokio::test(flavor = "multi_thread")]
 async fn page_shows_a_killed_leader_and_keeps_its_last_state() {
     let mut cluster = start(3, |_| {}).await;
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let own = leader % 3 + 1;
     let url = format!("http://{}/", cluster.node(own).listen.http);
     let Some(mut browser) = Browser::open(&url) else {
@@ -139,7 +139,7 @@ async fn page_explains_its_terms_in_tooltips() {
     ] {
         assert!(!browser.text().contains(meaning), "{word} is explained before it is hovered over");
         until(&format!("the page explains {word}"), async || {
-            browser.point_at(word);
+            browser.hover_over(word);
             browser.text().contains(meaning)
         })
         .await;
@@ -151,19 +151,19 @@ async fn page_explains_its_terms_in_tooltips() {
 #[tokio::test(flavor = "multi_thread")]
 async fn page_of_a_restarted_leader_graphs_the_time_before_its_start() {
     let mut cluster = start(3, |_| {}).await;
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let before = status_of(&cluster, leader).await.leader_changes;
     let peer = cluster.node(leader % 3 + 1).listen.http.to_string();
     until("a peer has recorded a full interval under the first leader", async || {
-        let history = monitoring::http::get(&peer, "/history", SOON).await.unwrap();
+        let history = monitoring::http::get(&peer, "/history", TIMEOUT).await.unwrap();
         let points: Vec<Point> = serde_json::from_str(&history.text).unwrap();
         points.iter().skip(1).any(|point| point.leader_changes == Some(before))
     })
     .await;
     cluster.node(leader).kill();
-    cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
+    cluster.wait_for_leader(TIMEOUT, |id| id != leader).await.unwrap();
     cluster.node(leader).start().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let url = format!("http://{}/", cluster.node(leader).listen.http);
     let Some(mut browser) = Browser::open(&url) else {
         return skipped("chromium is not installed (Debian: chromium)");

@@ -4,7 +4,7 @@ pub(crate) mod tmux;
 
 use std::path::Path;
 
-use crate::lab_site::{Site, TABLE};
+use crate::lab_harness::{Site, TABLE};
 use crate::make_target::free_base_port;
 use crate::migration::servers::{INSTALLED, Redis};
 use e2e::binaries::{host_binary, node_binary, paxosctl_binary};
@@ -176,7 +176,7 @@ fn nine_nodes_and_their_hints_fit_into_24_rows() {
 }
 
 #[test]
-fn run_with_chaos_tells_its_faults_above_the_view() {
+fn run_with_chaos_prints_its_faults_above_the_view() {
     let dir = tempfile::tempdir().unwrap();
     let Some(terminal) = open(dir.path(), 60) else { return };
     let port = free_base_port();

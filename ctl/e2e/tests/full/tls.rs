@@ -15,7 +15,7 @@ use redis_client::{Connection, Lost, Tls, command};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use e2e::local_cluster::{APP, PASSWORD, SOON, TestCluster, start_with_users};
+use e2e::local_cluster::{APP, PASSWORD, TIMEOUT, TestCluster, start_with_users};
 use test_support::wait::until;
 
 /// Issues a one-year certificate from the CA in `directory`, backdated by `age_days` days.
@@ -62,8 +62,8 @@ impl Encrypted {
         self.cluster.client_addresses().remove(0)
     }
 
-    async fn log_in(&self, tls: Option<&Tls>) -> Connection {
-        let mut connection = Connection::open_with(&self.address(), tls, SOON).await.unwrap();
+    async fn connect_authenticated(&self, tls: Option<&Tls>) -> Connection {
+        let mut connection = Connection::open_with(&self.address(), tls, TIMEOUT).await.unwrap();
         assert_eq!(connection.call(&[b"AUTH", PASSWORD.as_bytes()]).await.unwrap(), ok());
         connection
     }
@@ -87,8 +87,9 @@ async fn port_serves_both_kinds_of_clients_until_tls_is_required() {
     let site = Encrypted::start(1).await;
     let pair = site.issue(0);
     site.reload(&pair, true).unwrap();
-    let (mut plain, mut encrypted) = (site.log_in(None).await, site.log_in(Some(&site.tls)).await);
-    let mut silent = Connection::open(&site.address(), SOON).await.unwrap();
+    let (mut plain, mut encrypted) =
+        (site.connect_authenticated(None).await, site.connect_authenticated(Some(&site.tls)).await);
+    let mut silent = Connection::open(&site.address(), TIMEOUT).await.unwrap();
     assert!(works(&mut plain).await && works(&mut encrypted).await);
     site.until_metric("paxos_client_plain_connections", 1).await;
 
@@ -105,24 +106,27 @@ async fn port_serves_both_kinds_of_clients_until_tls_is_required() {
 #[tokio::test]
 async fn reload_replaces_the_certificate_and_keeps_the_connections() {
     let mut site = Encrypted::start(1).await;
-    let mut older = site.log_in(Some(&site.tls)).await;
+    let mut older = site.connect_authenticated(Some(&site.tls)).await;
     let expired = site.issue(400);
     site.reload(&expired, false).unwrap();
     let expires = expired.chain.expires_ms() / 1_000;
     site.until_metric("paxos_certificate_expiry_time_seconds", expires).await;
-    let rejected = Connection::open_with(&site.address(), Some(&site.tls), SOON).await;
+    let rejected = Connection::open_with(&site.address(), Some(&site.tls), TIMEOUT).await;
     assert!(matches!(rejected, Err(Lost::Handshake(_))), "{rejected:?}");
 
     site.reload(&site.issue(0), false).unwrap();
     let error = site.reload(&Pair { key: expired.key, ..site.issue(0) }, false).unwrap_err();
     assert!(error.to_string().contains("does not match the certificate"), "{error}");
-    assert!(works(&mut older).await && works(&mut site.log_in(Some(&site.tls)).await).await);
+    assert!(
+        works(&mut older).await
+            && works(&mut site.connect_authenticated(Some(&site.tls)).await).await
+    );
 
     site.reload(&site.issue(0), false).unwrap();
     site.cluster.node(1).kill();
     site.cluster.node(1).start().unwrap();
-    site.cluster.wait_for_leader(SOON, |_| true).await.unwrap();
-    assert!(works(&mut site.log_in(Some(&site.tls)).await).await);
+    site.cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
+    assert!(works(&mut site.connect_authenticated(Some(&site.tls)).await).await);
 }
 
 /// `AUTH` shares a TLS record with many requests, but the node reads only a little from an
@@ -132,7 +136,7 @@ async fn reload_replaces_the_certificate_and_keeps_the_connections() {
 async fn long_pipeline_gets_all_replies_before_the_connection_ends() {
     let site = Encrypted::start(1).await;
     let tls = Some(&site.tls);
-    let mut connection = Connection::open_with(&site.address(), tls, SOON).await.unwrap();
+    let mut connection = Connection::open_with(&site.address(), tls, TIMEOUT).await.unwrap();
     let mut pings = vec![command(&[b"AUTH", PASSWORD.as_bytes()])];
     pings.extend(vec![command(&[b"PING"]); 500]);
     assert_eq!(connection.call_all(&pings).await.unwrap().len(), 501);
@@ -143,7 +147,7 @@ async fn long_pipeline_gets_all_replies_before_the_connection_ends() {
     reads.push(command(&[b"QUIT"]));
     connection.send_all(&reads).await.unwrap();
     // Read nothing until another client was served, so that the socket fills up.
-    assert!(works(&mut site.log_in(tls).await).await);
+    assert!(works(&mut site.connect_authenticated(tls).await).await);
     for _ in 0..12 {
         assert!(connection.receive().await.unwrap() == Reply::Bulk(value.clone().into()));
     }
@@ -153,10 +157,11 @@ async fn long_pipeline_gets_all_replies_before_the_connection_ends() {
 }
 
 #[tokio::test]
-async fn blocked_client_keeps_its_next_requests_and_a_gone_one_takes_no_element() {
+async fn blocked_client_keeps_its_queued_requests_and_a_disconnected_one_takes_no_element() {
     let site = Encrypted::start(1).await;
     let tls = Some(&site.tls);
-    let (mut gone, mut waiting) = (site.log_in(tls).await, site.log_in(tls).await);
+    let (mut gone, mut waiting) =
+        (site.connect_authenticated(tls).await, site.connect_authenticated(tls).await);
     gone.send(b"BLPOP jobs 0\r\n").await.unwrap();
     site.until_metric("paxos_blocked_clients", 1).await;
     waiting.send(b"BLPOP jobs 0\r\n").await.unwrap();
@@ -164,7 +169,7 @@ async fn blocked_client_keeps_its_next_requests_and_a_gone_one_takes_no_element(
     waiting.send(&b"LLEN jobs\r\n".repeat(300)).await.unwrap();
     drop(gone);
     site.until_metric("paxos_blocked_clients", 1).await;
-    site.log_in(tls).await.call(&[b"RPUSH", b"jobs", b"a", b"b"]).await.unwrap();
+    site.connect_authenticated(tls).await.call(&[b"RPUSH", b"jobs", b"a", b"b"]).await.unwrap();
     assert!(matches!(waiting.receive().await.unwrap(), Reply::Array(_)));
     for _ in 0..300 {
         assert_eq!(waiting.receive().await.unwrap(), Reply::Integer(1));
@@ -184,5 +189,5 @@ async fn long_hello_of_an_unauthenticated_client_is_not_read() {
     let is_logged =
         async || fs::read_to_string(&log).unwrap().contains("client's handshake is too long");
     until("the reason in the log", is_logged).await;
-    assert!(works(&mut site.log_in(Some(&site.tls)).await).await);
+    assert!(works(&mut site.connect_authenticated(Some(&site.tls)).await).await);
 }

@@ -11,7 +11,7 @@ use ctl::local::spawn_child;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use crate::lab_site::{CommandOutput, read_until};
+use crate::lab_harness::{CommandOutput, read_until};
 use crate::make_target::free_base_port;
 use e2e::binaries::{node_binary, paxosctl_binary};
 use test_support::wait::blocking::eventually;
@@ -26,11 +26,11 @@ fn users_are_added_limited_rotated_and_removed_at_once() {
     run.args(["run", "--clients", "0", "--base-port", &port, "--dir"]).arg(directory.path());
     run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut run = spawn_child(run).unwrap();
-    let mut talk = run.0.stderr.take().unwrap();
-    read_until(&mut talk, "in another terminal");
+    let mut stderr = run.0.stderr.take().unwrap();
+    read_until(&mut stderr, "in another terminal");
     let cluster = Cluster(&directory.path().join(&port));
     cluster.invalid_commands_change_nothing();
-    cluster.life_of_a_user();
+    cluster.user_lifecycle();
     cluster.password_in_use_is_removed_only_if_allowed(port.parse().unwrap());
     cluster.password_is_shown_if_the_outcome_is_unknown();
 }
@@ -64,28 +64,28 @@ impl Cluster<'_> {
             (&["user", "add", "app", "--rules", " "], 2, "at least one rule"),
             (&["user", "remove", "app"], 2, "user app does not exist"),
         ] {
-            assert_eq!(self.ctl(args).expect(code).says(words).stdout, "");
+            assert_eq!(self.ctl(args).expect(code).prints(words).stdout, "");
         }
         assert_eq!(self.users(), json!([]));
     }
 
-    fn life_of_a_user(&self) {
+    fn user_lifecycle(&self) {
         let added = self.ctl(&["user", "add", "app", "--rules", "~own:* +@all"]).expect(0);
-        let old = &added.says("this cluster is open").says("once the first user exists").stdout;
+        let old = &added.prints("this cluster is open").prints("once the first user exists").stdout;
         assert_eq!(old.len(), 65, "one line with 256 bits in hex");
-        self.ctl(&["user", "add", "app"]).expect(2).says("already exists");
+        self.ctl(&["user", "add", "app"]).expect(2).prints("already exists");
         self.call_as_app(old, "SET own:k v").expect(0);
-        self.call_as_app(old, "SET other v").expect(4).says("NOPERM");
+        self.call_as_app(old, "SET other v").expect(4).prints("NOPERM");
         // No process along the way may mistake the first rule for its `-c` option.
         self.ctl(&["user", "rules", "app", "-copy  ~* +get"])
             .expect(0)
-            .says("rules app '~own:* +@all'`");
-        self.call_as_app(old, "SET own:k w").expect(4).says("NOPERM");
+            .prints("rules app '~own:* +@all'`");
+        self.call_as_app(old, "SET own:k w").expect(4).prints("NOPERM");
 
-        self.ctl(&["user", "rotate", "app", "--finish"]).expect(2).says("only one password");
+        self.ctl(&["user", "rotate", "app", "--finish"]).expect(2).prints("only one password");
         let rotated = self.ctl(&["user", "rotate", "app", "-o", "json"]).expect(0).json();
         let new = rotated["password"].as_str().unwrap();
-        self.ctl(&["user", "rotate", "app"]).expect(2).says("already has two passwords");
+        self.ctl(&["user", "rotate", "app"]).expect(2).prints("already has two passwords");
         assert_eq!(
             self.users(),
             json!([{ "name": "app", "passwords": 2, "connections": [0, 0], "rules": "-copy ~* +get" }])
@@ -95,7 +95,7 @@ impl Cluster<'_> {
         self.call_as_app(new, "GET own:k").expect(0);
         assert_ne!(self.call_as_app(old, "GET own:k").code, 0);
 
-        self.ctl(&["user", "remove", "app"]).expect(0).says("this cluster is open");
+        self.ctl(&["user", "remove", "app"]).expect(0).prints("this cluster is open");
         assert_ne!(self.call_as_app(new, "GET own:k").code, 0);
     }
 
@@ -111,18 +111,18 @@ impl Cluster<'_> {
         // Two clients are connected directly to different nodes, and two through the gateway.
         let outdated = [0, 20, 3].map(|offset| log_in(offset, &old));
         let _current = log_in(3, &new);
-        self.ctl(&["user", "list"]).expect(0).says("3 old, 1 new");
+        self.ctl(&["user", "list"]).expect(0).prints("3 old, 1 new");
         let finish = ["user", "rotate", "app", "--finish", "--yes"];
-        self.ctl(&finish).expect(2).says("closes 3 connections").says("`--allow lockout`");
-        self.ctl(&["user", "remove", "app", "--dry-run"]).expect(0).says("closes 4 connections");
-        self.ctl(&["user", "remove", "app", "-n", "n2"]).expect(2).says("cannot count");
+        self.ctl(&finish).expect(2).prints("closes 3 connections").prints("`--allow lockout`");
+        self.ctl(&["user", "remove", "app", "--dry-run"]).expect(0).prints("closes 4 connections");
+        self.ctl(&["user", "remove", "app", "-n", "n2"]).expect(2).prints("cannot count");
 
         drop(outdated);
         eventually("no old connections", || {
             (self.users()[0]["connections"] == json!([0, 1])).then_some(())
         });
         self.ctl(&finish).expect(0);
-        self.ctl(&["user", "remove", "app", "--yes"]).expect(2).says("closes 1 connection ");
+        self.ctl(&["user", "remove", "app", "--yes"]).expect(2).prints("closes 1 connection ");
         self.ctl(&["user", "remove", "app", "--allow", "lockout"]).expect(0);
     }
 
@@ -144,7 +144,7 @@ impl Cluster<'_> {
         kill_process(Pid::from_child(&add), Signal::INT).unwrap();
         let output = CommandOutput::of(add.wait_with_output().unwrap())
             .expect(11)
-            .says("keep this password");
+            .prints("keep this password");
         self.call_as_app(&output.stdout, "GET own:k").expect(0);
     }
 }

@@ -11,22 +11,22 @@ use bench::relay::Relay;
 use config::{Behaviour, Members, preset};
 use ctl::local::LocalCluster;
 use e2e::local_cluster::{
-    SOON, TestCluster, assert_no_lost_writes, spec, status_of, wait_for_writes,
+    TIMEOUT, TestCluster, assert_no_lost_writes, spec, status_of, wait_for_writes,
 };
 use proof::load::{Load, Spec as LoadSpec};
 use test_support::wait::until;
 
 const ONE_WAY: Duration = Duration::from_millis(100);
 const CLIENTS: usize = 8;
-const CLOSE_SLOTS: u64 = 1_000;
+const LAG_SLOTS_MAX: u64 = 1_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_is_replaced_with_200_ms_round_trips() {
     let (mut cluster, _relays) = start().await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let load = Load::start(LoadSpec::new(cluster.target(), CLIENTS));
     wait_for_writes(&load, 150).await;
-    let leader = cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+    let leader = cluster.wait_for_max_lag(TIMEOUT, LAG_SLOTS_MAX).await.unwrap();
     // Check that the relays really delay the traffic.
     let mut round_trips = Vec::new();
     until("round trips", async || {
@@ -39,16 +39,16 @@ async fn leader_is_replaced_with_200_ms_round_trips() {
 
     load.stats().reset_gap();
     cluster.node(leader).kill();
-    let next = cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
+    let next = cluster.wait_for_leader(TIMEOUT, |id| id != leader).await.unwrap();
     wait_for_writes(&load, 150).await;
     let gap = load.stats().longest_gap();
     show(&format!("n{leader} killed: n{next} is the leader, no write for {gap:?}"));
 
     cluster.node(leader).start().unwrap();
     let finished = load.stop().await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     assert_no_lost_writes(finished, &cluster.target()).await;
-    cluster.nobody_died().unwrap();
+    cluster.check_no_node_exited().unwrap();
 }
 
 /// Starts three nodes with the `wan` preset. Peers reach each node through a relay, which delays

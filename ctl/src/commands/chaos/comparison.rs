@@ -3,16 +3,16 @@
 use proof::delivery::Record;
 use proof::routes::{Incident, IncidentKind, Route, Routes};
 
-use super::report::{Compared, Problem};
+use super::report::{ComparisonRow, Problem};
 
 /// Returns the rows of the comparison table. Each has two counts: for direct clients and for
 /// gateway clients. The titles are also JSON keys.
-pub fn rows(routes: &Routes, record: &Record) -> Vec<Compared> {
+pub fn rows(routes: &Routes, record: &Record) -> Vec<ComparisonRow> {
     let tallies = Route::ALL.map(|route| routes.tally(route));
     let tallies = tallies.each_ref();
     let records = Route::ALL.map(|route| record.of(route));
     let records = records.each_ref();
-    let row = |title, counts| Compared { title, counts, is_bad: false };
+    let row = |title, counts| ComparisonRow { title, counts, is_bad: false };
     let mut rows = vec![
         row("answered requests", tallies.map(|tally| tally.reply_count)),
         row("elements received", records.map(Record::taken_count)),
@@ -21,7 +21,7 @@ pub fn rows(routes: &Routes, record: &Record) -> Vec<Compared> {
     for problem in IncidentKind::ALL {
         let counts = tallies.map(|tally| tally.count(problem));
         let [_direct, behind_gateway] = counts;
-        rows.push(Compared { title: problem.title(), counts, is_bad: behind_gateway > 0 });
+        rows.push(ComparisonRow { title: problem.title(), counts, is_bad: behind_gateway > 0 });
     }
     let excused = tallies.map(|tally| tally.excused_count);
     if excused != [0, 0] {
@@ -37,7 +37,7 @@ pub fn problem(routes: &Routes) -> Option<Problem> {
         |it: &Incident| (format!("{:.3} s", it.time_ns.end as f64 / 1e9), it.to_string());
     (!incidents.is_empty()).then(|| Problem {
         title: "A fault was visible to gateway clients".to_owned(),
-        story: incidents.iter().take(5).map(time_and_text).collect(),
+        events: incidents.iter().take(5).map(time_and_text).collect(),
         conclusion:
             "A majority of the nodes was working, so a gateway client should have seen nothing \
                      more than a pause."

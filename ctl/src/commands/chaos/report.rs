@@ -1,52 +1,57 @@
 //! The report of `paxosctl run --chaos`: a single self-contained HTML file without scripts, written
 //! for readers who do not know this project. `maud` escapes all text.
 
-mod picture;
+mod chart;
 
 use api::format::grouped;
 use maud::{Markup, html};
 
 /// The kind of fault that was injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Harm {
+pub enum FaultKind {
     Killed,
     Frozen,
-    CutOff,
+    Partitioned,
     SlowDisk,
     CorruptDisk,
 }
 
-impl Harm {
-    const ALL: [Harm; 5] =
-        [Harm::Killed, Harm::Frozen, Harm::CutOff, Harm::SlowDisk, Harm::CorruptDisk];
+impl FaultKind {
+    const ALL: [FaultKind; 5] = [
+        FaultKind::Killed,
+        FaultKind::Frozen,
+        FaultKind::Partitioned,
+        FaultKind::SlowDisk,
+        FaultKind::CorruptDisk,
+    ];
 
     /// The label in the chart legend.
-    pub fn words(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
-            Harm::Killed => "killed",
-            Harm::Frozen => "frozen",
-            Harm::CutOff => "partitioned",
-            Harm::SlowDisk => "slow disk",
-            Harm::CorruptDisk => "corrupt disk",
+            FaultKind::Killed => "killed",
+            FaultKind::Frozen => "frozen",
+            FaultKind::Partitioned => "partitioned",
+            FaultKind::SlowDisk => "slow disk",
+            FaultKind::CorruptDisk => "corrupt disk",
         }
     }
 
     /// The CSS class, which sets the color.
     fn class(self) -> &'static str {
         match self {
-            Harm::Killed => "killed",
-            Harm::Frozen => "frozen",
-            Harm::CutOff => "cut",
-            Harm::SlowDisk => "slow",
-            Harm::CorruptDisk => "damaged",
+            FaultKind::Killed => "killed",
+            FaultKind::Frozen => "frozen",
+            FaultKind::Partitioned => "cut",
+            FaultKind::SlowDisk => "slow",
+            FaultKind::CorruptDisk => "damaged",
         }
     }
 }
 
 /// One fault that was injected.
 #[derive(Clone, Debug)]
-pub struct Strike {
-    pub harm: Harm,
+pub struct InjectedFault {
+    pub kind: FaultKind,
     /// Indexes into [`Report::nodes`].
     pub nodes: Vec<usize>,
     pub from_s: f64,
@@ -54,9 +59,9 @@ pub struct Strike {
     /// What was done, and to which nodes.
     pub what: String,
     /// How the cluster and its clients reacted.
-    pub noticed: String,
+    pub client_impact: String,
     /// Whether too few nodes were left to acknowledge writes. The schedule does this deliberately.
-    pub takes_majority: bool,
+    pub loses_quorum: bool,
 }
 
 /// Client throughput, latency and the leader during one short interval.
@@ -84,13 +89,13 @@ pub enum Outcome {
 pub struct Problem {
     pub title: String,
     /// What happened, in order. Each entry has a time, which may be empty, and a sentence.
-    pub story: Vec<(String, String)>,
+    pub events: Vec<(String, String)>,
     pub conclusion: String,
 }
 
 /// One row of the table that compares direct clients with gateway clients.
 #[derive(Clone, Copy, Debug)]
-pub struct Compared {
+pub struct ComparisonRow {
     pub title: &'static str,
     /// The count for direct clients, then the count for gateway clients.
     pub counts: [usize; 2],
@@ -104,7 +109,7 @@ pub struct Report {
     /// The verdict in one sentence.
     pub verdict: String,
     /// The formatted start time of the run.
-    pub began: String,
+    pub started_at: String,
     pub version: String,
     /// The command line that reproduces this run.
     pub command: String,
@@ -114,17 +119,17 @@ pub struct Report {
     pub nodes: Vec<String>,
     pub seconds: f64,
     /// Number of random commands that had an effect. Their results are not in the history.
-    pub varied: u64,
+    pub random_commands: u64,
     /// Number of elements that blocking pops received.
     pub elements: u64,
     /// Number of messages that subscribers received.
     pub messages: u64,
     /// The headline numbers, each as (value, label, whether the value is good).
     pub numbers: Vec<(String, &'static str, bool)>,
-    pub comparison: Vec<Compared>,
+    pub comparison: Vec<ComparisonRow>,
     pub problems: Vec<Problem>,
     pub samples: Vec<Sample>,
-    pub strikes: Vec<Strike>,
+    pub faults: Vec<InjectedFault>,
 }
 
 impl Report {
@@ -136,12 +141,12 @@ impl Report {
         };
         let content = html! {
             (self.head(outcome_word))
-            (self.what_went_wrong())
-            (self.what_clients_noticed())
+            (self.problems_section())
+            (self.comparison_section())
             h2 { "What happened" }
-            (self.picture())
+            (self.chart())
             (self.faults())
-            (self.how_to_repeat())
+            (self.reproduction_section())
         };
         let title = format!("Chaos run {outcome_word}: {}", self.verdict);
         crate::ui::page::page(&title, outcome_word, include_str!("report.css"), content)
@@ -149,10 +154,10 @@ impl Report {
 
     /// Returns the top of the page: the verdict, a summary of the run, and the main numbers.
     fn head(&self, outcome_word: &str) -> Markup {
-        let (nodes, clients, faults) = (self.nodes.len(), self.clients, self.strikes.len());
+        let (nodes, clients, faults) = (self.nodes.len(), self.clients, self.faults.len());
         html! {
             header {
-                p.mark { span { (outcome_word) } " " time { (self.began) } }
+                p.mark { span { (outcome_word) } " " time { (self.started_at) } }
                 h1 { (self.verdict) }
                 p.lead {
                     (clients) " clients read from and wrote to a cluster of " (nodes)
@@ -160,7 +165,7 @@ impl Report {
                     (faults) " faults were injected. At the end, the data was read back and \
                     compared with the replies that the clients had received. The clients also sent \
                     "
-                    (grouped(self.varied)) " random commands and scripts covering all data types, \
+                    (grouped(self.random_commands)) " random commands and scripts covering all data types, \
                     which were verified by comparing the data across nodes. Blocked clients \
                     received "
                     (grouped(self.elements)) " queue elements, and subscribers received "
@@ -175,14 +180,14 @@ impl Report {
         }
     }
 
-    fn what_went_wrong(&self) -> Markup {
+    fn problems_section(&self) -> Markup {
         html! {
             @for problem in &self.problems {
                 section.problem {
                     h2 { (problem.title) }
-                    @if !problem.story.is_empty() {
+                    @if !problem.events.is_empty() {
                         ol {
-                            @for (at, sentence) in &problem.story {
+                            @for (at, sentence) in &problem.events {
                                 li { time { (at) } p { (sentence) } }
                             }
                         }
@@ -193,7 +198,7 @@ impl Report {
         }
     }
 
-    fn what_clients_noticed(&self) -> Markup {
+    fn comparison_section(&self) -> Markup {
         html! {
             h2 { "What clients saw" }
             p {
@@ -204,7 +209,7 @@ impl Report {
             }
             table {
                 tr { td {} th { "direct" } th { "via the gateway" } }
-                @for Compared { title, counts, is_bad } in &self.comparison {
+                @for ComparisonRow { title, counts, is_bad } in &self.comparison {
                     tr {
                         th { (title) }
                         td { (grouped(counts[0] as u64)) }
@@ -218,25 +223,25 @@ impl Report {
     /// Lists each injected fault with its time and its effect on the clients.
     fn faults(&self) -> Markup {
         html! {
-            h2 { "The " (self.strikes.len()) " faults" }
+            h2 { "The " (self.faults.len()) " faults" }
             ol.faults {
-                @for strike in &self.strikes {
-                    li class=(strike.harm.class()) {
-                        time { (format!("{:.1} s", strike.from_s)) }
+                @for fault in &self.faults {
+                    li class=(fault.kind.class()) {
+                        time { (format!("{:.1} s", fault.from_s)) }
                         p {
-                            (strike.what)
-                            @if strike.takes_majority {
+                            (fault.what)
+                            @if fault.loses_quorum {
                                 " " em { "This deliberately left no majority." }
                             }
                         }
-                        p.noticed { (strike.noticed) }
+                        p.client_impact { (fault.client_impact) }
                     }
                 }
             }
         }
     }
 
-    fn how_to_repeat(&self) -> Markup {
+    fn reproduction_section(&self) -> Markup {
         html! {
             h2 { "Reproduce this run" }
             pre { code { (self.command) } }
@@ -263,34 +268,34 @@ mod tests {
     #[test]
     fn all_text_is_escaped() {
         let evil = || "<img src=x>\" onload='y'".to_owned();
-        let strike = Strike {
-            harm: Harm::Killed,
+        let fault = InjectedFault {
+            kind: FaultKind::Killed,
             nodes: vec![0],
             from_s: 1.0,
             to_s: 2.0,
             what: evil(),
-            noticed: evil(),
-            takes_majority: true,
+            client_impact: evil(),
+            loses_quorum: true,
         };
-        let story = vec![(evil(), evil())];
+        let events = vec![(evil(), evil())];
         let report = Report {
             outcome: Outcome::Failed,
             verdict: evil(),
-            began: evil(),
+            started_at: evil(),
             version: evil(),
             command: evil(),
             logs: evil(),
             clients: 1,
             nodes: vec![evil()],
             seconds: 3.0,
-            varied: 4,
+            random_commands: 4,
             elements: 5,
             messages: 6,
             numbers: vec![(evil(), "lost", false)],
             comparison: Vec::new(),
-            problems: vec![Problem { title: evil(), story, conclusion: evil() }],
+            problems: vec![Problem { title: evil(), events, conclusion: evil() }],
             samples: vec![Sample { at_s: 1.0, leader: Some(0), ..Sample::default() }],
-            strikes: vec![strike],
+            faults: vec![fault],
         };
         let html = report.html();
         assert!(html.matches("&lt;img src=x&gt;&quot;").count() > 12, "{html}");

@@ -20,10 +20,10 @@ const FAULTS: [Fault; 11] = [
     Fault::SlowFollower,
     Fault::DamagedDisk,
 ];
-const FIRST_AFTER: Duration = Duration::from_millis(1_500);
+const INITIAL_DELAY: Duration = Duration::from_millis(1_500);
 /// Time from the start of one fault to the start of the next, in ms.
-const APART_MS: std::ops::Range<u64> = 2_000..2_600;
-const LASTS_MS: std::ops::Range<u64> = 600..1_500;
+const INTERVAL_MS: std::ops::Range<u64> = 2_000..2_600;
+const DURATION_MS: std::ops::Range<u64> = 600..1_500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
@@ -31,7 +31,7 @@ pub struct Step {
     /// the previous one.
     pub at: Duration,
     pub fault: Fault,
-    pub lasts: Duration,
+    pub duration: Duration,
     /// Selects the followers that the fault affects.
     pub first_follower: usize,
 }
@@ -47,7 +47,7 @@ pub struct Schedule {
 impl Schedule {
     pub fn new(seed: u64) -> Schedule {
         let rng = SmallRng::seed_from_u64(seed);
-        Schedule { rng, deck: Deck::new(&FAULTS), at: FIRST_AFTER }
+        Schedule { rng, deck: Deck::new(&FAULTS), at: INITIAL_DELAY }
     }
 }
 
@@ -56,15 +56,15 @@ impl Iterator for Schedule {
 
     fn next(&mut self) -> Option<Step> {
         let fault = self.deck.draw(&mut self.rng);
-        let lasts = Duration::from_millis(self.rng.random_range(LASTS_MS));
+        let duration = Duration::from_millis(self.rng.random_range(DURATION_MS));
         let step = Step {
             at: self.at,
             fault,
             // No client can write without a majority, so restart the nodes immediately.
-            lasts: if fault == Fault::KillAll { Duration::ZERO } else { lasts },
+            duration: if fault == Fault::KillAll { Duration::ZERO } else { duration },
             first_follower: self.rng.random_range(0..1_000),
         };
-        self.at += Duration::from_millis(self.rng.random_range(APART_MS));
+        self.at += Duration::from_millis(self.rng.random_range(INTERVAL_MS));
         Some(step)
     }
 }
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_minute_has_all_faults_and_its_seed_repeats_them() {
+    fn one_minute_covers_all_faults_and_is_reproducible_from_its_seed() {
         for seed in 0..200 {
             let minute = || Schedule::new(seed).take_while(|step| step.at.as_secs() < 60);
             let steps: Vec<Step> = minute().collect();

@@ -5,9 +5,11 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use deploy::reach::fleet::in_parallel;
-use deploy::reach::ssh::Destination;
-use deploy::reach::ssh::known_hosts::{HostKey, Recorded, State, address, examine, key, mark};
+use deploy::remote::fleet::in_parallel;
+use deploy::remote::ssh::Destination;
+use deploy::remote::ssh::known_hosts::{
+    HostKey, KnownHostsLine, State, address, examine, key, marker,
+};
 use serde_json::json;
 
 use crate::error::file_error;
@@ -46,7 +48,7 @@ pub async fn hosts(
         nodes.dedup();
         nodes
     };
-    if let Some(host) = with_two_keys(&keys) {
+    if let Some(host) = host_with_conflicting_keys(&keys) {
         return Err(Error::new(Kind::Ssh, format!("{host} presented two different ssh keys"))
             .because(
                 "either several machines share this address, or an attacker is intercepting the \
@@ -95,7 +97,7 @@ pub async fn hosts(
 
 /// Returns a host whose scans found different keys, not all of them trusted. A jump host is scanned
 /// once for each node behind it, and the user might verify only one of those rows.
-fn with_two_keys(keys: &[NodeKey]) -> Option<&str> {
+fn host_with_conflicting_keys(keys: &[NodeKey]) -> Option<&str> {
     let has_conflicting_scan = |untrusted: &&NodeKey| {
         keys.iter().any(|it| {
             it.host() == untrusted.host() && key(&it.found.line) != key(&untrusted.found.line)
@@ -131,7 +133,7 @@ impl NodeKey {
 
     /// Returns the lines that the new key replaces. A line without this host's port is kept,
     /// because it may belong to another sshd. ssh ignores it once another line specifies the port.
-    fn replaced(&self) -> impl Iterator<Item = &Recorded> {
+    fn replaced(&self) -> impl Iterator<Item = &KnownHostsLine> {
         self.found.previous.iter().filter(|old| old.host == self.host())
     }
 
@@ -141,7 +143,8 @@ impl NodeKey {
         // Remove all of the host's previous keys, or ssh would still accept them. Keep lines with a
         // marker: they revoke keys, or trust a certificate authority for many hosts.
         let is_previous = |line: &str| {
-            mark(line).is_empty() && self.replaced().any(|old| old.file == file && old.line == line)
+            marker(line).is_empty()
+                && self.replaced().any(|old| old.file == file && old.line == line)
         };
         let lines = old.split_inclusive(|byte| *byte == b'\n');
         let kept = lines.filter(|line| !String::from_utf8_lossy(line).lines().all(is_previous));
@@ -192,8 +195,9 @@ fn fingerprint(line: &str) -> Option<String> {
 fn save(key: &NodeKey) -> Result<()> {
     // Never remove a line that covers several hosts, or their changed keys would look like new
     // ones.
-    let is_shared = |line| mark(line).is_empty() && address(line).contains([',', '*', '?']);
-    if let Some(Recorded { file, line, .. }) = key.replaced().find(|old| is_shared(&old.line)) {
+    let is_shared = |line| marker(line).is_empty() && address(line).contains([',', '*', '?']);
+    if let Some(KnownHostsLine { file, line, .. }) = key.replaced().find(|old| is_shared(&old.line))
+    {
         let (file, hosts) = (file.display(), address(line));
         return Err(Error::usage(format!("one line in {file} covers several hosts: {hosts}"))
             .hint(format!("remove {} from that line, then run the command again", key.host())));
@@ -223,25 +227,28 @@ mod tests {
     const FILE: &str = "known_hosts";
 
     fn host_key(line: &str, recorded: &[&str]) -> NodeKey {
-        let found = |line: &&str| Recorded {
+        let found = |line: &&str| KnownHostsLine {
             file: FILE.into(),
             line: (*line).to_owned(),
             host: "10.0.0.1".to_owned(),
         };
-        let recorded: Vec<Recorded> = recorded.iter().map(found).collect();
+        let recorded: Vec<KnownHostsLine> = recorded.iter().map(found).collect();
         let found = HostKey::new(line.to_owned(), &recorded, Path::new(FILE));
         NodeKey { node: "n1".to_owned(), known_hosts: FILE.into(), found }
     }
 
     #[test]
-    fn two_new_keys_of_one_host_are_found() {
+    fn conflicting_keys_for_one_host_are_detected() {
         let keys = ["a ssh-rsa A", "a ssh-rsa A", "b ssh-rsa B", "a ssh-rsa C"]
             .map(|it| host_key(it, &[]));
-        assert_eq!((with_two_keys(&keys[..3]), with_two_keys(&keys)), (None, Some("a")));
+        assert_eq!(
+            (host_with_conflicting_keys(&keys[..3]), host_with_conflicting_keys(&keys)),
+            (None, Some("a"))
+        );
     }
 
     #[test]
-    fn line_of_several_hosts_is_not_removed() {
+    fn line_shared_by_several_hosts_is_not_removed() {
         for line in ["10.0.0.1,10.0.0.2 ssh-rsa AAAA", "10.0.0.* ssh-rsa AAAA"] {
             assert!(save(&host_key("10.0.0.1 ssh-rsa CCCC", &[line])).is_err());
         }

@@ -1,5 +1,5 @@
-use deploy::reach::audit::{self, Entry};
-use deploy::reach::lock;
+use deploy::remote::audit::{self, Entry};
+use deploy::remote::lock;
 use serde_json::json;
 
 use crate::cluster;
@@ -16,7 +16,7 @@ pub struct Args {
 }
 
 /// Shown as the result of a command that was killed before it could write its result.
-const BROKEN_OFF: &str = "broken off";
+const ABORTED: &str = "broken off";
 
 /// Prints the hosts' audit logs as one table, and marks the commands that were killed.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
@@ -24,13 +24,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let fleet =
         cluster::connect(context, &inventory, &cluster::select_or_nodes(context, &inventory)?)
             .await;
-    let mut errors = fleet.unasked.clone();
+    let mut errors = fleet.unreachable.clone();
     let (found, failed) = fleet
         .gather(|member| async move {
             // Read the entries both before and after reading the lock, because `was_killed` needs
             // both.
             let earlier = audit::read(&member, args.last).await?;
-            let lock = lock::look(&member).await?;
+            let lock = lock::inspect(&member).await?;
             Ok((earlier, lock, audit::read(&member, args.last).await?))
         })
         .await;
@@ -45,7 +45,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let mut merged = merge(logs);
     for (entry, _) in &mut merged {
         if was_killed(entry, &started_ids, &lock_holder_ids) {
-            entry.result = BROKEN_OFF.to_owned();
+            entry.result = ABORTED.to_owned();
         }
     }
     let items = merged.iter();
@@ -88,7 +88,7 @@ fn row(entry: &Entry, hosts: &[String]) -> Vec<Cell> {
     let (style, took) = match entry.result.as_str() {
         audit::OK => (Style::Good, took),
         audit::RUNNING => (Style::Plain, "-".to_owned()),
-        BROKEN_OFF => (Style::Bad, "-".to_owned()),
+        ABORTED => (Style::Bad, "-".to_owned()),
         _ => (Style::Bad, took),
     };
     vec![
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn one_host_cannot_change_the_entry_of_the_others() {
+    fn one_host_cannot_alter_the_entries_of_other_hosts() {
         let forged = Entry { who: "ann".to_owned(), ..running() };
         let logs = [("n1", forged.clone()), ("n2", running()), ("n3", running())];
         let merged = merge(logs.map(|(host, entry)| (host.to_owned(), vec![entry])).into());
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn command_that_starts_after_the_lock_was_read_is_not_broken_off() {
+    fn command_started_after_the_lock_was_read_is_not_reported_as_killed() {
         let entry = running();
         let ids = ["a1".to_owned()];
         assert!(!was_killed(&entry, &[], &[]), "started after the lock was read");

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use api::format::mebibytes;
 use deploy::manage::bundle::{self, Item};
-use deploy::reach::route::{Port, Routes};
+use deploy::remote::route::{Port, Routes};
 use hosts::Host;
 use serde_json::json;
 
@@ -43,7 +43,7 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
         items.extend(fetch_endpoints(host, &routes).await);
     }
     let mut problems: Vec<String> =
-        fleet.unasked.iter().map(|error| context.ui.describe(error)).collect();
+        fleet.unreachable.iter().map(|error| context.ui.describe(error)).collect();
     let problem = |item: &Item| Some(format!("{}: {}", item.name, item.problem.as_ref()?));
     problems.extend(items.iter().filter_map(problem));
     let text = problems.join("\n") + "\n";

@@ -1,7 +1,7 @@
 use clap::Subcommand;
-use deploy::reach::audit;
-use deploy::reach::fleet::Member;
-use deploy::reach::lock::{self, Held};
+use deploy::remote::audit;
+use deploy::remote::fleet::Member;
+use deploy::remote::lock::{self, Held};
 use monitoring::date::rfc3339;
 use serde_json::json;
 
@@ -29,9 +29,9 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     let fleet =
         cluster::connect(context, &inventory, &cluster::select_or_nodes(context, &inventory)?)
             .await;
-    let mut errors = fleet.unasked.clone();
-    let look = |member: Member| async move { lock::look(&member).await };
-    let (found, failed) = fleet.gather(look).await;
+    let mut errors = fleet.unreachable.clone();
+    let read_lock = |member: Member| async move { lock::inspect(&member).await };
+    let (found, failed) = fleet.gather(read_lock).await;
     errors.extend(failed);
     if matches!(action, Action::Show) {
         show(&found, context);

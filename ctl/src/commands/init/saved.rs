@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use api::format::{sanitize_text, sanitize_word};
 use deploy::LoginFailure;
 use deploy::protocol::{ReadFile, TextFile};
-use deploy::reach::ssh::{Destination, Privileges, Session, Ssh};
+use deploy::remote::ssh::{Destination, Privileges, Session, Ssh};
 use hosts::SshAddress;
 use toml::{Table, Value};
 
@@ -31,31 +31,34 @@ struct Saved {
     /// The node settings file, if the inventory refers to one.
     preset: Option<String>,
     /// The names of the removed settings.
-    left_out: Vec<String>,
+    omitted: Vec<String>,
 }
 
-/// Prints the inventory that is saved on the hosts at `places`, if all copies are identical. Writes
-/// its settings file, if any, to the current directory.
+/// Prints the inventory that is saved on the hosts at `locations`, if all copies are identical.
+/// Writes its settings file, if any, to the current directory.
 pub(super) async fn print(
-    places: &[String],
+    locations: &[String],
     identity_file: Option<&Path>,
     context: &Context,
 ) -> Result<()> {
     let identity_file =
         identity_file.map(|file| std::path::absolute(file).map_err(file_error("find", file)));
     let identity_file = identity_file.transpose()?;
-    let hosts = places.iter().map(|place| destination(place, identity_file.clone()));
+    let hosts = locations.iter().map(|location| destination(location, identity_file.clone()));
     let hosts = hosts.collect::<Result<Vec<_>>>()?;
     let saved = fetch(&hosts[0]).await?;
-    for (host, place) in hosts.iter().zip(places).skip(1) {
+    for (host, location) in hosts.iter().zip(locations).skip(1) {
         if fetch(host).await? != saved {
             return Err(Error::new(Kind::Guard, "the hosts have different inventories")
-                .because(format!("the copy on {place} differs from the copy on {}", places[0]))
+                .because(format!(
+                    "the copy on {location} differs from the copy on {}",
+                    locations[0]
+                ))
                 .because("either one host missed an `up`, or an attacker modified its copy")
                 .hint("try other hosts, or fetch each copy separately and compare the files"));
         }
     }
-    let Saved { mut inventory, preset, left_out } = saved;
+    let Saved { mut inventory, preset, omitted } = saved;
     add_logins(&mut inventory, &hosts);
     if let Some(preset) = preset {
         if !fs::read_to_string(PRESET).is_ok_and(|present| present == preset) {
@@ -69,8 +72,8 @@ pub(super) async fn print(
         context.ui.say(format!("wrote {PRESET}: keep it in the same directory as the inventory"));
     }
     context.ui.data(inventory.to_string());
-    if !left_out.is_empty() {
-        let names = Vec::from_iter(left_out.iter().map(|name| sanitize_word(name))).join(", ");
+    if !omitted.is_empty() {
+        let names = Vec::from_iter(omitted.iter().map(|name| sanitize_word(name))).join(", ");
         context
             .ui
             .say(format!("omitted these settings, because a host must not control them: {names}"));
@@ -120,9 +123,10 @@ fn tables_with_ssh(inventory: &mut Table) -> impl Iterator<Item = &mut Table> {
     tables.filter_map(Value::as_table_mut)
 }
 
-/// Parses a `place` of the form `[USER@]HOST[:PORT][/DEPLOY_DIR]`.
-fn destination(place: &str, identity_file: Option<PathBuf>) -> Result<Destination> {
-    let (login, directory) = place.find('/').map_or((place, "/opt/paxos"), |at| place.split_at(at));
+/// Parses a `location` of the form `[USER@]HOST[:PORT][/DEPLOY_DIR]`.
+fn destination(location: &str, identity_file: Option<PathBuf>) -> Result<Destination> {
+    let (login, directory) =
+        location.find('/').map_or((location, "/opt/paxos"), |at| location.split_at(at));
     let SshAddress { user, address, port } = ssh_address(login)?;
     // There is no inventory with a known_hosts file yet, so only the default files of `ssh` apply.
     let ssh = Ssh::new("/dev/null".into());
@@ -153,8 +157,8 @@ async fn fetch(host: &Destination) -> Result<Saved> {
         _ => error,
     })?;
     let doing = "read the inventory that `up` saved on the host";
-    let inventory = session.ask(doing, ReadFile(TextFile::Inventory)).await?;
-    let preset = session.ask(doing, ReadFile(TextFile::Preset)).await?;
+    let inventory = session.call(doing, ReadFile(TextFile::Inventory)).await?;
+    let preset = session.call(doing, ReadFile(TextFile::Preset)).await?;
     let cleaned = match inventory {
         Some(text) => clean(&text, preset.as_deref()),
         None => Err(format!("there is no file {}/inventory.toml", host.deploy_dir.display())),
@@ -175,11 +179,11 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
         true => serde_json::from_str(text).map_err(|error| error.to_string())?,
         false => toml::from_str(text).map_err(|error| error.message().to_owned())?,
     };
-    let mut left_out = Vec::new();
+    let mut omitted = Vec::new();
     // Use an allowlist, so that a newly added setting is never accepted from a host by accident.
     let mut keep_only = |table: Option<&mut Value>, kept: &[&str]| {
         if let Some(Value::Table(table)) = table {
-            left_out.extend(table.keys().filter(|key| !kept.contains(&key.as_str())).cloned());
+            omitted.extend(table.keys().filter(|key| !kept.contains(&key.as_str())).cloned());
             table.retain(|key, _| kept.contains(&key));
         }
     };
@@ -190,9 +194,9 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
         keep_only(table.remove("ssh").as_mut(), &[]);
     }
     // This table specifies a command that runs on all hosts, and a local file that is sent to them.
-    left_out.extend(inventory.remove("backup").map(|_| "backup".to_owned()));
-    left_out.sort();
-    left_out.dedup();
+    omitted.extend(inventory.remove("backup").map(|_| "backup".to_owned()));
+    omitted.sort();
+    omitted.dedup();
     let cluster = table(&mut inventory, "cluster").ok_or("[cluster] is not a table")?;
     let preset = match cluster.get("config").and_then(Value::as_str).is_some_and(config::is_path) {
         false => None,
@@ -207,7 +211,7 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
     let json = serde_json::to_string(&inventory).map_err(|error| error.to_string())?;
     hosts::parse(&json, "inventory.toml", Path::new("/"))
         .map_err(|problems| problems.to_string())?;
-    Ok(Saved { inventory, preset, left_out })
+    Ok(Saved { inventory, preset, omitted })
 }
 
 /// Returns the table `name` in `parent`, and creates it if it is missing.
@@ -234,7 +238,7 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
 "#;
 
     #[test]
-    fn forged_copy_causes_few_errors() {
+    fn forged_copy_produces_a_bounded_error() {
         let error = |count: usize| {
             let host = |id| format!("[[host]]\nname = \"n{id}\"\nid = {id}\naddress = \"a\"\n");
             let hosts: String = (1..=count).map(host).collect();
@@ -247,12 +251,15 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
 
     #[test]
     fn user_and_port_come_from_the_command_line() {
-        for (places, expected) in [
+        for (locations, expected) in [
             (["ann@other:2222", "bob@other2"], ("ann", Some(2222))),
             (["ann@other:2222", "bob@10.0.0.11"], ("bob", None)),
         ] {
             let mut inventory = clean(HOSTILE, Some("")).unwrap().inventory;
-            add_logins(&mut inventory, &places.map(|place| destination(place, None).unwrap()));
+            add_logins(
+                &mut inventory,
+                &locations.map(|location| destination(location, None).unwrap()),
+            );
             let inventory = hosts::parse(&inventory.to_string(), "mine.toml", Path::new("/"));
             let Ssh { user, port, .. } = inventory.unwrap().hosts[0].ssh.clone();
             assert_eq!((&*user.unwrap(), port), expected);
@@ -260,7 +267,7 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
     }
 
     #[test]
-    fn copy_chooses_nothing_on_this_machine() {
+    fn saved_copy_cannot_control_local_settings() {
         let json = serde_json::to_string(&HOSTILE.parse::<Table>().unwrap()).unwrap();
         for text in [HOSTILE, &json] {
             let saved = clean(text, Some("# evil\nhold_ms = 7")).unwrap();
@@ -276,7 +283,7 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
                 "tls",
                 "user",
             ];
-            assert_eq!(saved.left_out, names);
+            assert_eq!(saved.omitted, names);
             assert_eq!(saved.preset.unwrap(), "hold_ms = 7\n");
             let text = saved.inventory.to_string();
             assert!(!text.contains("evil"), "{text}");

@@ -12,7 +12,7 @@ use crate::error::file_error;
 use crate::job::Context;
 use crate::local::LocalNode;
 
-const READ_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 struct NodeLog {
     node: LocalNode,
@@ -34,15 +34,15 @@ pub(super) async fn run(args: &Args, nodes: Vec<LocalNode>, context: &Context) -
         let (mut lines, mut warnings) = (Vec::new(), Vec::new());
         for NodeLog { node, tail, time } in &mut logs {
             // Read one extra line to detect whether the limit dropped older lines.
-            let texts = tail.read(selection.with_one_more());
-            let mut texts = texts.map_err(file_error("read", &node.log_path()))?;
-            if texts.len() > selection.count {
-                texts.pop_front();
+            let raw_lines = tail.read(selection.with_one_more());
+            let mut raw_lines = raw_lines.map_err(file_error("read", &node.log_path()))?;
+            if raw_lines.len() > selection.count {
+                raw_lines.pop_front();
                 if args.since.is_some() {
                     warnings.push(args.warning(&node.name, LogGap::OverLimit));
                 }
             }
-            lines.extend(texts.iter().map(|text| line_with_time(&node.name, text, time)));
+            lines.extend(raw_lines.iter().map(|text| line_with_time(&node.name, text, time)));
         }
         lines.sort_by(|one, other| one.time.cmp(&other.time));
         for line in &lines {
@@ -55,6 +55,6 @@ pub(super) async fn run(args: &Args, nodes: Vec<LocalNode>, context: &Context) -
             return Ok(());
         }
         selection = Selection { count: usize::MAX, grep, since: None };
-        tokio::time::sleep(READ_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,8 +1,8 @@
 use api::messages::Verb;
 use api::status::NodeStatus;
-use deploy::learn::cluster_state;
+use deploy::discovery::cluster_state;
 use deploy::manage::admin::{Transfer, transfer_leadership};
-use deploy::reach::fleet::Fleet;
+use deploy::remote::fleet::Fleet;
 use hosts::Inventory;
 use serde_json::json;
 
@@ -29,7 +29,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let doing = "transfer leadership";
     let inventory = cluster::load_inventory_quietly(context)?;
     let fleet = cluster::connect_all(context, &inventory).await;
-    let (facts, _) = deploy::learn::facts::survey(&fleet).await;
+    let (facts, _) = deploy::discovery::facts::survey(&fleet).await;
     context.ui.warn_all(deploy::plan::warnings(&inventory, &facts));
     let cluster = cluster_state::read(&fleet).await;
     let Some((_, leader_status)) = cluster.leader() else {
@@ -100,6 +100,6 @@ fn report(context: &Context, transfer: &Transfer, audit_id: Option<&str>) {
     }
     let result_fields = json!({ "from": from, "leader": to, "took_ms": took_ms });
     if context.report("member lead", audit_id, result_fields) {
-        context.say_next(Some(Verb::MemberLead.with(from)));
+        context.suggest_next(Some(Verb::MemberLead.with(from)));
     }
 }

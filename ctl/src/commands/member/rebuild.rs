@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use deploy::discovery::{cluster_state, facts};
 use deploy::execute::run::Run;
-use deploy::learn::{cluster_state, facts};
 use deploy::plan::{DesiredState, member};
 use hosts::Inventory;
 

@@ -2,7 +2,7 @@
 
 use crate::migration::{Error as Failure, Plan, Side};
 use api::format::{counted, sanitize_text};
-use deploy::artifacts::certificates::Obstacle;
+use deploy::artifacts::certificates::HandshakeFailure;
 use redis_client::Lost;
 
 use crate::cluster::auth;
@@ -20,14 +20,14 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
     let uses_tls = plan.source.tls.is_some() || plan.target.tls.is_some();
     match failure {
         Failure::Lost(side, lost) => lost_connection(name_of(side), side == cluster, &lost),
-        Failure::Rejected(side, lost) if side == cluster => lost_connection(name_of(side), true, &lost),
-        Failure::Rejected(side, lost) => {
+        Failure::HandshakeFailed(side, lost) if side == cluster => lost_connection(name_of(side), true, &lost),
+        Failure::HandshakeFailed(side, lost) => {
             Error::new(Kind::Remote, format!("cannot connect to {}", name_of(side)))
                 .because(auth::explain(&lost))
                 .hint(if uses_tls { CLIENT_HINT } else { "if the server requires TLS, use `rediss://`" })
         }
         Failure::ErrorReply(side, reply) => rejection(name_of(side), side == cluster, &reply),
-        Failure::Unfit(side, why) => {
+        Failure::Unsuitable(side, why) => {
             Error::usage(format!("cannot use {}", name_of(side))).because(sanitize_text(&why))
         }
         Failure::CannotFollow(reply) => Error::usage(format!("{source} does not report its changes"))
@@ -44,7 +44,7 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
         }
         Failure::SameServer => Error::usage(format!("{source} and {target} are the same server"))
             .hint("nothing was changed. Check the URL, and select the cluster with -i"),
-        Failure::MarkChanged => Error::new(Kind::Lock, format!("cannot continue on {target}"))
+        Failure::MarkerChanged => Error::new(Kind::Lock, format!("cannot continue on {target}"))
             .because("another migration has started there, or its key paxosctl:move was deleted"),
         Failure::Unsupported(all) => {
             let error = Error::usage(format!("cannot copy everything from {source}"))
@@ -83,21 +83,21 @@ fn lost_connection(name: &str, is_cluster: bool, lost: &Lost) -> Error {
     let error = Error::new(Kind::Remote, doing).because(auth::explain(lost));
     match lost {
         _ if is_cluster => Error { kind: Kind::Unavailable, ..error }.hint(STATUS_HINT),
-        Lost::Handshake(cause) => error.hint(match Obstacle::of(cause) {
-            Obstacle::Issuer => {
+        Lost::Handshake(cause) => error.hint(match HandshakeFailure::of(cause) {
+            HandshakeFailure::Issuer => {
                 "pass the server's CA certificate with `--cacert FILE`. `--insecure` accepts any \
                  certificate"
             }
-            Obstacle::Name => {
+            HandshakeFailure::Name => {
                 "`--sni NAME` sets the name to expect in the certificate. `--any-name` verifies \
                  only the CA, as redis-cli does"
             }
-            Obstacle::Certificate => {
+            HandshakeFailure::Certificate => {
                 "install a different certificate on the server. `--insecure` accepts any \
                  certificate"
             }
-            Obstacle::Client => CLIENT_HINT,
-            Obstacle::Other => "for a server without TLS, use `redis://`",
+            HandshakeFailure::Client => CLIENT_HINT,
+            HandshakeFailure::Other => "for a server without TLS, use `redis://`",
         }),
         _ => error,
     }

@@ -12,7 +12,7 @@ use crate::job::Context;
 use crate::ui::Unit;
 
 /// Interval between progress lines when there is no terminal.
-const LINE_EVERY: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Terminal<'a> {
     context: &'a Context,
@@ -71,7 +71,7 @@ impl<'a> Terminal<'a> {
     }
 
     fn log_if_due(&self, text: &str) {
-        if self.last_line_at.get().elapsed() >= LINE_EVERY {
+        if self.last_line_at.get().elapsed() >= PROGRESS_INTERVAL {
             self.log(text);
         }
     }
@@ -91,7 +91,7 @@ fn describe_pause(expected: Duration) -> String {
 
 impl Operator for Terminal<'_> {
     /// Displays a migration event, and records how far the migration has progressed.
-    fn tell(&self, event: Event<'_>) {
+    fn notify(&self, event: Event<'_>) {
         let ui = &self.context.ui;
         match event {
             Event::Progress { doing, done, total } => {
@@ -130,7 +130,7 @@ impl Operator for Terminal<'_> {
                     self.undo_hints.borrow_mut().push(hint);
                 }
             }
-            Event::LastCheck => self.log("checking that no client is writing"),
+            Event::FinalCheck => self.log("checking that no client is writing"),
             Event::StartApplications { skipped } => {
                 self.switched_at.set(Some(Instant::now()));
                 let verdict = match skipped {

@@ -4,7 +4,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use crate::migration::Endpoint;
-use deploy::artifacts::certificates::Foreign;
+use deploy::artifacts::certificates::ExternalTls;
 
 use crate::error::{Error, Result};
 use crate::files::backup_file::RDB_HINT;
@@ -127,7 +127,7 @@ impl Url {
             return Err(Error::usage("options such as --cacert need TLS")
                 .hint("start the URL with `rediss://`"));
         }
-        let tls_settings = Foreign {
+        let tls_settings = ExternalTls {
             ca: options.cacert.as_deref(),
             ca_dir: options.cacertdir.as_deref(),
             certificate: options.cert.as_deref(),
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redis_urls_are_read() {
+    fn redis_urls_are_parsed() {
         let url = |address: &str, user: Option<&str>, database| Url {
             address: address.to_owned(),
             uses_tls: false,

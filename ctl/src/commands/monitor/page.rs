@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
-use deploy::reach::fleet::in_parallel;
-use deploy::reach::route::{Port, Routes};
+use deploy::remote::fleet::in_parallel;
+use deploy::remote::route::{Port, Routes};
 use deploy::role::report::{self, Report};
 use deploy::role::settings::monitor_settings;
 use hosts::{Host, Inventory};
@@ -45,12 +45,12 @@ pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
     context.ui.say(format!("status page: http://{local}/ while this tunnel is open:"));
     context.ui.say(format!(
         "  {}",
-        deploy::reach::tunnel::command(host, local, (host.listen, host.http_port).into())
+        deploy::remote::tunnel::command(host, local, (host.listen, host.http_port).into())
     ));
-    if let Access::Forbidden(own_ip) = access {
+    if let Access::Forbidden(local_ip) = access {
         let mut scrape_from = inventory.security.scrape_from.clone();
         scrape_from.retain(|it| inventory.monitor_host().is_none_or(|host| host.advertise != *it));
-        scrape_from.push(own_ip.to_string());
+        scrape_from.push(local_ip.to_string());
         context.ui.hint(format!(
             "to open {page} without a tunnel, add this line under [security] in the inventory and \
              run `paxosctl up`. No node is restarted:\n  scrape_from = {scrape_from:?}"
@@ -82,7 +82,7 @@ pub async fn run_tunnel(context: &Context, inventory: &Inventory, service: &str)
     let local = free_local_address();
     let url = command.url.replace(&command.listen.to_string(), &local.to_string());
     context.ui.say(format!("{service}: {url} while this tunnel is open; Ctrl-C closes it"));
-    let tunnel = format!("exec {}", deploy::reach::tunnel::command(host, local, command.listen));
+    let tunnel = format!("exec {}", deploy::remote::tunnel::command(host, local, command.listen));
     let mut ssh = tokio::process::Command::new("sh");
     let status = ssh.args(["-c", &tunnel]).kill_on_drop(true).status().await;
     let status = status.map_err(internal("run ssh"))?;

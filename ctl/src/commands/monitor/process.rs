@@ -1,5 +1,5 @@
 //! Starts Prometheus and Grafana as detached processes that outlive `paxosctl`. A later command
-//! finds each one by its marker file (see [`marks`]), which contains its pid.
+//! finds each one by its marker file (see [`markers`]), which contains its pid.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
-use crate::local::marks;
+use crate::local::markers;
 
 #[derive(Debug)]
 pub(super) struct Detached {
@@ -22,14 +22,14 @@ pub(super) struct Detached {
 impl Detached {
     /// Returns the directories for which a process called `name` is running.
     pub(super) fn directories(name: &str) -> impl Iterator<Item = PathBuf> + use<> {
-        marks::directories(&mark_name(name), name).into_iter()
+        markers::directories(&mark_name(name), name).into_iter()
     }
 
     /// Returns the process `name` if it is running for `dir`. A running process holds its marker
     /// file, which contains its pid.
     pub(super) fn find(dir: &Path, name: &str) -> Option<Detached> {
         let mark = dir.join(mark_name(name));
-        let pid = io::read_to_string(marks::open_held(&mark)?).ok()?;
+        let pid = io::read_to_string(markers::open_held(&mark)?).ok()?;
         Some(Detached { pid: Pid::from_raw(pid.parse().ok()?)?, mark })
     }
 
@@ -38,7 +38,7 @@ impl Detached {
         // The old log may belong to another account.
         let _ = std::fs::remove_file(log_file(dir, name));
         let output = File::create(log_file(dir, name))?;
-        let mut mark = marks::hold(&dir.join(mark_name(name)))?;
+        let mut mark = markers::hold(&dir.join(mark_name(name)))?;
         let child = command
             .stdin(mark.try_clone()?)
             .stdout(output.try_clone()?)
@@ -61,16 +61,16 @@ impl Detached {
             Err(error) => return Err(error.into()),
         }
         let poll = Poll::within(within, Duration::from_millis(50));
-        while self.runs() && poll.next_try().await {}
-        let has_ended = !self.runs();
+        while self.is_running() && poll.next_try().await {}
+        let has_ended = !self.is_running();
         if !has_ended {
             let _ = kill_process(self.pid, Signal::KILL);
         }
         Ok(has_ended)
     }
 
-    fn runs(&self) -> bool {
-        marks::open_held(&self.mark).is_some()
+    fn is_running(&self) -> bool {
+        markers::open_held(&self.mark).is_some()
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn process_is_found_and_stopped_by_its_mark() {
+    async fn process_is_found_and_stopped_through_its_marker_file() {
         let dir = tempfile::tempdir().unwrap();
         assert!(Detached::find(dir.path(), "watcher").is_none());
         let mut command = Command::new("sleep");

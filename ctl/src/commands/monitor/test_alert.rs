@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::service::{Delivery, DeliveryOutcome};
-use deploy::learn::{alerts, facts};
+use deploy::discovery::{alerts, facts};
 use deploy::role::report;
 use serde_json::json;
 
@@ -40,7 +40,7 @@ pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
     for Delivery { receiver, outcome } in &deliveries {
         match outcome {
             DeliveryOutcome::Delivered => context.ui.say(format!("delivered to {receiver}")),
-            DeliveryOutcome::HandedOver => context.ui.say(format!(
+            DeliveryOutcome::Forwarded => context.ui.say(format!(
                 "forwarded to {receiver}, which does not confirm delivery: check that the alert \
                  arrives"
             )),

@@ -1,6 +1,6 @@
 //! Reports which data `recover` saved and which data is lost.
 
-use api::backup::Merged;
+use api::backup::MergeReport;
 use deploy::manage::lost_members::LostMember;
 
 #[derive(Default)]
@@ -8,7 +8,7 @@ pub(super) struct Report {
     /// The nodes whose disks were read.
     pub(super) from: Vec<String>,
     /// The nodes that have data but are not listed in `--from`.
-    pub(super) left_out: Vec<String>,
+    pub(super) excluded: Vec<String>,
     /// The nodes in `from` that last refused to start because their data was corrupt or stale.
     pub(super) unstartable: Vec<String>,
     /// The name of each node with a corrupt disk, and what could not be read from it.
@@ -17,7 +17,7 @@ pub(super) struct Report {
     pub(super) lost: Vec<LostMember>,
     /// The lost members that may still be running.
     pub(super) unknown: Vec<String>,
-    pub(super) merged: Merged,
+    pub(super) merged: MergeReport,
 }
 
 impl Report {
@@ -31,17 +31,17 @@ impl Report {
         }
     }
 
-    /// Explains which writes were saved, which are lost, and which risks remain. `place` describes
-    /// the backup, and `time` is the time of its last write.
-    pub(super) fn explain(&self, place: &str, time: Option<String>) -> String {
+    /// Explains which writes were saved, which are lost, and which risks remain. `location`
+    /// describes the backup, and `time` is the time of its last write.
+    pub(super) fn explain(&self, location: &str, time: Option<String>) -> String {
         let time = time.map_or_else(String::new, |time| format!(" ({time})"));
         let from = self.from.join(", ");
         let lost = Vec::from_iter(self.lost.iter().map(|member| member.name.as_str())).join(", ");
-        let Merged { below, missing, missing_last, unusable, unconfirmed, .. } = self.merged;
+        let MergeReport { below, missing, missing_last, unusable, unconfirmed, .. } = self.merged;
         let last_saved_slot = below.saturating_sub(1).saturating_sub(missing_last);
         let extent = if self.corruption().is_some() { "the usable" } else { "all" };
         let mut text = format!(
-            "Saved in {place}: {extent} data of {from}, up to slot {last_saved_slot}{time}.\n"
+            "Saved in {location}: {extent} data of {from}, up to slot {last_saved_slot}{time}.\n"
         );
         for (name, corruption) in &self.corrupt_disks {
             text += &format!("Unreadable on {name}: {corruption}\n");
@@ -76,11 +76,11 @@ impl Report {
                  reply.\n"
             );
         }
-        if !self.left_out.is_empty() {
+        if !self.excluded.is_empty() {
             text += &format!(
                 "`--from` excludes {}. Earlier writes that exist only on those disks are also \
                  lost.\n",
-                self.left_out.join(", ")
+                self.excluded.join(", ")
             );
         }
         if !self.unstartable.is_empty() && self.from.len() > 1 {
@@ -114,16 +114,17 @@ mod tests {
     use super::*;
 
     fn intact_report() -> Report {
-        let merged = Merged { below: 500, ..Merged::default() };
+        let merged = MergeReport { below: 500, ..MergeReport::default() };
         Report { from: vec!["n3".to_owned()], merged, ..Report::default() }
     }
 
     #[test]
-    fn missing_slots_at_the_end_are_not_called_saved() {
+    fn trailing_missing_slots_are_not_reported_as_saved() {
         let output = intact_report().explain("x.paxos", None);
         assert!(output.contains("all data of n3, up to slot 499."), "{output}");
         assert!(output.contains("after slot 499, if there were any."), "{output}");
-        let merged = Merged { below: 1_000, missing: 503, missing_last: 500, ..Merged::default() };
+        let merged =
+            MergeReport { below: 1_000, missing: 503, missing_last: 500, ..MergeReport::default() };
         let output = Report { merged, ..intact_report() }.explain("x.paxos", None);
         assert!(output.contains("the usable data of n3, up to slot 499."), "{output}");
         let lost = "after slot 499 (at least 500 slots), and the writes in 3 earlier slots.";
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn unreadable_file_is_named_even_if_no_slot_is_known_to_be_missing() {
+    fn unreadable_file_is_reported_even_if_no_slot_is_known_to_be_missing() {
         let corrupt_disks = vec![("n3".to_owned(), "segment-1".to_owned())];
         let output = Report { corrupt_disks, ..intact_report() }.explain("x.paxos", None);
         assert!(

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use api::format::{grouped, millis};
 use api::status::{self, NodeStatus, Role};
 use config::Listen;
-use deploy::reach::ssh::quote;
+use deploy::remote::ssh::quote;
 use proof::stats::{Counts, Stats};
 
 use crate::commands::chaos::SERVERS_MIN;
@@ -31,7 +31,7 @@ const OPTIONAL_COLUMNS: [&str; 6] =
 
 /// The parts of the view that never change.
 #[derive(Clone, Debug)]
-pub(super) struct Places {
+pub(super) struct ClusterInfo {
     gateway: SocketAddr,
     nodes: Vec<(String, Listen)>,
     dir: String,
@@ -40,17 +40,17 @@ pub(super) struct Places {
     dir_to_kill: Option<String>,
 }
 
-impl Places {
+impl ClusterInfo {
     /// Collects the addresses and directories for the view. Killing a node is suggested only if the
     /// cluster would survive it.
-    pub(super) fn of(cluster: &LocalCluster, has_chaos: bool) -> Places {
+    pub(super) fn of(cluster: &LocalCluster, has_chaos: bool) -> ClusterInfo {
         let (gateway, dir) = (cluster.spec.gateway_address(), &cluster.spec.dir);
         let path = std::env::var_os("PATH").unwrap_or_default();
         let has_redis_cli = std::env::split_paths(&path).any(|dir| dir.join("redis-cli").is_file());
         let nodes = cluster.nodes.iter().map(|node| (node.name.clone(), node.listen.clone()));
         let survives_a_kill = cluster.nodes.len() >= SERVERS_MIN as usize && !has_chaos;
         let directory = dir.file_name().filter(|_| survives_a_kill);
-        Places {
+        ClusterInfo {
             gateway,
             nodes: nodes.collect(),
             dir: dir.display().to_string(),
@@ -121,7 +121,7 @@ impl Places {
         let statuses = || reading.statuses.iter().flatten();
         let leader = status::leader(statuses());
         let ballot = leader.or(statuses().next()).map(|status| status.ballot);
-        view.note(crate::commands::status::terms(ballot));
+        view.note(crate::commands::status::legend(ballot));
         view.empty_line();
         view.note([format!("data and logs: {}", self.dir)]);
         view.tip("in another terminal: ", self.commands());

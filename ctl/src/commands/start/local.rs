@@ -16,7 +16,7 @@ use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 use crate::local::LocalNode;
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Asks `paxosctl run` to start the selected nodes that are down, by creating one request file per
 /// node.
@@ -36,7 +36,7 @@ pub(super) async fn run(
         for path in down.iter().map(LocalNode::start_request_path) {
             File::create(&path).map_err(file_error("write", &path))?;
         }
-        let outcome = until_started(&down, within, context).await;
+        let outcome = wait_until_started(&down, within, context).await;
         // `run --chaos` restarts its nodes automatically and does not remove the request files.
         for node in &down {
             let _ = fs::remove_file(node.start_request_path());
@@ -55,8 +55,12 @@ pub(super) async fn run(
 }
 
 /// Waits until all `nodes` respond. The timeout `within` is measured from the start of the command.
-async fn until_started(nodes: &[LocalNode], within: Duration, context: &Context) -> Result<()> {
-    let poll = Poll::within(within.saturating_sub(context.began.elapsed()), LOOK_EVERY);
+async fn wait_until_started(
+    nodes: &[LocalNode],
+    within: Duration,
+    context: &Context,
+) -> Result<()> {
+    let poll = Poll::within(within.saturating_sub(context.started_at.elapsed()), POLL_INTERVAL);
     for node in nodes {
         while node.status().await.is_none() {
             if context.interrupt.is_requested() {

@@ -1,7 +1,7 @@
 //! Extends the status with what the hosts know about a request that crashes their nodes.
 
-use deploy::learn::crashes::{self, Advice};
-use deploy::learn::facts::AllFacts;
+use deploy::discovery::crashes::{self, Advice};
+use deploy::discovery::facts::AllFacts;
 use hosts::Inventory;
 use monitoring::sample::{Failure, Sample};
 

@@ -2,8 +2,8 @@
 
 use api::messages::message;
 use api::start_error::Reason;
-use deploy::learn::facts::Facts;
-use deploy::learn::start_failure::{DataState, StartFailure};
+use deploy::discovery::facts::Facts;
+use deploy::discovery::start_failure::{DataState, StartFailure};
 use hosts::Host;
 use monitoring::health::{ClusterStatus, Hint, State};
 
@@ -45,7 +45,7 @@ impl<'a> FailedStart<'a> {
     pub(super) fn add_to(self, status: &mut ClusterStatus) {
         let row = status.rows.iter().find(|row| row.id == self.host.id);
         match row.map(|row| row.state) {
-            _ if self.is_reported => status.replace_advice_to_start(&self.host.name, self.hint),
+            _ if self.is_reported => status.replace_start_hint(&self.host.name, self.hint),
             // The error may come from an earlier process.
             Some(State::Loading | State::Crashing) => {}
             Some(State::NonMember) => status.hints.push(self.hint),

@@ -2,7 +2,7 @@
 
 use api::format::duration;
 use api::messages::{Message, message};
-use deploy::learn::facts::{Data, Facts, Identity};
+use deploy::discovery::facts::{Data, Facts, Identity};
 use deploy::protocol::Boot;
 use hosts::{Host, Inventory};
 use serde_json::{Value, json};
@@ -30,7 +30,7 @@ const COLUMNS: [&str; 10] = [
 pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Details> {
     let hosts = cluster::select(context, inventory)?;
     let fleet = cluster::connect_selected(context, inventory).await?;
-    let (facts, errors) = deploy::learn::facts::survey(&fleet).await;
+    let (facts, errors) = deploy::discovery::facts::survey(&fleet).await;
     let host_json = |host: &&Host| {
         let error = errors.iter().find(|error| error.host.as_deref() == Some(&host.name));
         json!({
@@ -38,7 +38,7 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
             "id": host.id,
             "address": host.address,
             "facts": facts.get(&host.id),
-            "changed": facts.get(&host.id).and_then(Facts::changed_part),
+            "changed": facts.get(&host.id).and_then(Facts::modified_part),
             "error": error.map(ToString::to_string),
         })
     };
@@ -50,7 +50,7 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
     let problem_hints = |host: &&Host| {
         let problems = facts.get(&host.id).into_iter().flat_map(|facts| &facts.problems);
         let problems =
-            problems.map(|problem| deploy::reach::diagnosis::of(host, problem).message());
+            problems.map(|problem| deploy::remote::diagnosis::of(host, problem).message());
         let corruption =
             facts.get(&host.id).and_then(|facts| facts.modification_warning(&host.name));
         Vec::from_iter(problems.chain(corruption.map(|it| it.hint().into())))
@@ -70,7 +70,7 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let warn_if = |is_bad: bool| if is_bad { Style::Warn } else { Style::Plain };
     let release = |name: Option<&String>| {
-        let (mark, style) = match facts.changed_part() {
+        let (mark, style) = match facts.modified_part() {
             Some(part) => (&*format!(" ({part} changed)"), Style::Bad),
             None => ("", Style::Plain),
         };
@@ -87,7 +87,7 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
             release(Some(&process.release)),
         ),
         None => {
-            let state = match facts.supervisor.is_watched {
+            let state = match facts.supervisor.is_agent_running {
                 true => Cell::new("crashed, restarting", Style::Bad),
                 false => Cell::new("stopped", Style::Warn),
             };
@@ -116,8 +116,8 @@ fn data_cell(data: &Data) -> Cell {
         Data::Identity(Identity { id, cluster_uuid, .. }) => {
             format!("id {id} of {cluster_uuid:.8}").into()
         }
-        Data::NotNow { .. } => Cell::new("temporarily unreadable", Style::Warn),
-        Data::Unread { files } => Cell::new(format!("{files} unknown files"), Style::Warn),
+        Data::Unavailable { .. } => Cell::new("temporarily unreadable", Style::Warn),
+        Data::Unidentified { files } => Cell::new(format!("{files} unknown files"), Style::Warn),
         Data::Broken { .. } => Cell::new("unreadable", Style::Bad),
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Samp
     let leader = status::leader(statuses());
     let configuration = json!({
         "number": live.number,
-        "change_under_way": leader.is_some_and(|leader| leader.configuration.change_under_way),
+        "change_under_way": leader.is_some_and(|leader| leader.configuration.change_in_progress),
         "removed": live.removed,
         "lease_ms": live.lease_ms,
         "drift_percent": live.drift_percent,

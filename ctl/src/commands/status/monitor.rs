@@ -1,22 +1,22 @@
 //! The details and hints that `paxosctl status` shows for a running monitor.
 
-use api::format::{counted, sanitize_word, some_names};
+use api::format::{counted, sanitize_word, summarize_names};
 use api::messages::{Message, Verb, message};
 use api::service::Status;
 
 use crate::ui::{Cell, Style};
 
 fn list(names: &[String]) -> String {
-    some_names(names, names.len())
+    summarize_names(names, names.len())
 }
 
 /// Returns the parts of the monitor's status line: its targets, its services, and where alerts go.
 pub(super) fn facts(status: &Status) -> Vec<Cell> {
     let targets = counted(status.target_count, "target");
-    let mut facts = vec![match status.unread_count {
+    let mut facts = vec![match status.down_target_count {
         0 => format!("scrapes all {targets}").into(),
         count => {
-            let names = some_names(&status.unread, count);
+            let names = summarize_names(&status.down_targets, count);
             Cell::new(format!("is not scraping {count} of {targets}: {names}"), Style::Warn)
         }
     }];
@@ -51,7 +51,7 @@ pub(super) fn facts(status: &Status) -> Vec<Cell> {
 /// safe length.
 pub(super) fn hints(name: &str, status: &Status) -> Vec<Message> {
     let mut hints = Vec::new();
-    if status.problem.is_none() && status.unread_count > 0 {
+    if status.problem.is_none() && status.down_target_count > 0 {
         hints.push(message!(
             "Prometheus takes a few seconds to scrape a new target. If a running target is never \
              scraped, ",
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn monitor_after_a_rollback_to_0_2_is_named() {
+    fn monitor_rolled_back_to_0_2_gets_a_hint() {
         let status = Status::parse(r#"{"programs":["prometheus","alertmanager"]}"#).unwrap();
         assert!(hints("monitor", &status)[0].to_string().contains("sends no alerts"));
     }

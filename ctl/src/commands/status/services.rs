@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::format::{counted, sanitize_word};
 use api::messages::{Message, Verb, message};
 use api::service::{SiblingState, Status};
-use deploy::reach::fleet::in_parallel;
+use deploy::remote::fleet::in_parallel;
 use deploy::role;
 use deploy::role::report::{Report, read_directly, read_through_ssh};
 use hosts::{Host, Inventory};
@@ -15,7 +15,7 @@ use monitoring::sample::Failure;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::{SHOW_WITHIN, log_in, monitor};
+use super::{OUTPUT_MARGIN, log_in, monitor};
 use crate::ui::{Cell, Style, View};
 
 const COLUMNS: [&str; 5] = ["GATEWAY", "STATE", "RELEASE", "CLIENTS", "NODE"];
@@ -29,7 +29,7 @@ struct Reading {
     host: Host,
     report: Result<Report, Failure>,
     /// True if the read timed out.
-    is_late: bool,
+    timed_out: bool,
     /// The node to which the gateway routes new clients.
     node: Option<String>,
 }
@@ -43,20 +43,21 @@ impl Services {
                 return Ok(report);
             }
             if !with_ssh {
-                return Err(Failure::Silent("it cannot be read without ssh".to_owned()));
+                return Err(Failure::NoResponse("it cannot be read without ssh".to_owned()));
             }
             let _permit = login_permits.acquire().await;
             let report = read_through_ssh(&log_in(inventory, host).await?).await;
-            report.map_err(|error| Failure::Silent(error.to_string()))
+            report.map_err(|error| Failure::NoResponse(error.to_string()))
         };
         let read_in_time = async |host: &Host| {
             let report =
-                tokio::time::timeout(within.saturating_sub(SHOW_WITHIN), fetch_report(host)).await;
-            let is_late = report.is_err();
+                tokio::time::timeout(within.saturating_sub(OUTPUT_MARGIN), fetch_report(host))
+                    .await;
+            let timed_out = report.is_err();
             let report = report.unwrap_or_else(|_| {
-                Err(Failure::Silent("timed out waiting for a response".to_owned()))
+                Err(Failure::NoResponse("timed out waiting for a response".to_owned()))
             });
-            let mut reading = Reading { host: host.clone(), report, is_late, node: None };
+            let mut reading = Reading { host: host.clone(), report, timed_out, node: None };
             let address = reading.status().and_then(|status| status.nodes.first());
             reading.node = address.map(|address| node_name(inventory, address));
             reading
@@ -66,7 +67,7 @@ impl Services {
     }
 
     /// Returns a reason why applications may fail even though all nodes are healthy.
-    pub(super) fn harm(&self) -> Option<String> {
+    pub(super) fn client_impact(&self) -> Option<String> {
         let gateways = Vec::from_iter(self.0.iter().filter(|it| it.host.monitor().is_none()));
         let broken_count = gateways.iter().filter(|it| it.report.is_ok() && !it.is_ready()).count();
         if broken_count > 0 {
@@ -76,7 +77,7 @@ impl Services {
         // A machine that is off runs no applications, so it affects no one. But it is unlikely that
         // all machines are off on purpose.
         let is_off =
-            |it: &&Reading| it.is_late || matches!(it.report, Err(Failure::Unreachable(_)));
+            |it: &&Reading| it.timed_out || matches!(it.report, Err(Failure::Unreachable(_)));
         if gateways.len() > 1 && gateways.iter().all(is_off) {
             return Some("no gateway is responding".to_owned());
         }
@@ -86,8 +87,8 @@ impl Services {
     }
 
     /// Updates the verdict and the hints, which so far cover only the nodes.
-    pub(super) fn judge(&self, inventory: &Inventory, cluster: &mut ClusterStatus) {
-        if cluster.verdict == Health::Healthy && self.harm().is_some() {
+    pub(super) fn evaluate(&self, inventory: &Inventory, cluster: &mut ClusterStatus) {
+        if cluster.verdict == Health::Healthy && self.client_impact().is_some() {
             cluster.verdict = Health::Degraded;
         }
         let mut members = inventory.clone();
@@ -156,7 +157,7 @@ fn rows(group: &[&Reading]) -> Vec<Vec<Cell>> {
         let state = match process.state {
             SiblingState::Draining => "draining",
             SiblingState::Accepting => "upgrading",
-            SiblingState::Silent => "no answer",
+            SiblingState::Unresponsive => "no answer",
         };
         let count = client_counts.entry((state, &process.release)).or_default();
         *count = count.saturating_add(process.client_count);
@@ -315,7 +316,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn gateway_that_is_not_read_in_time_counts_like_a_machine_that_is_off() {
+    async fn gateway_that_times_out_counts_as_powered_off() {
         let text = "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"app\"\nid = 1\n\
                     address = \"10.0.0.1\"\n";
         let mut inventory = hosts::parse(text, "demo.toml", std::path::Path::new("/")).unwrap();
@@ -323,10 +324,10 @@ mod tests {
         let mut host = inventory.hosts[0].clone();
         host.address = "127.0.0.1".to_owned();
         host.http_port = silent.local_addr().unwrap().port();
-        for harm in [None, Some("no gateway is responding")] {
+        for client_impact in [None, Some("no gateway is responding")] {
             inventory.services.push(host.clone());
             let services = Services::read(&inventory, false, Duration::ZERO).await;
-            assert_eq!(services.harm().as_deref(), harm);
+            assert_eq!(services.client_impact().as_deref(), client_impact);
         }
     }
 }

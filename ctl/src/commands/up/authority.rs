@@ -5,8 +5,8 @@ use std::time::SystemTime;
 
 use api::messages::message;
 use deploy::artifacts::certificates::Authority;
-use deploy::learn::certificate_findings::needs_first_authority;
-use deploy::learn::facts::AllFacts;
+use deploy::discovery::certificate_findings::needs_initial_ca;
+use deploy::discovery::facts::AllFacts;
 use deploy::plan::{DesiredState, Plan};
 use hosts::{Certificates, Inventory, Tls};
 use serde_json::json;
@@ -23,7 +23,7 @@ pub fn plan(
     is_dry_run: bool,
     draft: impl Fn(DesiredState<'_>) -> Result<Plan>,
 ) -> Result<Plan> {
-    if !needs_first_authority(desired.inventory, facts) {
+    if !needs_initial_ca(desired.inventory, facts) {
         return draft(*desired);
     }
     let (ca, ca_key) = ca_files(desired.inventory)?;

@@ -1,7 +1,7 @@
 //! `paxosctl up --finish`.
 
 use api::messages::Verb;
-use deploy::learn::facts::AllFacts;
+use deploy::discovery::facts::AllFacts;
 use deploy::plan::{DesiredState, Operation, Plan, Step};
 use hosts::Inventory;
 use serde_json::Value;
@@ -26,7 +26,7 @@ pub(super) async fn run(context: &Context, inventory: &Inventory, lock: &LockWai
     let mut applied = apply(context, &request, &fleet, lock, COMMAND, &Finish).await?;
     applied.tolerate_failures(context);
     if applied.report(context, Verb::UpFinish, Value::Null) {
-        context.say_next(None);
+        context.suggest_next(None);
     }
     Ok(applied.plan)
 }

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::error::{Error, Kind, Result};
 
 /// How long processes have to exit after a signal.
-const EXIT_WITHIN: Duration = Duration::from_secs(30);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the processes whose arguments satisfy `is_wanted`.
 pub(super) fn find(is_wanted: impl Fn(&[String]) -> bool) -> Vec<Process> {
@@ -55,7 +55,7 @@ pub(super) async fn stop(roots: &[Process], signal: Signal) -> Result<()> {
             // The process may have exited since the check.
             let _ = kill_process(Pid::from_raw(process.pid).expect("a pid is positive"), signal);
         }
-        let deadline = Instant::now() + EXIT_WITHIN;
+        let deadline = Instant::now() + EXIT_TIMEOUT;
         while all.iter().any(is_alive) && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

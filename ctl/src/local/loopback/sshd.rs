@@ -18,7 +18,7 @@ use crate::files::write_atomically;
 const SSHD: &str = "/usr/sbin/sshd";
 /// The `PATH` on the hosts.
 pub(super) const HOST_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
-const START_WITHIN: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn find(dir: &Path) -> Vec<Process> {
     let command = format!("{SSHD} -f {}/sshd_config", dir.display());
@@ -86,7 +86,7 @@ pub async fn start(dir: &Path, port: u16) -> Result<bool> {
     let mut sshd = Command::new(SSHD);
     sshd.env_clear().arg("-f").arg(&config_file).arg("-E").arg(&log_file).stdin(Stdio::null());
     let status = sshd.status().map_err(file_error("run", Path::new(SSHD)))?;
-    let deadline = Instant::now() + START_WITHIN;
+    let deadline = Instant::now() + START_TIMEOUT;
     while status.success() && !is_listening() && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

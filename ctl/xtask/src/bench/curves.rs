@@ -32,19 +32,19 @@ pub(super) struct Panel {
 }
 
 impl Curve {
-    pub(super) fn sessions(&self, lasts: Duration) -> impl Iterator<Item = Session> {
+    pub(super) fn sessions(&self, duration: Duration) -> impl Iterator<Item = Session> {
         let step = |work| Step { name: self.name, work };
         let session = move |(server, work): (Server, Vec<Work>)| Session {
             server,
             steps: work.into_iter().map(step).collect(),
         };
-        (self.work)(lasts).into_iter().map(session)
+        (self.work)(duration).into_iter().map(session)
     }
 }
 
 const SERVERS: [Server; 5] = [PAXOS, BASELINE, REPLICATED, ETCD, REDIS];
 
-const ALONE: &str = "1 client";
+const SINGLE_CLIENT: &str = "1 client";
 const MANY: &str = "64 clients";
 const PIPELINED: &str = "pipelined";
 const RANDOM: &str = "random arrivals";
@@ -74,8 +74,8 @@ fn p99(load: &Load) -> Vec<(f64, f64)> {
     vec![(load.x, load.p99_ms)]
 }
 
-fn load(label: &'static str, x: impl Into<f64>, workload: Workload, lasts: Duration) -> Work {
-    Work::Load { label, x: x.into(), workload, lasts }
+fn load(label: &'static str, x: impl Into<f64>, workload: Workload, duration: Duration) -> Work {
+    Work::Load { label, x: x.into(), workload, duration }
 }
 
 pub(super) const CURVES: [Curve; 7] = [
@@ -87,12 +87,12 @@ pub(super) const CURVES: [Curve; 7] = [
             means that the server could not keep up, in which case latency grows with the length \
             of the measurement.",
         x: ("offered writes per second", Scale::Log),
-        work: |lasts| {
+        work: |duration| {
             let at =
                 |rate: f64| Workload { clients: 256, rate: Some(rate), ..Workload::ONE_CLIENT };
             let rates = [500.0, 2e3, 5e3, 10e3, 20e3, 30e3, 45e3, 70e3];
             SERVERS
-                .map(|it| (it, rates.map(|rate| load(RANDOM, rate, at(rate), lasts)).into()))
+                .map(|it| (it, rates.map(|rate| load(RANDOM, rate, at(rate), duration)).into()))
                 .into()
         },
         panels: &[
@@ -109,12 +109,12 @@ pub(super) const CURVES: [Curve; 7] = [
             throughput drops as nodes are added. On separate machines, the leader's CPU is the \
             bottleneck.",
         x: ("nodes", Scale::Linear),
-        work: |lasts| {
+        work: |duration| {
             let mut sessions = Vec::new();
             for server in [PAXOS, REPLICATED, ETCD] {
                 for processes in [1, 3, 5, 7, 9] {
-                    let many = load(MANY, processes, Workload::MANY_CLIENTS, lasts);
-                    let pipelined = load(PIPELINED, processes, Workload::PIPELINED, lasts);
+                    let many = load(MANY, processes, Workload::MANY_CLIENTS, duration);
+                    let pipelined = load(PIPELINED, processes, Workload::PIPELINED, duration);
                     sessions.push((Server { processes, ..server }, vec![many, pipelined]));
                 }
             }
@@ -134,15 +134,15 @@ pub(super) const CURVES: [Curve; 7] = [
         title: "Value size",
         text: "64 clients write to at most 64 MiB of data. All nodes share one disk.",
         x: ("value size, bytes", Scale::Log),
-        work: |lasts| {
+        work: |duration| {
             let mut work = Vec::new();
             for bytes in [16, 128, 1 << 10, 8 << 10, 32 << 10, 128 << 10, 1 << 20] {
                 let keys = Workload::MANY_CLIENTS.keys.min((64 << 20) / bytes);
                 let workload =
                     Workload { value_bytes: bytes as usize, keys, ..Workload::MANY_CLIENTS };
                 // Each of these writes can take a second.
-                let lasts = if bytes == 1 << 20 { 2 * lasts } else { lasts };
-                work.extend([Work::Reset, load(MANY, bytes, workload, lasts)]);
+                let duration = if bytes == 1 << 20 { 2 * duration } else { duration };
+                work.extend([Work::Reset, load(MANY, bytes, workload, duration)]);
             }
             SERVERS.map(|server| (server, work.clone())).into()
         },
@@ -161,12 +161,12 @@ pub(super) const CURVES: [Curve; 7] = [
         text: "Each client sends one write at a time. For etcd, 16 clients share a connection. \
             etcd rejects requests under the load of 10,000 clients, so it is limited to 1,000.",
         x: ("connections", Scale::Log),
-        work: |lasts| {
+        work: |duration| {
             let with = |count: u16| Workload { clients: count.into(), ..Workload::ONE_CLIENT };
             let work = |server: Server| {
                 let counts = [1, 4, 16, 64, 256, 1_000, 10_000].into_iter();
                 let counts = counts.filter(|count| *count <= 1_000 || server.name != ETCD.name);
-                counts.map(|count| load(MANY, count, with(count), lasts)).collect()
+                counts.map(|count| load(MANY, count, with(count), duration)).collect()
             };
             SERVERS.map(|server| (server, work(server))).into()
         },
@@ -182,15 +182,18 @@ pub(super) const CURVES: [Curve; 7] = [
             caches and makes snapshots take longer. etcd is omitted because loading the keys would \
             take too long.",
         x: ("keys", Scale::Log),
-        work: |lasts| {
+        work: |duration| {
             let (mut work, mut filled) = (Vec::new(), 0);
             // Short benchmark runs skip the sizes with millions of keys.
-            let keys_max = (lasts.as_secs_f64() * 5e6) as u32;
+            let keys_max = (duration.as_secs_f64() * 5e6) as u32;
             for keys in
                 [10_000, 100_000, 1_000_000, 10_000_000].into_iter().filter(|it| *it <= keys_max)
             {
                 let workload = Workload { keys, ..Workload::PIPELINED };
-                work.extend([Work::Fill(filled..keys), load(PIPELINED, keys, workload, 4 * lasts)]);
+                work.extend([
+                    Work::Fill(filled..keys),
+                    load(PIPELINED, keys, workload, 4 * duration),
+                ]);
                 filled = keys;
             }
             [PAXOS, REPLICATED, REDIS].map(|server| (server, work.clone())).into()
@@ -208,23 +211,23 @@ pub(super) const CURVES: [Curve; 7] = [
             completes the nearest majority, and its round-trip time is varied. Throughput depends \
             on having enough writes in flight: here, 128 clients with pipelines of 500.",
         x: ("round trip to the nearest majority, ms", Scale::Linear),
-        work: |lasts| {
+        work: |duration| {
             let random = Workload { clients: 1_000, rate: Some(3_000.0), ..Workload::ONE_CLIENT };
             let full = Workload { clients: 128, pipeline: 500, ..Workload::ONE_CLIENT };
             let mut work = Vec::new();
             for round_trip in [NEAR, Duration::from_millis(50), Duration::from_millis(100), FAR] {
                 let x = round_trip.as_millis() as f64;
                 work.push(Work::Distance(round_trip));
-                work.push(load(ALONE, x, Workload::ONE_CLIENT, lasts));
-                work.push(load(RANDOM, x, random, lasts));
-                work.push(load(PIPELINED, x, full, 2 * lasts));
-                work.push(Work::Pause(lasts / 2));
+                work.push(load(SINGLE_CLIENT, x, Workload::ONE_CLIENT, duration));
+                work.push(load(RANDOM, x, random, duration));
+                work.push(load(PIPELINED, x, full, 2 * duration));
+                work.push(Work::Pause(duration / 2));
             }
             let paxos = Server::new(PAXOS.name, Paxos(Distant), 5);
             vec![(paxos, work.clone()), (Server::new(BASELINE.name, Baseline(Distant), 5), work)]
         },
         panels: &[
-            panel("Latency p50 with one client, ms", ALONE, Scale::Linear, p50),
+            panel("Latency p50 with one client, ms", SINGLE_CLIENT, Scale::Linear, p50),
             panel("Latency p99 at 3,000 random writes per second, ms", RANDOM, Scale::Linear, p99),
             panel("Writes per second", PIPELINED, Scale::Linear, throughput),
         ],
@@ -235,8 +238,8 @@ pub(super) const CURVES: [Curve; 7] = [
         text: "64 × pipeline 16, continuously. During the run, the nodes write snapshots and \
             recycle journal segments, and Redis rewrites its append-only file.",
         x: ("seconds", Scale::Linear),
-        work: |lasts| {
-            let work = vec![load(PIPELINED, 0, Workload::PIPELINED, 60 * lasts)];
+        work: |duration| {
+            let work = vec![load(PIPELINED, 0, Workload::PIPELINED, 60 * duration)];
             [BASELINE, REPLICATED, PAXOS].map(|server| (server, work.clone())).into()
         },
         panels: &[panel("Writes per second", PIPELINED, Scale::Linear, |it| {

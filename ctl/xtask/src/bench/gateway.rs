@@ -26,7 +26,7 @@ const WORKLOADS: [(&str, Workload); 10] = [
     ("gateway: 64 readers", Workload { reads_percent: 100, ..Workload::MANY_CLIENTS }),
 ];
 
-pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
+pub(super) fn sessions(duration: Duration, rounds: u16) -> Vec<Session> {
     let (mut sessions, mut servers) = (Vec::new(), SERVERS);
     for round in 0..rounds {
         let mut steps = Vec::new();
@@ -39,7 +39,7 @@ pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
             }
             steps.push(Step {
                 name,
-                work: Work::Load { label: "", x: round.into(), workload, lasts },
+                work: Work::Load { label: "", x: round.into(), workload, duration },
             });
         }
         sessions.extend(servers.map(|server| Session { server, steps: steps.clone() }));

@@ -16,8 +16,8 @@ const KEYS: &str = "ten million keys";
 const FEW_KEYS: u32 = 10_000;
 
 /// Short benchmark runs use less data.
-pub(super) fn sessions(lasts: Duration) -> Vec<Session> {
-    let scaled = |size: f64| (size * (lasts.as_secs_f64() / 2.0).clamp(0.01, 1.0)) as u32;
+pub(super) fn sessions(duration: Duration) -> Vec<Session> {
+    let scaled = |size: f64| (size * (duration.as_secs_f64() / 2.0).clamp(0.01, 1.0)) as u32;
     let mut sessions = Vec::new();
     for server in [PAXOS, BASELINE, REDIS] {
         let step = Step { name: COLLECTIONS, work: Work::Commands(scaled(1e5) as usize) };
@@ -26,7 +26,7 @@ pub(super) fn sessions(lasts: Duration) -> Vec<Session> {
     for server in [PAXOS, BASELINE] {
         let mut steps = Vec::new();
         for keys in [FEW_KEYS, scaled(1e7)] {
-            let cycles = Work::Cycles(Workload { keys, ..Workload::PIPELINED }, 10 * lasts);
+            let cycles = Work::Cycles(Workload { keys, ..Workload::PIPELINED }, 10 * duration);
             steps.extend([Work::Fill(0..keys), cycles].map(|work| Step { name: KEYS, work }));
         }
         sessions.push(Session { server, steps });

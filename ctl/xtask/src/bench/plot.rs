@@ -57,7 +57,7 @@ impl Scale {
 }
 
 impl Line {
-    fn colour(&self) -> RGBColor {
+    fn color(&self) -> RGBColor {
         match self.name {
             "paxos" => RGBColor(28, 127, 196),
             "baseline" => RGBColor(138, 85, 196),
@@ -106,7 +106,7 @@ impl Plot {
                 text.title x="0" y="16" { (self.title) }
                 text x="0" y="36" {
                     @for line in &self.lines {
-                        @let RGBColor(red, green, blue) = line.colour();
+                        @let RGBColor(red, green, blue) = line.color();
                         tspan fill=(format!("rgb({red},{green},{blue})")) { "●" }
                         "\u{a0}" (line.name) "\u{a0}\u{a0}\u{a0}"
                     }
@@ -140,11 +140,11 @@ impl Plot {
             .draw()?;
         // The first line is drawn last, so that it is on top.
         for line in self.lines.iter().rev() {
-            let colour = line.colour();
+            let color = line.color();
             let places = line.points.iter().map(|point| (point.x, point.y));
-            chart.draw_series(LineSeries::new(places, colour.stroke_width(2)))?;
+            chart.draw_series(LineSeries::new(places, color.stroke_width(2)))?;
             for point in line.points.iter().filter(|_| line.points.len() <= DOTS_MAX) {
-                let style = if point.is_hollow { colour.stroke_width(1) } else { colour.filled() };
+                let style = if point.is_hollow { color.stroke_width(1) } else { color.filled() };
                 chart.draw_series([Circle::new((point.x, point.y), 3, style)])?;
             }
         }

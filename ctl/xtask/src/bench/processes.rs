@@ -17,7 +17,7 @@ use ctl::files;
 use ctl::local::setup::check_ports;
 use ctl::local::{ChildProcess, last_lines, spawn_child};
 
-pub(super) const START_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sets up a gateway the way `paxosctl up` does, and returns the command that runs it. Its HTTP
@@ -112,13 +112,13 @@ pub(super) async fn until_ready<T>(
     log: &Path,
     ask: impl AsyncFn() -> speed::Result<T>,
 ) -> Result<T> {
-    let poll = Poll::within(START_WITHIN, Duration::from_millis(50));
+    let poll = Poll::within(START_TIMEOUT, Duration::from_millis(50));
     loop {
         match ask().await {
             Ok(response) => return Ok(response),
             Err(_) if poll.next_try().await => {}
             Err(cause) => {
-                let doing = format!("{name} is not ready after {START_WITHIN:?}");
+                let doing = format!("{name} is not ready after {START_TIMEOUT:?}");
                 let error = Error::new(Kind::Unavailable, doing).because(cause);
                 return Err(error.because(last_lines(log, 5)));
             }

@@ -21,12 +21,12 @@ const SCENARIOS: [(&str, Scenario); 7] = [
 ];
 
 /// Replicated Redis is omitted because its workers and subscribers do not wait for the replicas.
-pub(super) fn sessions(lasts: Duration) -> [Session; 2] {
+pub(super) fn sessions(duration: Duration) -> [Session; 2] {
     [PAXOS, REDIS].map(|server| {
         // The idle-worker scenario only measures log growth, so it needs a cluster.
         let applies =
             |(_, it): &(_, Scenario)| server.processes > 1 || *it != Scenario::IdleWorkers;
-        let step = |(name, scenario)| Step { name, work: Work::Queue(scenario, lasts) };
+        let step = |(name, scenario)| Step { name, work: Work::Queue(scenario, duration) };
         Session { server, steps: SCENARIOS.into_iter().filter(applies).map(step).collect() }
     })
 }

@@ -23,7 +23,7 @@ use ctl::files::write_atomically;
 
 pub(super) struct Report<'a> {
     pub(super) args: &'a Args,
-    pub(super) began: SystemTime,
+    pub(super) started: SystemTime,
     pub(super) floor: Floor,
     pub(super) versions: BTreeMap<&'static str, String>,
     pub(super) tables: Vec<Table>,
@@ -44,7 +44,7 @@ impl Report<'_> {
             (self.head())
             @for curve in &CURVES { (self.curve(curve)) }
             @for it in &self.tables { (table(it)) }
-            (self.how_to_repeat())
+            (self.how_to_reproduce())
         };
         let page = ctl::ui::page::page("Benchmark", "", include_str!("report.css"), content);
         let path = self.args.dir.join("report.html");
@@ -78,7 +78,7 @@ impl Report<'_> {
         let ratios = Vec::from_iter(MAIN.iter().filter_map(|(it, _)| Some((it, ratio(it)?))));
         html! {
             header {
-                p.mark { time { (rfc3339(self.began).replace('T', " ").replace('Z', " UTC")) } }
+                p.mark { time { (rfc3339(self.started).replace('T', " ").replace('Z', " UTC")) } }
                 h1 { "What does a durable write cost?" }
                 p.lead {
                     "This cluster acknowledges a write once a majority of its nodes have it on \
@@ -172,7 +172,7 @@ impl Report<'_> {
         }
     }
 
-    fn how_to_repeat(&self) -> Markup {
+    fn how_to_reproduce(&self) -> Markup {
         let Args { duration, rounds, only, .. } = self.args;
         let only = if only.is_empty() { String::new() } else { format!(" --only '{only}'") };
         html! {

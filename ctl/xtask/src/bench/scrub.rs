@@ -19,16 +19,16 @@ const VALUE_BYTES: usize = 4_000;
 const KEYS: f64 = 260_000.0;
 
 /// Short benchmark runs use less data.
-pub(super) fn session(lasts: Duration, rounds: u16) -> Session {
-    let keys = (KEYS * (lasts.as_secs_f64() / 2.0).clamp(0.01, 1.0)) as u32;
+pub(super) fn session(duration: Duration, rounds: u16) -> Session {
+    let keys = (KEYS * (duration.as_secs_f64() / 2.0).clamp(0.01, 1.0)) as u32;
     // The measured workload only writes the first keys, so it overwrites little of the data.
     let filling = Workload { value_bytes: VALUE_BYTES, keys, ..Workload::PIPELINED };
     let workload = Workload { keys: 1_000, ..Workload::MANY_CLIENTS };
-    let mut work = vec![Work::FillWith(filling), Work::Pause(5 * lasts)];
+    let mut work = vec![Work::FillWith(filling), Work::Pause(5 * duration)];
     for _ in 0..rounds {
         work.extend([
-            Work::Load { label: WITHOUT, x: 0.0, workload, lasts },
-            Work::Scrubbing { label: WITH, workload, lasts },
+            Work::Load { label: WITHOUT, x: 0.0, workload, duration },
+            Work::Scrubbing { label: WITH, workload, duration },
         ]);
     }
     Session {

@@ -18,7 +18,7 @@ use redis_client::resp::Reply;
 use redis_client::{Connection, Target};
 
 use super::Args;
-use super::processes::{self, REQUEST_TIMEOUT, START_WITHIN, haproxy, start_process, until_ready};
+use super::processes::{self, REQUEST_TIMEOUT, START_TIMEOUT, haproxy, start_process, until_ready};
 use ctl::error::{Error, Result};
 use ctl::error::{file_error, internal};
 use ctl::files;
@@ -303,7 +303,7 @@ impl Server {
         for node in &mut cluster.nodes {
             node.start()?;
         }
-        let leader = cluster.wait_until_caught_up(START_WITHIN).await?;
+        let leader = cluster.wait_until_caught_up(START_TIMEOUT).await?;
         let mut addresses = cluster.client_addresses();
         let mut pids: Vec<u32> = cluster.nodes.iter().filter_map(|node| node.pid()).collect();
         let index = leader as usize - 1;
@@ -362,7 +362,7 @@ impl Server {
         let all = || 0..self.processes;
         check_ports(&all().flat_map(|i| [client(i), peer(i)]).collect::<Vec<_>>())?;
         setup::remove_old_data(dir, &["e0.log"])?;
-        let everybody: Vec<String> = all().map(|i| format!("e{i}=http://{}", peer(i))).collect();
+        let members: Vec<String> = all().map(|i| format!("e{i}=http://{}", peer(i))).collect();
         let mut processes = Vec::new();
         for i in all() {
             let (client, peer) = (format!("http://{}", client(i)), format!("http://{}", peer(i)));
@@ -371,7 +371,7 @@ impl Server {
             command.arg("--data-dir").arg(dir.join(format!("e{i}")));
             command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
             command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-            command.args(["--initial-cluster", &everybody.join(",")]);
+            command.args(["--initial-cluster", &members.join(",")]);
             command.args(["--initial-cluster-state", "new"]);
             command.args(["--logger", "zap", "--log-outputs", "stderr"]);
             processes.push(start_process(command, &dir.join(format!("e{i}.log")))?);
@@ -414,7 +414,7 @@ impl Server {
         let ready = async || {
             let mut connection = running.owner().connect(0).await?;
             has_replicas(&mut connection, self.processes - 1).await?;
-            known_waits(&mut connection, self.processes / 2).await
+            supported_waits(&mut connection, self.processes / 2).await
         };
         running.waits = until_ready(self.name, &log, ready).await?;
         Ok(running)
@@ -451,7 +451,7 @@ async fn has_replicas(connection: &mut Connection, replicas: u16) -> speed::Resu
     }
 }
 
-async fn known_waits(connection: &mut Connection, replicas: u16) -> speed::Result<Vec<Wait>> {
+async fn supported_waits(connection: &mut Connection, replicas: u16) -> speed::Result<Vec<Wait>> {
     if replicas == 0 {
         return Ok(Vec::new());
     }

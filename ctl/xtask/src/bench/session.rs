@@ -24,7 +24,7 @@ use ctl::ui::Unit;
 
 /// Free memory required per key and process. Without it, the fill is skipped.
 const FREE_BYTES_PER_KEY: u64 = 400;
-const SNAPSHOT_WITHIN: Duration = Duration::from_secs(600);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) struct Session {
     pub(super) server: Server,
@@ -52,7 +52,7 @@ pub(super) enum Work {
     Main {
         round: u16,
         traffic: Traffic,
-        lasts: Duration,
+        duration: Duration,
     },
     /// Removes all keys, and loads the scripts. etcd ignores this.
     Reset,
@@ -69,7 +69,7 @@ pub(super) enum Work {
         label: &'static str,
         x: f64,
         workload: Workload,
-        lasts: Duration,
+        duration: Duration,
     },
     /// Runs a workload from the end of one snapshot to the end of a later one, for at least this
     /// long, so that snapshots take a representative share of the time.
@@ -79,7 +79,7 @@ pub(super) enum Work {
     Scrubbing {
         label: &'static str,
         workload: Workload,
-        lasts: Duration,
+        duration: Duration,
     },
     /// Measures each command on collections with this number of elements.
     Commands(usize),
@@ -212,24 +212,24 @@ async fn run(
         Work::Reset | Work::Fill(_) if server.product == Product::Etcd => {}
         Work::Reset => running.reset().await?,
         Work::Fill(keys) => {
-            on_own_thread(move || clients.fill(Workload::PIPELINED, keys, &false.into())).await?
+            run_blocking(move || clients.fill(Workload::PIPELINED, keys, &false.into())).await?
         }
         Work::FillWith(workload) => {
-            on_own_thread(move || clients.fill(workload, 0..workload.keys, &false.into())).await?
+            run_blocking(move || clients.fill(workload, 0..workload.keys, &false.into())).await?
         }
         Work::Distance(round_trip) => running.set_distance(round_trip),
         Work::Pause(time) => tokio::time::sleep(time).await,
-        Work::Load { label, x, workload, lasts } => {
-            let load = measure_best_wait(name, server, running, workload, lasts).await?;
+        Work::Load { label, x, workload, duration } => {
+            let load = measure_best_wait(name, server, running, workload, duration).await?;
             results.loads.push(Load { label, x, ..load });
         }
-        Work::Main { round, traffic, lasts } => {
+        Work::Main { round, traffic, duration } => {
             let wait = clients.wait;
-            let plain = |workload| measure(name, server, running, wait, workload, lasts.into());
+            let plain = |workload| measure(name, server, running, wait, workload, duration.into());
             let load = match traffic {
                 Traffic::Jobs(kind) => {
                     let (owner, scripts) = (running.owner(), args.bullmq_scripts());
-                    let work = move || jobs::measure(kind, &clients, &owner, &scripts, lasts);
+                    let work = move || jobs::measure(kind, &clients, &owner, &scripts, duration);
                     observe(name, server, running, wait, work).await?
                 }
                 Traffic::Full(workload) => plain(workload).await?,
@@ -244,25 +244,26 @@ async fn run(
             };
             results.loads.push(Load { x: round.into(), ..load });
         }
-        Work::Cycles(workload, lasts) => {
+        Work::Cycles(workload, duration) => {
             measure_until_snapshot(name, server, running, workload, Duration::ZERO).await?;
-            let load = measure_until_snapshot(name, server, running, workload, lasts).await?;
+            let load = measure_until_snapshot(name, server, running, workload, duration).await?;
             results.loads.push(Load { x: workload.keys.into(), ..load });
         }
-        Work::Scrubbing { label, workload, lasts } => {
-            let load = measure(name, server, running, None, workload, lasts.into());
+        Work::Scrubbing { label, workload, duration } => {
+            let load = measure(name, server, running, None, workload, duration.into());
             let (load, file_bytes) = running.during_scrub(load).await?;
             results.loads.push(Load { label, x: file_bytes as f64, ..load? });
         }
         Work::Commands(size) => {
             let owner = running.owner();
-            let measured = on_own_thread(move || commands::measure(&owner, size)).await?;
+            let measured = run_blocking(move || commands::measure(&owner, size)).await?;
             results.commands.extend(measured.into_iter().map(|it| (server.name, it)));
         }
-        Work::Queue(scenario, lasts) => {
+        Work::Queue(scenario, duration) => {
             let address = |index: usize| running.addresses[index % running.addresses.len()].clone();
             let nodes = std::array::from_fn(address);
-            let measured = on_own_thread(move || queues::measure(&nodes, scenario, lasts)).await?;
+            let measured =
+                run_blocking(move || queues::measure(&nodes, scenario, duration)).await?;
             results.queues.push((name, server, measured));
         }
         Work::Idle(time) => {
@@ -290,12 +291,12 @@ async fn measure_best_wait(
     server: Server,
     running: &Running,
     workload: Workload,
-    lasts: Duration,
+    duration: Duration,
 ) -> speed::Result<Load> {
     let mut waits = running.waits.iter().copied();
-    let mut best = measure(name, server, running, waits.next(), workload, lasts.into()).await?;
+    let mut best = measure(name, server, running, waits.next(), workload, duration.into()).await?;
     for wait in waits {
-        let load = measure(name, server, running, Some(wait), workload, lasts.into()).await?;
+        let load = measure(name, server, running, Some(wait), workload, duration.into()).await?;
         let is_better = match workload.rate {
             Some(_) => load.p99_ms < best.p99_ms,
             None => load.per_second > best.per_second,
@@ -334,7 +335,7 @@ async fn observe(
     work: impl FnOnce() -> speed::Result<Measured> + Send + 'static,
 ) -> speed::Result<Load> {
     let (before, syncs_before) = (Usage::of(&running.pids), running.sync_count().await);
-    let measured = on_own_thread(work).await?;
+    let measured = run_blocking(work).await?;
     let used = Usage::of(&running.pids).since(before);
     let syncs = running.sync_count().await.zip(syncs_before).map(|(now, then)| now - then);
     let commands = measured.completed.max(1) as f64;
@@ -361,18 +362,18 @@ async fn observe(
     })
 }
 
-/// Measures for `lasts`, then continues until a snapshot completes.
+/// Measures for `duration`, then continues until a snapshot completes.
 async fn measure_until_snapshot(
     name: &'static str,
     server: Server,
     running: &Running,
     workload: Workload,
-    lasts: Duration,
+    duration: Duration,
 ) -> speed::Result<Load> {
-    let length = Length::from(lasts + SNAPSHOT_WITHIN);
+    let length = Length::from(duration + SNAPSHOT_TIMEOUT);
     let mut load = std::pin::pin!(measure(name, server, running, None, workload, length.clone()));
     let snapshot = async {
-        tokio::time::sleep(lasts).await;
+        tokio::time::sleep(duration).await;
         running.next_snapshot().await;
     };
     tokio::select! {
@@ -382,6 +383,6 @@ async fn measure_until_snapshot(
     load.await
 }
 
-async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work).await.expect("measurements do not panic")
 }

@@ -77,10 +77,10 @@ const MEMORY: &str = "cost: memory for a million keys, MB";
 const REWRITTEN: &str = "cost: memory after steady writes to them, MB";
 const FLUSHED: &str = "cost: memory after FLUSHALL, MB";
 
-pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
+pub(super) fn sessions(duration: Duration, rounds: u16) -> Vec<Session> {
     let load =
-        |name, label, x, workload| Step { name, work: Work::Load { label, x, workload, lasts } };
-    let mut sessions = main_sessions(lasts, rounds);
+        |name, label, x, workload| Step { name, work: Work::Load { label, x, workload, duration } };
+    let mut sessions = main_sessions(duration, rounds);
     for round in 0..rounds {
         let mut compared = COMPARED;
         // Alternate the order, so that no server benefits in every round if the machine slows down
@@ -112,25 +112,25 @@ pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
         }
         sessions.push(Session { server, steps });
     }
-    sessions.extend(gateway::sessions(lasts, rounds));
-    sessions.extend(queues::sessions(lasts));
-    sessions.extend(large::sessions(lasts));
-    sessions.push(scrub::session(lasts, rounds));
+    sessions.extend(gateway::sessions(duration, rounds));
+    sessions.extend(queues::sessions(duration));
+    sessions.extend(large::sessions(duration));
+    sessions.push(scrub::session(duration, rounds));
     for server in [PAXOS, BASELINE, REDIS] {
         // Let the node settle: it first creates its journal files, and lowers its heartbeat rate
         // after five seconds.
-        let idle =
-            [Work::Pause(4 * lasts), Work::Idle(3 * lasts)].map(|work| Step { name: IDLE, work });
+        let idle = [Work::Pause(4 * duration), Work::Idle(3 * duration)]
+            .map(|work| Step { name: IDLE, work });
         let workload = Workload { keys: 1_000_000, ..Workload::PIPELINED };
         let fill = || Work::Fill(0..workload.keys);
-        let rewrite = Work::Load { label: "", x: 0.0, workload, lasts: 10 * lasts };
+        let rewrite = Work::Load { label: "", x: 0.0, workload, duration: 10 * duration };
         let mut steps = Vec::from(idle);
         for (name, mut work) in [
             (MEMORY, vec![fill()]),
             (REWRITTEN, vec![fill(), rewrite]),
             (FLUSHED, vec![fill(), Work::Reset]),
         ] {
-            work.extend([Work::Pause(3 * lasts), Work::Memory]);
+            work.extend([Work::Pause(3 * duration), Work::Memory]);
             steps.extend(work.into_iter().map(|work| Step { name, work }));
         }
         sessions.push(Session { server, steps });
@@ -138,7 +138,7 @@ pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
     sessions
 }
 
-fn main_sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
+fn main_sessions(duration: Duration, rounds: u16) -> Vec<Session> {
     let (mut sessions, mut servers) = (Vec::new(), MAIN_SERVERS);
     for round in 0..rounds {
         let mut steps = Vec::new();
@@ -151,7 +151,7 @@ fn main_sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
             {
                 steps.push(Step { name, work: Work::Fill(0..workload.keys) });
             }
-            steps.push(Step { name, work: Work::Main { round, traffic, lasts } });
+            steps.push(Step { name, work: Work::Main { round, traffic, duration } });
         }
         sessions.extend(servers.map(|server| Session { server, steps: steps.clone() }));
         servers.reverse();

@@ -14,8 +14,8 @@ use ctl::job::Context;
 use ctl::local::{LocalCluster, Spec};
 use ctl::ui::{Cell, Style};
 
-use super::{Args, MEMBERS, START_WITHIN};
-use cases::{Case, EXCESSES, Nodes, STORE_MIB};
+use super::{Args, MEMBERS, START_TIMEOUT};
+use cases::{Case, Nodes, SCENARIOS, STORE_MIB};
 use clients::{Measured, Servers};
 
 /// Waits longer than this are highlighted in the table.
@@ -26,15 +26,15 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 pub async fn run(args: &Args, words: &str, context: &Context) -> Result<()> {
     let mut items = Vec::new();
     let mut failed_count = 0;
-    for excess in &EXCESSES {
-        let mut cases = excess.cases();
+    for scenario in &SCENARIOS {
+        let mut cases = scenario.cases();
         cases.retain(|case| case.matches(words));
         if cases.is_empty() {
             continue;
         }
-        let all = measure(excess.nodes, &cases, args, context).await?;
+        let all = measure(scenario.nodes, &cases, args, context).await?;
         for (case, measured) in cases.iter().zip(all) {
-            failed_count += usize::from(!measured.faults.is_empty());
+            failed_count += usize::from(!measured.failures.is_empty());
             items.push(row(case, &measured));
         }
     }
@@ -67,13 +67,13 @@ async fn measure(
         context.ui.warn(format!("the nodes may use more than 2 GiB: {why}"));
     }
     let mut cluster = LocalCluster::start(spec)?;
-    let leader = cluster.wait_until_caught_up(START_WITHIN).await?;
+    let leader = cluster.wait_until_caught_up(START_TIMEOUT).await?;
     let seed = cluster.node(leader).listen.client.to_string();
     let gateway = args.start_gateway(&seed, &cluster.spec.dir).await?;
     let mut all = Vec::new();
     for case in cases {
         context.ui.step("greedy", &case.name());
-        let leader = cluster.wait_until_caught_up(START_WITHIN).await?;
+        let leader = cluster.wait_until_caught_up(START_TIMEOUT).await?;
         let servers = Servers {
             leader: cluster.node(leader).listen.client,
             gateway: args.gateway_address(),
@@ -101,7 +101,7 @@ fn set_limits(spec: &mut Spec, nodes: Nodes) {
 }
 
 fn row(case: &Case<'_>, measured: &Measured) -> (Value, Vec<Cell>) {
-    let Measured { request_time, longest_wait, faults } = measured;
+    let Measured { request_time, longest_wait, failures } = measured;
     let [limit, request, connection] = case.titles();
     let [request_ms, wait_ms] = [request_time, longest_wait].map(|time| time.as_secs_f64() * 1e3);
     let json = json!({
@@ -110,7 +110,7 @@ fn row(case: &Case<'_>, measured: &Measured) -> (Value, Vec<Cell>) {
         "connection": connection,
         "request_ms": request_ms,
         "others_wait_max_ms": wait_ms,
-        "faults": faults,
+        "faults": failures,
     });
     let wait_style = if *longest_wait > WAIT_MAX { Style::Bad } else { Style::Plain };
     let row = vec![
@@ -119,7 +119,7 @@ fn row(case: &Case<'_>, measured: &Measured) -> (Value, Vec<Cell>) {
         connection.into(),
         format!("{request_ms:.0}").into(),
         Cell::new(format!("{wait_ms:.0}"), wait_style),
-        if faults.is_empty() { "ok".into() } else { Cell::new(faults.join("; "), Style::Bad) },
+        if failures.is_empty() { "ok".into() } else { Cell::new(failures.join("; "), Style::Bad) },
     ];
     (json, row)
 }

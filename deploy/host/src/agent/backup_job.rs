@@ -16,10 +16,10 @@ use crate::files::Dir;
 use crate::protocol::Deployment;
 use crate::{layout, process};
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The restart delay after a job that could not even write its report, for example on a full disk.
-const PAUSE_AFTER_CRASH: Duration = Duration::from_secs(30);
-const ENDS_WITHIN: Duration = Duration::from_millis(500);
+const RESTART_DELAY: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Jobs run until this value is dropped.
 pub(super) struct BackupJobs {
@@ -28,7 +28,7 @@ pub(super) struct BackupJobs {
     ended: Receiver<()>,
 }
 
-struct Starter {
+struct Runner {
     deploy: Dir,
     deployment: Deployment,
     output: Option<File>,
@@ -42,12 +42,12 @@ impl BackupJobs {
     pub(super) fn start(deploy: &Dir, deployment: &Deployment, output: Option<File>) -> BackupJobs {
         let (stop, stopped) = mpsc::channel();
         let (end, ended) = mpsc::channel();
-        let starter =
-            Starter { deploy: Dir::at(&deploy.path), deployment: deployment.clone(), output };
+        let runner =
+            Runner { deploy: Dir::at(&deploy.path), deployment: deployment.clone(), output };
         // The node must run even if the thread cannot be spawned. Other hosts take over the
         // backups.
         let _ = std::thread::Builder::new().spawn(move || {
-            starter.run_until(&stopped);
+            runner.run_until(&stopped);
             drop(end);
         });
         BackupJobs { stop, ended }
@@ -57,18 +57,18 @@ impl BackupJobs {
 impl Drop for BackupJobs {
     fn drop(&mut self) {
         let _ = self.stop.send(());
-        let _ = self.ended.recv_timeout(ENDS_WITHIN);
+        let _ = self.ended.recv_timeout(STOP_TIMEOUT);
     }
 }
 
-impl Starter {
+impl Runner {
     /// Runs jobs one after another while backup settings exist. A settings change kills the running
     /// job.
     fn run_until(&self, stopped: &Receiver<()>) {
         let mut job: Option<Job> = None;
         let mut settings_digest = None;
         let mut start_at = Instant::now();
-        while stopped.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
+        while stopped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let new_digest = self.deploy.digest(layout::BACKUP_JOB);
             if new_digest != settings_digest {
                 settings_digest = new_digest;
@@ -106,10 +106,10 @@ impl Starter {
 
     /// Logs what happened to the job, and returns when to restart it.
     fn start_later(&self, what: &str) -> Instant {
-        let (now, pause) = (jiff::Timestamp::now(), PAUSE_AFTER_CRASH.as_secs());
+        let (now, pause) = (jiff::Timestamp::now(), RESTART_DELAY.as_secs());
         let line = format!("{now:.6} agent: the backup job {what}; restarting it in {pause} s\n");
         let _ = self.output.as_ref().map(|mut output| output.write_all(line.as_bytes()));
-        Instant::now() + PAUSE_AFTER_CRASH
+        Instant::now() + RESTART_DELAY
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::backup_job::BackupJobs;
 use super::socket::{Running, TimedDeployment};
-use crate::protocol::{Deployment, STOP_BOUND};
+use crate::protocol::{Deployment, STOP_TIMEOUT};
 
 /// A node, gateway or monitor process.
 pub(super) struct Node {
@@ -41,13 +41,13 @@ impl Node {
     }
 
     /// Asks the process to exit, and schedules a SIGKILL in case it does not.
-    pub(super) fn end(&mut self) {
+    pub(super) fn terminate(&mut self) {
         if self.kill_at.is_none() {
             // A process stopped by SIGSTOP handles SIGTERM only after SIGCONT.
             self.signal(Signal::TERM);
             self.signal(Signal::CONT);
             self.unconfirmed = None;
-            self.kill_at = Some(Instant::now() + STOP_BOUND);
+            self.kill_at = Some(Instant::now() + STOP_TIMEOUT);
         }
     }
 
@@ -61,7 +61,7 @@ impl Node {
         let now = Instant::now();
         if self.kill_at.is_some_and(|at| now >= at) {
             self.signal(Signal::KILL);
-            self.kill_at = Some(now + STOP_BOUND);
+            self.kill_at = Some(now + STOP_TIMEOUT);
         }
     }
 
@@ -71,7 +71,7 @@ impl Node {
             deployment: self.deployment.clone(),
             uptime_seconds: self.began.elapsed().as_secs(),
             unconfirmed: self.unconfirmed.as_ref().map(|timed| timed.unconfirmed.clone()),
-            is_ending: self.kill_at.is_some(),
+            is_stopping: self.kill_at.is_some(),
         }
     }
 
@@ -104,15 +104,15 @@ impl OldProcesses {
         }
     }
 
-    pub(super) fn end_all(&mut self) {
+    pub(super) fn terminate_all(&mut self) {
         self.leaving.extend(self.predecessor.take());
         for node in &mut self.leaving {
-            node.end();
+            node.terminate();
         }
     }
 
     /// Reaps the processes that have exited, and returns their pids and exit statuses.
-    pub(super) fn collect_ended(&mut self) -> Vec<(u32, ExitStatus)> {
+    pub(super) fn reap_exited(&mut self) -> Vec<(u32, ExitStatus)> {
         let mut ended = Vec::new();
         let mut has_ended = |node: &mut Node| {
             let Ok(Some(status)) = node.child.try_wait() else { return false };

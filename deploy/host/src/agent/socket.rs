@@ -25,7 +25,7 @@ pub(super) const MESSAGE_BYTES_MAX: u64 = 64 << 10;
 /// A request to the agent. An agent from an older release may still be running, so changes to the
 /// messages in this file must be additive.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Order {
+pub(crate) enum AgentRequest {
     Report,
     /// Start the node now. If `restarts` is true, stop a running node first.
     Start {
@@ -35,7 +35,8 @@ pub(crate) enum Order {
     },
     /// Start an unconfirmed deployment alongside the running gateway. Any other kind of process is
     /// restarted instead.
-    StartBeside(TimedDeployment),
+    #[serde(rename = "StartBeside")]
+    StartAlongside(TimedDeployment),
     /// Start nothing until this connection closes. Then treat the running deployment as confirmed
     /// if the state file says so.
     AwaitConfirmation,
@@ -59,8 +60,9 @@ pub(crate) struct Report {
     /// A gateway's other processes.
     #[serde(rename = "formers")]
     pub(crate) old_processes: Vec<Running>,
-    /// True if a gateway is running and the agent supports [`Order::StartBeside`].
-    pub(crate) can_start_beside: bool,
+    /// True if a gateway is running and the agent supports [`AgentRequest::StartAlongside`].
+    #[serde(rename = "can_start_beside")]
+    pub(crate) can_start_alongside: bool,
     /// The last unconfirmed deployment, if it failed.
     pub(crate) failed: Option<FailedDeployment>,
     /// The data directory that the agent is waiting for, because it contains no node data.
@@ -75,7 +77,8 @@ pub(crate) struct Running {
     #[serde(rename = "trial")]
     pub(crate) unconfirmed: Option<UnconfirmedDeployment>,
     /// True if the agent has asked the node to exit.
-    pub(crate) is_ending: bool,
+    #[serde(rename = "is_ending")]
+    pub(crate) is_stopping: bool,
 }
 
 /// The agent's response. Keeps the connection open until it is dropped.
@@ -99,7 +102,11 @@ pub(super) fn address(deploy_dir: &Path) -> io::Result<SocketAddr> {
 
 /// Sends a request to the agent, which must be running as `uid`. Returns `None` if no agent is
 /// running.
-pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<AgentResponse>> {
+pub(crate) fn send(
+    deploy_dir: &Path,
+    uid: u32,
+    request: &AgentRequest,
+) -> Result<Option<AgentResponse>> {
     let doing = "reach the host agent";
     let stream = match connect(deploy_dir) {
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => return Ok(None),
@@ -115,7 +122,7 @@ pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<
             peer.uid.as_raw()
         ));
     }
-    let mut line = serde_json::to_string(order).expect("all keys are strings") + "\n";
+    let mut line = serde_json::to_string(request).expect("all keys are strings") + "\n";
     let exchanged = (&stream).write_all(line.as_bytes()).and_then(|()| {
         line.clear();
         BufReader::new((&stream).take(MESSAGE_BYTES_MAX)).read_line(&mut line)
@@ -154,7 +161,7 @@ mod tests {
 
     #[test]
     fn messages_keep_their_json_formats() {
-        test_support::samples::assert_round_trip::<Order>("agent_order");
+        test_support::samples::assert_round_trip::<AgentRequest>("agent_order");
         test_support::samples::assert_round_trip::<Report>("agent_report");
     }
 }

@@ -176,13 +176,13 @@ pub struct BreakLock;
 /// Stores the bytes that follow the request. The file appears only once it is complete and fsynced.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Put {
-    pub place: Place,
+    pub place: PutTarget,
     pub bytes: u64,
     pub digest: String,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub enum Place {
+pub enum PutTarget {
     /// A node binary. The host runs it once as a check.
     Release,
     /// The initial data of a new node. The host verifies it with `paxos-node`.

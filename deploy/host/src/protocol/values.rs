@@ -42,7 +42,8 @@ pub struct FailedDeployment {
     /// The reason, followed by the node's last output.
     pub why: String,
     /// The deployment that the host rolled back to.
-    pub returned_to: Deployment,
+    #[serde(rename = "returned_to")]
+    pub rolled_back_to: Deployment,
 }
 
 /// The inventory's settings for how the host runs its node.
@@ -115,7 +116,8 @@ pub struct Survey {
     /// The host's copy of the inventory. Omitted if the node is running.
     pub inventory: Option<String>,
     /// The ids in `members.toml`.
-    pub enrolled: Vec<u32>,
+    #[serde(rename = "enrolled")]
+    pub member_ids: Vec<u32>,
     pub process: Option<Process>,
     /// The node's `/status` response.
     pub status: Option<String>,
@@ -188,18 +190,21 @@ pub struct SupervisorState {
     pub has_lost_boot_entry: bool,
     pub boot: Boot,
     /// The best boot mechanism available to this account on this host.
-    pub offered: Boot,
+    #[serde(rename = "offered")]
+    pub available_boot: Boot,
     /// True if this host can enforce `memory_max`.
     pub limits_memory: bool,
     /// True if the agent is running, so the node is restarted after a crash.
-    pub is_watched: bool,
+    #[serde(rename = "is_watched")]
+    pub is_agent_running: bool,
     /// True if an operator stopped the node, so it stays stopped after a reboot.
     pub is_stopped: bool,
     /// True if an operator stopped this particular node, for example for a repair.
     pub is_held: bool,
     /// True if the installed agent is running a gateway and can start an unconfirmed deployment
     /// alongside it.
-    pub can_start_beside: bool,
+    #[serde(rename = "can_start_beside")]
+    pub can_start_alongside: bool,
     /// Number of old gateway processes that are still running and have not been told to exit.
     #[serde(rename = "retired_count")]
     pub draining_count: usize,
@@ -238,9 +243,11 @@ pub enum Data {
     Identity(Identity),
     /// The directory contains files but no identity, and no node binary is available to inspect
     /// them.
-    Unread { files: u64 },
+    #[serde(rename = "unread")]
+    Unidentified { files: u64 },
     /// The data cannot be read right now, for example because of its permissions.
-    NotNow { why: String },
+    #[serde(rename = "not_now")]
+    Unavailable { why: String },
     /// `paxos-node` tried to read the data directory and failed.
     Broken {
         #[serde(rename = "said")]
@@ -302,7 +309,8 @@ pub struct DirectoryProblem {
     #[serde(rename = "folder")]
     pub directory: Directory,
     /// Where the cause lies: the directory itself, one of its parents, or a mount point.
-    pub place: String,
+    #[serde(rename = "place")]
+    pub location: String,
     pub cause: Cause,
 }
 
@@ -321,14 +329,18 @@ pub enum Cause {
     ReadOnly,
     NoExec,
     /// An account other than root can write to the path.
-    Open,
+    #[serde(rename = "open")]
+    WritableByOthers,
     /// The path is owned by an account other than root.
-    Foreign,
+    #[serde(rename = "foreign")]
+    ForeignOwner,
     /// The node's account is not allowed to enter the directory.
-    Closed,
+    #[serde(rename = "closed")]
+    Inaccessible,
     /// The data directory is not owned by the node's account, and its owner cannot safely be
     /// changed.
-    DataOfOtherAccount,
+    #[serde(rename = "data_of_other_account")]
+    DataOwnedByOtherAccount,
     /// The deploy directory is not owned by the login account, which does not use sudo.
     #[serde(rename = "not_of_login")]
     NotOwnedByLogin,
@@ -346,7 +358,8 @@ pub enum Cause {
 pub enum StatusResponse {
     Stopped,
     /// The node is running but not responding.
-    Silent,
+    #[serde(rename = "Silent")]
+    Unresponsive,
     /// The node responded with an error, because it is still reading its journal.
     Loading(String),
     Text(String),
@@ -411,7 +424,7 @@ pub enum PortUse {
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Reach {
+pub struct Reachability {
     /// One result per target, in the same order.
     pub connections: Vec<Connection>,
     /// The addresses that processes on this host are listening on.
@@ -503,8 +516,8 @@ impl fmt::Display for Failure {
             Failure::Disk(text) | Failure::BadBackup(text) | Failure::Other(text) => {
                 f.write_str(text)
             }
-            Failure::DirectoryProblem(DirectoryProblem { place, .. }) => {
-                write!(f, "cannot use {place}: `paxosctl check` shows the reason")
+            Failure::DirectoryProblem(DirectoryProblem { location, .. }) => {
+                write!(f, "cannot use {location}: `paxosctl check` shows the reason")
             }
             Failure::Locked(_) => f.write_str("another command holds the operator lock"),
             Failure::LockLost => f.write_str("this command does not hold the operator lock"),

@@ -10,11 +10,11 @@ use paxos_host::protocol::{
 };
 use rustix::process::Signal;
 
-use crate::host::{Host, RESTART, START, SURVEY, await_end, binary, kill, name, signal};
+use crate::host::{Host, RESTART, START, SURVEY, await_exit, binary, kill, name, signal};
 use test_support::wait::blocking::eventually;
 
 #[test]
-fn crashed_node_is_started_again_and_a_running_one_is_left_alone() {
+fn crashed_node_is_restarted_and_a_running_one_is_left_alone() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     let crashed = host.await_node(&mut serve, &first);
@@ -52,14 +52,14 @@ fn node_restarts_after_sigterm_to_it_or_its_agent() {
     for (is_agent, cause) in [(false, Signal::TERM), (true, Signal::TERM), (true, Signal::HUP)] {
         let node = host.await_node(&mut serve, &first).pid;
         signal(if is_agent { agents[0] } else { node }, cause);
-        await_end(node);
+        await_exit(node);
     }
     let node = host.await_node(&mut serve, &first).pid;
     assert_eq!(host.agents(), agents);
     // This is how systemd stops the unit.
     signal(agents[0], Signal::INT);
-    await_end(agents[0]);
-    await_end(node);
+    await_exit(agents[0]);
+    await_exit(node);
 }
 
 #[test]
@@ -69,9 +69,11 @@ fn host_is_set_up_without_cron_if_the_inventory_or_cron_forbids_it() {
     let mut cron = cron.stdin(Stdio::piped()).spawn().unwrap();
     host.add_tool("crontab", "echo 'no crontab for ops' >&2; exit 1");
     let mut serve = host.locked();
-    eventually("cron", || (serve.ask(SURVEY).supervisor.offered == Boot::Cron).then_some(()));
+    eventually("cron", || {
+        (serve.ask(SURVEY).supervisor.available_boot == Boot::Cron).then_some(())
+    });
     assert_eq!(
-        serve.ask(ReadSurvey { forbids_cron: true, ..SURVEY }).supervisor.offered,
+        serve.ask(ReadSurvey { forbids_cron: true, ..SURVEY }).supervisor.available_boot,
         Boot::None
     );
     assert_eq!(serve.ask(SetUp(Setup { forbids_cron: true, ..host.setup() })), Boot::None);
@@ -99,7 +101,7 @@ fn stopped_node_stays_stopped_after_a_reboot() {
 
 #[test]
 #[ignore = "slow"]
-fn node_starts_only_after_its_disk_was_mounted() {
+fn node_starts_only_after_its_disk_is_mounted() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     serve.ask(Stop);
@@ -120,7 +122,7 @@ fn agent_that_waits_for_a_lost_disk_does_not_start_a_new_node() {
     serve.assert_rejected(START, "waiting for the disk");
     serve.ask(Format);
     let supervisor = serve.ask(SURVEY).supervisor;
-    assert!(supervisor.is_stopped && !supervisor.is_watched, "{supervisor:?}");
+    assert!(supervisor.is_stopped && !supervisor.is_agent_running, "{supervisor:?}");
 }
 
 #[test]
@@ -147,7 +149,7 @@ fn node_is_found_and_replaced_after_the_deploy_directory_is_lost() {
 
     serve.lock("ann").unwrap();
     assert!(serve.ask(Stop).was_running);
-    await_end(node.pid);
+    await_exit(node.pid);
     let second = host.deployment(&mut serve, "second");
     serve.ask(SetUp(host.setup()));
     serve.ask(Select(second.clone()));
@@ -171,7 +173,7 @@ fn modified_node_and_agent_binaries_are_detected() {
 
 #[test]
 #[ignore = "slow"]
-fn two_clusters_of_one_account_change_the_crontab_at_once() {
+fn two_clusters_under_one_account_edit_the_crontab_concurrently() {
     let mut host = Host::plain();
     // The process exits when its stdin closes.
     let mut cron = Command::new(host.add_tool("cron", "read line"));
@@ -180,7 +182,7 @@ fn two_clusters_of_one_account_change_the_crontab_at_once() {
     let mut one = host.locked();
     host.deploy = host.path("disk/deploy-2");
     let mut two = host.locked();
-    eventually("cron", || (one.ask(SURVEY).supervisor.offered == Boot::Cron).then_some(()));
+    eventually("cron", || (one.ask(SURVEY).supervisor.available_boot == Boot::Cron).then_some(()));
     for _ in 0..2 {
         one.send(SetUp(host.setup()), &[]);
         two.send(SetUp(host.setup()), &[]);
@@ -205,19 +207,19 @@ fn node_from_another_deploy_directory_does_not_count_as_stopped() {
     let (mut serve, first) = host.up();
     host.sh("mkdir -m 777 disk/data/journal");
     serve.ask(RESTART);
-    let words = format!("process {} uses the data", host.await_node(&mut serve, &first).pid);
+    let expected = format!("process {} uses the data", host.await_node(&mut serve, &first).pid);
     host.deploy = host.path("disk/deploy-2");
     let mut moved = host.locked();
-    moved.assert_rejected(SURVEY, &words);
-    moved.assert_rejected(Stop, &words);
-    moved.assert_rejected(Wipe { incarnation: Some("1f".to_owned()) }, &words);
+    moved.assert_rejected(SURVEY, &expected);
+    moved.assert_rejected(Stop, &expected);
+    moved.assert_rejected(Wipe { incarnation: Some("1f".to_owned()) }, &expected);
     assert!(host.data.join("identity").exists());
     serve.ask(Stop);
     assert!(moved.ask(SURVEY).process.is_none());
 }
 
 #[test]
-fn node_is_still_asked_after_its_release_is_lost() {
+fn node_can_be_queried_after_its_release_is_deleted() {
     let host = Host::plain();
     let (mut serve, _) = host.up();
     host.sh("rm -r disk/deploy/releases && printf serves > disk/data/status");

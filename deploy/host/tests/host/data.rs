@@ -2,7 +2,7 @@
 
 use paxos_host::layout;
 use paxos_host::protocol::{
-    Data, Download, Failure, Format, Place, Retire, Select, SetAside, SetUp, Stop, Wipe,
+    Data, Download, Failure, Format, PutTarget, Retire, Select, SetAside, SetUp, Stop, Wipe,
 };
 
 use crate::host::{Host, START, SURVEY, name};
@@ -72,21 +72,21 @@ fn set_aside_keeps_all_data_and_deletes_only_copies_of_backups() {
 }
 
 #[test]
-fn backup_counts_only_if_it_is_complete_and_the_node_can_read_it() {
+fn backup_is_accepted_only_if_complete_and_readable() {
     let host = Host::plain();
     let mut serve = host.locked();
     let first = host.deployment(&mut serve, "first");
     serve.ask(SetUp(host.setup()));
     serve.ask(Select(first));
-    assert!(matches!(serve.put(Place::Backup, b"damaged"), Err(Failure::BadBackup(_))));
+    assert!(matches!(serve.put(PutTarget::Backup, b"damaged"), Err(Failure::BadBackup(_))));
     assert_eq!(serve.ask(SURVEY).data.backup.unwrap(), layout::UNFINISHED_BACKUP);
     for backup in [b"one", b"two"] {
-        serve.put(Place::Backup, backup).unwrap();
+        serve.put(PutTarget::Backup, backup).unwrap();
         assert_eq!(host.sh("ls disk/data"), format!("backup-{}\n", name(backup)));
     }
     assert_eq!(host.sh("stat -c %a disk/data disk/data/*"), "700\n600\n");
     serve.as_node("touch ../data/backup-2026.tar");
-    let failure = serve.put(Place::Backup, b"three").unwrap_err();
+    let failure = serve.put(PutTarget::Backup, b"three").unwrap_err();
     assert!(failure.to_string().contains("backup-2026.tar to another directory"), "{failure}");
     assert!(host.data.join("backup-2026.tar").exists());
 }
@@ -133,5 +133,5 @@ fn data_in_a_previous_directory_and_unknown_files_are_reported() {
     assert_eq!((data.content, data.left_in), (Data::Blank, Some(previous.display().to_string())));
     host.data = previous;
     host.sh("rm -r disk/deploy disk/data/identity");
-    assert_eq!(host.connect().ask(SURVEY).data.content, Data::Unread { files: 2 });
+    assert_eq!(host.connect().ask(SURVEY).data.content, Data::Unidentified { files: 2 });
 }

@@ -4,7 +4,7 @@ use paxos_host::protocol::{Confirm, Failure, Stop, UnconfirmedDeployment, Undo, 
 use rustix::process::Signal;
 
 use crate::host::{
-    Host, RESTART, START, SURVEY, await_end, kill, previous, signal, start_unconfirmed,
+    Host, RESTART, START, SURVEY, await_exit, kill, previous, signal, start_unconfirmed,
 };
 use test_support::wait::blocking::eventually;
 
@@ -41,7 +41,7 @@ fn crash_before_confirmation_rolls_back_and_keeps_the_previous_deployment() {
         failed.why.contains("exited with code 1") && failed.why.contains("has crashed"),
         "{failed:?}"
     );
-    assert_eq!(failed.returned_to, second);
+    assert_eq!(failed.rolled_back_to, second);
     assert_eq!(serve.ask(Undo(unconfirmed)), Some(failed));
     assert_eq!(previous(serve.ask(SURVEY)), Some(first));
 }
@@ -56,7 +56,7 @@ fn deployment_is_rolled_back_at_its_deadline_without_paxosctl() {
         is_rollback: false,
     };
     serve.send(start_unconfirmed(&unconfirmed, 1), &[]);
-    serve.await_end();
+    serve.await_exit();
     let mut serve = host.locked();
     host.await_node(&mut serve, &first);
     let failed = serve.ask(Confirm(unconfirmed)).unwrap();
@@ -71,7 +71,7 @@ fn frozen_unconfirmed_node_is_rolled_back() {
     signal(host.await_node(&mut serve, &unconfirmed.deployment).pid, Signal::STOP);
     let other = UnconfirmedDeployment { is_rollback: true, ..unconfirmed.clone() };
     assert_eq!(serve.ask(Undo(other)), None);
-    assert_eq!(serve.ask(Undo(unconfirmed)).unwrap().returned_to, first);
+    assert_eq!(serve.ask(Undo(unconfirmed)).unwrap().rolled_back_to, first);
     assert_eq!(serve.ask(SURVEY).process.unwrap().deployment, first);
 }
 
@@ -82,7 +82,7 @@ fn unconfirmed_node_that_ignores_sigterm_is_killed() {
     let (mut serve, first) = host.up();
     let unconfirmed = host.deploy_unconfirmed(&mut serve, "hangs");
     host.await_node(&mut serve, &unconfirmed.deployment);
-    assert_eq!(serve.ask(Undo(unconfirmed)).unwrap().returned_to, first);
+    assert_eq!(serve.ask(Undo(unconfirmed)).unwrap().rolled_back_to, first);
     assert_eq!(serve.ask(SURVEY).process.unwrap().deployment, first);
 }
 
@@ -93,8 +93,8 @@ fn killing_the_agent_kills_the_node_and_rolls_back() {
     let unconfirmed = host.deploy_unconfirmed(&mut serve, "second");
     let node = host.await_node(&mut serve, &unconfirmed.deployment);
     host.kill_agent();
-    await_end(node.pid);
-    assert_eq!(serve.ask(Confirm(unconfirmed)).unwrap().returned_to, first);
+    await_exit(node.pid);
+    assert_eq!(serve.ask(Confirm(unconfirmed)).unwrap().rolled_back_to, first);
     serve.ask(START);
     host.await_node(&mut serve, &first);
 }
@@ -109,7 +109,7 @@ fn stop_and_plain_restart_discard_an_unconfirmed_deployment() {
     assert_eq!((survey.current, survey.supervisor.unconfirmed), (Some(first.clone()), None));
     serve.ask(start_unconfirmed(&unconfirmed, 600));
     serve.ask(RESTART);
-    assert_eq!(serve.ask(Confirm(unconfirmed)).unwrap().returned_to, first);
+    assert_eq!(serve.ask(Confirm(unconfirmed)).unwrap().rolled_back_to, first);
 }
 
 #[test]
@@ -118,15 +118,15 @@ fn second_unconfirmed_deployment_rolls_back_to_the_confirmed_one() {
     let (mut serve, first) = host.up();
     let second = host.deploy_unconfirmed(&mut serve, "second");
     let third = host.deploy_unconfirmed(&mut serve, "third");
-    assert_eq!(serve.ask(Confirm(second)).unwrap().returned_to, first);
-    assert_eq!(serve.ask(Undo(third)).unwrap().returned_to, first);
+    assert_eq!(serve.ask(Confirm(second)).unwrap().rolled_back_to, first);
+    assert_eq!(serve.ask(Undo(third)).unwrap().rolled_back_to, first);
     host.deploy_unconfirmed(&mut serve, "second");
     host.upgrade(&mut serve, "third");
     assert_eq!(previous(serve.ask(SURVEY)), Some(first));
 }
 
 #[test]
-fn rollback_is_possible_again_after_the_host_has_undone_it_but_only_once() {
+fn failed_rollback_can_be_retried_but_confirmed_rollback_cannot_be_repeated() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     let second = host.upgrade(&mut serve, "second");
@@ -239,7 +239,7 @@ fn rollback_and_stop_work_on_a_full_disk() {
         serve.ask(SURVEY).process.filter(|it| it.deployment == first)
     });
     host.sh("cat /dev/zero >> disk/filler || true");
-    serve.await_end();
+    serve.await_exit();
     let stopped = host.locked().ask(Stop);
     assert!(stopped.was_running && !stopped.is_recorded, "{stopped:?}");
 }

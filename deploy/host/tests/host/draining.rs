@@ -6,7 +6,7 @@ use std::path::Path;
 use paxos_host::protocol::{Confirm, Process, Start, Stop, UnconfirmedDeployment, Undo};
 use test_support::wait::blocking::until;
 
-use crate::host::{Host, RESTART, SURVEY, await_end, kill, start_unconfirmed};
+use crate::host::{Host, RESTART, SURVEY, await_exit, kill, start_unconfirmed};
 use crate::serve::Serve;
 
 const GATEWAY: &str = "\n[companion.gateway]";
@@ -18,7 +18,12 @@ fn gateway(host: &Host) -> (Serve, Process) {
     (serve, process)
 }
 
-fn try_beside(host: &Host, serve: &mut Serve, word: &str, seconds: u64) -> UnconfirmedDeployment {
+fn deploy_alongside(
+    host: &Host,
+    serve: &mut Serve,
+    word: &str,
+    seconds: u64,
+) -> UnconfirmedDeployment {
     let deployment = host.deployment(serve, &format!("{word}{GATEWAY}"));
     let unconfirmed = UnconfirmedDeployment { deployment, is_rollback: false };
     serve.ask(Start { keeps_clients: true, ..start_unconfirmed(&unconfirmed, seconds) });
@@ -26,13 +31,13 @@ fn try_beside(host: &Host, serve: &mut Serve, word: &str, seconds: u64) -> Uncon
 }
 
 fn upgrade(host: &Host, serve: &mut Serve, word: &str) -> Process {
-    let unconfirmed = try_beside(host, serve, word, 600);
+    let unconfirmed = deploy_alongside(host, serve, word, 600);
     let process = host.await_node(serve, &unconfirmed.deployment);
     assert_eq!(serve.ask(Confirm(unconfirmed)), None);
     process
 }
 
-fn runs(process: &Process) -> bool {
+fn is_running(process: &Process) -> bool {
     Path::new(&format!("/proc/{}", process.pid)).exists()
 }
 
@@ -51,7 +56,7 @@ fn draining_process_keeps_its_release_and_outlives_its_successors() {
         host.await_node(&mut serve, &new.deployment);
     }
     until("the old process is draining", || is_draining(&host, &old));
-    assert!(runs(&old) && serve.ask(SURVEY).releases.contains(&old.release));
+    assert!(is_running(&old) && serve.ask(SURVEY).releases.contains(&old.release));
     kill(old.pid);
     until("the agent reaps it", || serve.ask(SURVEY).supervisor.draining_count == 3);
 }
@@ -62,11 +67,11 @@ fn failed_deployments_leave_the_confirmed_process_alone() {
     let host = Host::plain();
     let (mut serve, old) = gateway(&host);
     for (word, seconds) in [("crashes", 600), ("unhealthy", 600), ("unconfirmed", 1)] {
-        let unconfirmed = try_beside(&host, &mut serve, word, seconds);
+        let unconfirmed = deploy_alongside(&host, &mut serve, word, seconds);
         if word == "unhealthy" {
             let new = host.await_node(&mut serve, &unconfirmed.deployment);
             serve.ask(Undo(unconfirmed.clone()));
-            await_end(new.pid);
+            await_exit(new.pid);
         }
         assert_eq!(host.await_node(&mut serve, &old.deployment).pid, old.pid, "{word}");
         assert!(serve.ask(Confirm(unconfirmed)).is_some() && !is_draining(&host, &old), "{word}");
@@ -74,20 +79,20 @@ fn failed_deployments_leave_the_confirmed_process_alone() {
 }
 
 #[test]
-fn restart_and_stop_end_all_processes() {
+fn restart_and_stop_terminate_all_processes() {
     let host = Host::plain();
     let (mut serve, first) = gateway(&host);
     let second = upgrade(&host, &mut serve, "second");
     serve.ask(RESTART);
-    assert!(!runs(&first) && !runs(&second));
+    assert!(!is_running(&first) && !is_running(&second));
 
     let draining = host.await_node(&mut serve, &second.deployment);
     let confirmed = upgrade(&host, &mut serve, "third");
-    let unconfirmed = try_beside(&host, &mut serve, "fourth", 600);
+    let unconfirmed = deploy_alongside(&host, &mut serve, "fourth", 600);
     let all = [draining, confirmed, host.await_node(&mut serve, &unconfirmed.deployment)];
-    assert!(all.iter().all(runs));
+    assert!(all.iter().all(is_running));
     serve.ask(Stop);
-    assert!(!all.iter().any(runs));
+    assert!(!all.iter().any(is_running));
 }
 
 #[test]
@@ -95,7 +100,7 @@ fn node_never_gets_a_second_process() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     let node = host.await_node(&mut serve, &first);
-    assert!(!serve.ask(SURVEY).supervisor.can_start_beside);
-    try_beside(&host, &mut serve, "second", 600);
-    assert!(!runs(&node));
+    assert!(!serve.ask(SURVEY).supervisor.can_start_alongside);
+    deploy_alongside(&host, &mut serve, "second", 600);
+    assert!(!is_running(&node));
 }

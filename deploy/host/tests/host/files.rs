@@ -1,24 +1,24 @@
 //! Tests that files are written atomically, and that old ones are removed.
 
 use paxos_host::digest;
-use paxos_host::protocol::{Place, Put, Select, TextFile, WriteFile};
+use paxos_host::protocol::{Put, PutTarget, Select, TextFile, WriteFile};
 
 use crate::host::{Host, SURVEY, binary, name, previous};
 
 fn put(bytes: &[u8]) -> Put {
-    Put { place: Place::Release, bytes: bytes.len() as u64, digest: digest::of_bytes(bytes) }
+    Put { place: PutTarget::Release, bytes: bytes.len() as u64, digest: digest::of_bytes(bytes) }
 }
 
 #[test]
 fn partial_or_corrupt_copy_replaces_no_file() {
     let host = Host::plain();
     let (mut serve, good) = (host.locked(), binary("good"));
-    serve.put(Place::Release, &good).unwrap();
+    serve.put(PutTarget::Release, &good).unwrap();
     serve.send(put(&good), &binary("evil"));
     let failure = serve.response::<()>().unwrap_err();
     assert!(failure.to_string().contains("its digest is"), "{failure}");
     serve.send(put(&good), &good[..100]);
-    serve.await_end();
+    serve.await_exit();
     assert_eq!(host.sh("ls -A disk/deploy/releases/*"), "paxos-node\n");
     assert_eq!(host.connect().ask(SURVEY).releases, [name(&good)]);
 }
@@ -28,7 +28,7 @@ fn payload_of_a_rejected_put_is_not_parsed_as_requests() {
     let host = Host::plain();
     let mut serve = host.connect();
     let request = br#"{"TakeLock":{"token":"","who":"","what":"","since":""}}"#;
-    serve.put(Place::Backup, &[&request[..], b"\n"].concat()).unwrap_err();
+    serve.put(PutTarget::Backup, &[&request[..], b"\n"].concat()).unwrap_err();
     serve.ask(SURVEY);
     assert!(!host.deploy.exists());
 }
@@ -38,7 +38,7 @@ fn release_that_cannot_run_is_not_kept() {
     let host = Host::plain();
     let mut serve = host.locked();
     let broken = b"#!/bin/sh\necho a library is missing >&2; exit 127\n";
-    let failure = serve.put(Place::Release, broken).unwrap_err();
+    let failure = serve.put(PutTarget::Release, broken).unwrap_err();
     assert!(failure.to_string().contains("a library is missing"), "{failure}");
     assert_eq!(serve.ask(SURVEY).releases, [""; 0]);
 }

@@ -10,8 +10,8 @@ use std::sync::LazyLock;
 
 use paxos_host::digest;
 use paxos_host::protocol::{
-    Confirm, Deployment, Format, Place, Process, ReadSurvey, Select, SetUp, Setup, Start, Survey,
-    UnconfirmedDeployment, WriteAccess, WriteSettings,
+    Confirm, Deployment, Format, Process, PutTarget, ReadSurvey, Select, SetUp, Setup, Start,
+    Survey, UnconfirmedDeployment, WriteAccess, WriteSettings,
 };
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
@@ -159,7 +159,7 @@ impl Host {
     /// misbehave.
     pub(crate) fn deployment(&self, serve: &mut Serve, word: &str) -> Deployment {
         let (executable, text) = (binary(word), format!("data_dir = {:?}\n# {word}\n", self.data));
-        serve.put(Place::Release, &executable).unwrap();
+        serve.put(PutTarget::Release, &executable).unwrap();
         let deployment = Deployment {
             release: name(&executable),
             settings: name(text.as_bytes()),
@@ -294,11 +294,11 @@ pub(crate) fn signal(pid: u32, signal: Signal) {
 
 pub(crate) fn kill(pid: u32) {
     signal(pid, Signal::KILL);
-    await_end(pid);
+    await_exit(pid);
 }
 
 /// Waits until the process is gone, or is a zombie.
-pub(crate) fn await_end(pid: u32) {
+pub(crate) fn await_exit(pid: u32) {
     eventually("the process exits", || {
         let state = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         (state.is_empty() || state.contains(") Z ")).then_some(())

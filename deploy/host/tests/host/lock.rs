@@ -1,7 +1,7 @@
 //! Tests for a host's operator lock.
 
 use paxos_host::protocol::{
-    BreakLock, Exec, Failure, Format, Place, ReleaseLock, RenewLock, ShowLock, Stop, TestLock,
+    BreakLock, Exec, Failure, Format, PutTarget, ReleaseLock, RenewLock, ShowLock, Stop, TestLock,
     TextFile, Wipe, WriteFile,
 };
 
@@ -36,7 +36,7 @@ fn agent_and_node_do_not_inherit_the_lock() {
 }
 
 #[test]
-fn request_is_finished_under_the_lock_after_the_end_of_the_connection() {
+fn request_finishes_under_the_lock_after_a_disconnect() {
     let host = Host::plain();
     let (mut ann, mut bob) = (host.locked(), host.connect());
     let line = "until [ -e go ]; do sleep 0.05; done; touch finished".to_owned();
@@ -65,7 +65,7 @@ fn broken_lock_rejects_further_changes() {
     assert_eq!(ann.try_ask(RenewLock), Err(Failure::LockLost));
     bob.lock("bob").unwrap();
     assert_eq!(ann.try_ask(mark()), Err(Failure::LockLost));
-    ann.await_end();
+    ann.await_exit();
     assert_eq!(host.connect().ask(ShowLock).unwrap().holder.who, "bob");
     bob.ask(mark());
 }
@@ -80,7 +80,7 @@ fn changes_without_the_lock_are_rejected() {
     bob.assert_rejected(Format, rejection);
     bob.assert_rejected(mark(), rejection);
     bob.assert_rejected(Wipe { incarnation: Some("1f".to_owned()) }, rejection);
-    assert_eq!(bob.put(Place::Release, &binary("second")), Err(Failure::LockLost));
+    assert_eq!(bob.put(PutTarget::Release, &binary("second")), Err(Failure::LockLost));
     let survey = bob.ask(SURVEY);
     assert!(survey.process.is_some() && survey.releases.len() == 1, "{survey:?}");
 }

@@ -15,7 +15,7 @@ use test_support::wait::blocking::eventually;
 fn prepared() -> (Host, Serve, Deployment, UnconfirmedDeployment) {
     let host = Host::plain();
     let (mut serve, first) = host.up();
-    serve.await_end();
+    serve.await_exit();
     host.sh("cp bin/paxos-host new && echo >> new && mv new bin/paxos-host");
     let mut serve = host.locked();
     assert!(serve.ask(SURVEY).supervisor.is_outdated);
@@ -68,21 +68,21 @@ fn new_agent_is_installed_on_confirmation_and_reverted_by_rollback() {
 #[ignore = "slow"]
 fn agent_that_crashes_hangs_or_is_not_confirmed_is_rolled_back_without_paxosctl() {
     let (host, mut serve, first, unconfirmed) = prepared();
-    for (fault, seconds, says) in [
+    for (fault, seconds, expected) in [
         (Some(Signal::KILL), 600, "(paxos-host) exited"),
         (Some(Signal::STOP), 600, "is not responding"),
         (None, 1, "did not confirm"),
     ] {
         serve.ask(start_unconfirmed(&unconfirmed, seconds));
-        serve.await_end();
+        serve.await_exit();
         if let Some(fault) = fault {
             signal(host.agents()[0], fault);
         }
         await_confirmed(&host, &first);
-        assert!(host.read("disk/data/trace/node.out.1").contains(says));
+        assert!(host.read("disk/data/trace/node.out.1").contains(expected));
         serve = host.locked();
         let failed = serve.ask(Confirm(unconfirmed.clone())).unwrap();
-        assert!(failed.why.contains(says), "{failed:?}");
+        assert!(failed.why.contains(expected), "{failed:?}");
     }
 }
 
@@ -117,7 +117,7 @@ fn undo_stop_and_power_failure_roll_back_an_unconfirmed_agent() {
     serve.ask(start_unconfirmed(&unconfirmed, 600));
     assert!(serve.ask(Stop).was_running);
     eventually("the guard exits", || host.processes("guard").is_empty().then_some(()));
-    assert!(!serve.ask(SURVEY).supervisor.is_watched);
+    assert!(!serve.ask(SURVEY).supervisor.is_agent_running);
 
     serve.ask(start_unconfirmed(&unconfirmed, 600));
     host.cut_power();

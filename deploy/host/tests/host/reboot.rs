@@ -6,14 +6,16 @@ use paxos_host::protocol::{Reboot, Stop, TestReboot};
 use crate::host::{Host, SURVEY};
 
 #[test]
-fn node_runs_again_if_the_host_does_not_shut_down() {
+fn node_restarts_if_the_host_does_not_shut_down() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     serve.assert_rejected(TestReboot, "not allowed to reboot the host");
-    for (sudo, says) in [("echo inhibited; exit 1", "inhibited"), ("exit 0", "did not shut down")] {
+    for (sudo, expected) in
+        [("echo inhibited; exit 1", "inhibited"), ("exit 0", "did not shut down")]
+    {
         host.add_tool("sudo", sudo);
         let before = host.await_node(&mut serve, &first).pid;
-        serve.assert_rejected(Reboot { seconds: 0 }, says);
+        serve.assert_rejected(Reboot { seconds: 0 }, expected);
         assert_ne!(host.await_node(&mut serve, &first).pid, before);
     }
     serve.ask(TestReboot);

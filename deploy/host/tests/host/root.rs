@@ -9,11 +9,11 @@ use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
-use config::owners::is_of_root;
+use config::owners::is_controlled_by_root;
 use paxos_host::digest;
 use paxos_host::protocol::{
     AskNode, Bootstrap, Cause, ClearRecovery, Confirm, Directory, DirectoryProblem, Failure,
-    Format, Place, ReadLogs, Retire, SetAside, Stop, UnconfirmedDeployment, Wipe,
+    Format, PutTarget, ReadLogs, Retire, SetAside, Stop, UnconfirmedDeployment, Wipe,
 };
 use rustix::process::Uid;
 use serde_json::{Value, json};
@@ -105,8 +105,8 @@ fn symlinks_in_the_data_directory_do_not_escalate_privileges() {
         |serve| format!("{:?}", serve.try_ask(SURVEY)),
         |serve| format!("{:?}", serve.try_ask(ReadLogs { lines: 9, ..ReadLogs::default() })),
         |serve| format!("{:?} {:?}", serve.try_ask(START), serve.try_ask(Stop)),
-        |serve| format!("{:?}", serve.put(Place::RecoveredLog { id: 2 }, b"log")),
-        |serve| format!("{:?}", serve.put(Place::Backup, b"backup")),
+        |serve| format!("{:?}", serve.put(PutTarget::RecoveredLog { id: 2 }, b"log")),
+        |serve| format!("{:?}", serve.put(PutTarget::Backup, b"backup")),
         |serve| format!("{:?}", serve.try_ask(ClearRecovery { keeps_dir: true })),
         |serve| format!("{:?}", serve.try_ask(Retire { id: 1, configuration: 7 })),
         |serve| format!("{:?}", serve.try_ask(SetAside { backup: Some("backup".to_owned()) })),
@@ -158,12 +158,12 @@ fn deployment_requested_by_the_node_is_never_confirmed() {
     let (mut serve, first) = host.up();
     let second = host.upgrade(&mut serve, "second");
     let unconfirmed = UnconfirmedDeployment { deployment: first.clone(), is_rollback: false };
-    let order =
+    let request =
         json!({ "Start": { "restarts": true, "trial": { "trial": unconfirmed, "seconds": 600 } } });
     let address = agent_socket(&host);
     let send = move || {
         let mut stream = UnixStream::connect_addr(&address).unwrap();
-        writeln!(stream, "{order}").unwrap();
+        writeln!(stream, "{request}").unwrap();
         BufReader::new(stream).read_line(&mut String::new()).unwrap();
     };
     as_account(PAXOS, send).join().unwrap();
@@ -179,7 +179,7 @@ fn root_can_survey_and_stop_under_a_writable_parent_but_rejects_foreign_files() 
     let Some(host) = Host::with_root() else { return };
     let (mut serve, _) = host.up();
     host.sh("chmod 2775 disk");
-    assert_eq!(serve.ask(SURVEY).problems[0].cause, Cause::Open);
+    assert_eq!(serve.ask(SURVEY).problems[0].cause, Cause::WritableByOthers);
     assert!(serve.ask(Stop).was_running);
     host.sh("chown outsider disk/deploy/state.json");
     serve.assert_rejected(START, "belongs to another account");
@@ -214,7 +214,7 @@ fn login_rejects_a_deploy_directory_owned_by_another_account() {
 fn missing_directory_is_not_controlled_by_root() {
     let Some(host) = Host::with_root() else { return };
     host.sh("chmod 1777 disk");
-    assert!(is_of_root(&host.path("disk")) && !is_of_root(&host.data));
+    assert!(is_controlled_by_root(&host.path("disk")) && !is_controlled_by_root(&host.data));
 }
 
 #[test]
@@ -223,13 +223,13 @@ fn another_account_can_neither_control_nor_impersonate_the_agent() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, _) = host.up();
     let address = agent_socket(&host);
-    let order = move || {
+    let request = move || {
         let mut stream = UnixStream::connect_addr(&address).unwrap();
         let (_, mut response) = (writeln!(stream, "\"Stop\""), String::new());
         let _ = BufReader::new(stream).read_line(&mut response);
         response
     };
-    assert_eq!(as_account(OUTSIDER, order).join().unwrap(), "");
+    assert_eq!(as_account(OUTSIDER, request).join().unwrap(), "");
     assert!(serve.ask(Stop).was_running);
     eventually("the agent exits", || host.agents().is_empty().then_some(()));
     impersonate_agent(&host, OUTSIDER, json!({}));
@@ -240,38 +240,38 @@ fn another_account_can_neither_control_nor_impersonate_the_agent() {
 #[test]
 #[ignore = "needs root"]
 fn root_rejects_a_deploy_directory_that_another_account_can_replace() {
-    for (prepare, place, cause) in [
-        ("chmod 777 disk", "disk", Cause::Open),
-        ("chmod 775 disk", "disk", Cause::Open),
-        ("mkdir -m 1777 disk/deploy", "disk/deploy", Cause::Open),
-        ("chmod 700 disk", "disk", Cause::Closed),
-        ("chmod 750 disk", "disk", Cause::Closed),
-        ("chown 61999 disk", "disk", Cause::Foreign),
+    for (prepare, location, cause) in [
+        ("chmod 777 disk", "disk", Cause::WritableByOthers),
+        ("chmod 775 disk", "disk", Cause::WritableByOthers),
+        ("mkdir -m 1777 disk/deploy", "disk/deploy", Cause::WritableByOthers),
+        ("chmod 700 disk", "disk", Cause::Inaccessible),
+        ("chmod 750 disk", "disk", Cause::Inaccessible),
+        ("chown 61999 disk", "disk", Cause::ForeignOwner),
         // In a shared directory such as /tmp, another account created the path first.
         (
             "chmod 1777 disk; mkdir disk/deploy; chown ops disk/deploy",
             "disk/deploy",
-            Cause::Foreign,
+            Cause::ForeignOwner,
         ),
         (
             "chmod 1777 disk; ln -s ../bin disk/deploy; chown -h ops disk/deploy",
             "disk/deploy",
-            Cause::Foreign,
+            Cause::ForeignOwner,
         ),
         // The world-writable directory is in the middle of a chain of symlinks.
         (
             "mkdir -m 777 open; ln -s ../bin open/link; ln -s $PWD/open/link disk/deploy",
             "open",
-            Cause::Open,
+            Cause::WritableByOthers,
         ),
     ] {
         let Some(host) = Host::with_root() else { return };
         host.sh(prepare);
         let files = "find . ! -name lock | sort";
         let (before, mut serve) = (host.sh(files), host.connect());
-        let place = host.path(place).display().to_string();
-        let problem = DirectoryProblem { directory: Directory::Deploy, place, cause };
-        let installed = serve.lock("ann").and_then(|()| serve.put(Place::Release, &binary("")));
+        let location = host.path(location).display().to_string();
+        let problem = DirectoryProblem { directory: Directory::Deploy, location, cause };
+        let installed = serve.lock("ann").and_then(|()| serve.put(PutTarget::Release, &binary("")));
         assert_eq!(installed, Err(Failure::DirectoryProblem(problem)), "{prepare}");
         assert_eq!(host.sh(files), before, "{prepare}");
     }
@@ -281,13 +281,13 @@ fn root_rejects_a_deploy_directory_that_another_account_can_replace() {
 #[ignore = "needs root"]
 fn root_does_not_chown_a_data_directory_that_is_in_use_or_replaceable() {
     for (prepare, cause) in [
-        ("mkdir -p other/data; touch other/data/file", Cause::DataOfOtherAccount),
-        ("mkdir -p other/data; chown outsider other/data", Cause::DataOfOtherAccount),
-        ("mkdir -m 777 other", Cause::Open),
-        ("mkdir other; chown paxos other; ln -s ../vault other/data", Cause::Foreign),
+        ("mkdir -p other/data; touch other/data/file", Cause::DataOwnedByOtherAccount),
+        ("mkdir -p other/data; chown outsider other/data", Cause::DataOwnedByOtherAccount),
+        ("mkdir -m 777 other", Cause::WritableByOthers),
+        ("mkdir other; chown paxos other; ln -s ../vault other/data", Cause::ForeignOwner),
         (
             "mkdir -m 1777 other; ln -s ../vault other/data; chown -h paxos other/data",
-            Cause::Foreign,
+            Cause::ForeignOwner,
         ),
     ] {
         let Some(mut host) = Host::with_root() else { return };
@@ -370,8 +370,9 @@ fn bootstrap_does_not_follow_the_accounts_symlinks() {
 fn restricted_parent_of_the_data_directory_is_reported_unless_the_node_has_access() {
     let Some(mut host) = Host::with_root() else { return };
     host.sh("mkdir -p srv/inner && chmod 750 srv && ln -s ../srv/inner disk/link");
-    let place = host.path("srv").display().to_string();
-    let closed = [DirectoryProblem { directory: Directory::Data, place, cause: Cause::Closed }];
+    let location = host.path("srv").display().to_string();
+    let closed =
+        [DirectoryProblem { directory: Directory::Data, location, cause: Cause::Inaccessible }];
     for data in ["srv/inner/data", "disk/link/data"] {
         host.data = host.path(data);
         assert_eq!(host.connect().ask(SURVEY).problems, closed, "{data}");

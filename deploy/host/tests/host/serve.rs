@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use paxos_host::digest;
-use paxos_host::protocol::{AnyRequest, Failure, Frame, GREETING, Holder, Place, Put, Request};
+use paxos_host::protocol::{AnyRequest, Failure, Frame, GREETING, Holder, Put, PutTarget, Request};
 use paxos_host::protocol::{Exec, TakeLock};
 use serde::de::DeserializeOwned;
 
@@ -54,16 +54,16 @@ impl Serve {
         self.try_ask(request).unwrap()
     }
 
-    /// Asserts that the request fails with an error that contains `words`.
+    /// Asserts that the request fails with an error that contains `expected`.
     #[track_caller]
-    pub(crate) fn assert_rejected(&mut self, request: impl Request, words: &str) {
+    pub(crate) fn assert_rejected(&mut self, request: impl Request, expected: &str) {
         let Err(failure) = self.try_ask(request) else {
-            panic!("expected an error containing: {words}")
+            panic!("expected an error containing: {expected}")
         };
-        assert!(failure.to_string().contains(words), "{failure:?}");
+        assert!(failure.to_string().contains(expected), "{failure:?}");
     }
 
-    pub(crate) fn put(&mut self, place: Place, bytes: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn put(&mut self, place: PutTarget, bytes: &[u8]) -> Result<(), Failure> {
         let digest = digest::of_bytes(bytes);
         self.send(Put { place, bytes: bytes.len() as u64, digest }, bytes);
         self.response()
@@ -86,7 +86,7 @@ impl Serve {
         self.child.stdin = None;
     }
 
-    pub(crate) fn await_end(&mut self) {
+    pub(crate) fn await_exit(&mut self) {
         self.hang_up();
         self.child.wait().unwrap();
     }

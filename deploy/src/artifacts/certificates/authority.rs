@@ -42,7 +42,7 @@ impl Authority {
         let mut params = authority_params(&key);
         params.not_before = (now - BACKDATED).into();
         params.not_after = (now + DAY * AUTHORITY_DAYS).into();
-        let certificate = params.self_signed(&key).map_err(cannot_make)?;
+        let certificate = params.self_signed(&key).map_err(generation_error)?;
         // Write the key first, because a certificate without its key would look like another
         // operator's CA.
         write(ca_key, 0o600, &pem("PRIVATE KEY", key.serialized_der()))?;
@@ -69,7 +69,7 @@ impl Authority {
     pub fn issue(&self, names: &[&str], now: SystemTime) -> Result<Pair> {
         let key = new_key()?;
         let owned = Vec::from_iter(names.iter().map(|name| (*name).to_owned()));
-        let mut params = CertificateParams::new(owned).map_err(cannot_make)?;
+        let mut params = CertificateParams::new(owned).map_err(generation_error)?;
         params.distinguished_name.push(DnType::CommonName, "paxos node");
         params.not_before = (now - BACKDATED).into();
         params.not_after = (now + DAY * CERTIFICATE_DAYS).into();
@@ -78,15 +78,16 @@ impl Authority {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         // Python 3.13 rejects a certificate without this extension.
         params.use_authority_key_identifier_extension = true;
-        let signed = params.signed_by(&key, &self.issuer).map_err(cannot_make)?;
-        let chain = Chain::parse(&pem("CERTIFICATE", signed.der())).map_err(cannot_make)?;
+        let signed = params.signed_by(&key, &self.issuer).map_err(generation_error)?;
+        let chain = Chain::parse(&pem("CERTIFICATE", signed.der())).map_err(generation_error)?;
         self.trust.verify(&chain, names, now).map_err(|error| {
             error.hint(
                 "`tls.ca_key` works only with a CA created by `paxosctl`. To use another CA, \
                  supply your own files with `tls.certificate` and `tls.key`",
             )
         })?;
-        let key = Key::parse(&pem("PRIVATE KEY", key.serialized_der())).map_err(cannot_make)?;
+        let key =
+            Key::parse(&pem("PRIVATE KEY", key.serialized_der())).map_err(generation_error)?;
         Ok(Pair { chain, key })
     }
 }
@@ -94,7 +95,7 @@ impl Authority {
 /// Generates a P-256 key. The default curve, P-384, makes handshakes several times slower, which
 /// matters when all clients reconnect after a failure.
 fn new_key() -> Result<KeyPair> {
-    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(cannot_make)
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(generation_error)
 }
 
 /// Derives the CA's name from its key, so that clients can tell two CAs apart and signing needs
@@ -112,13 +113,13 @@ fn authority_params(key: &KeyPair) -> CertificateParams {
 fn write(path: &Path, mode: u32, text: &str) -> Result<()> {
     let write = || {
         std::fs::create_dir_all(local_file::parent_dir(path))?;
-        let mut part = local_file::create_beside(path, mode)?;
+        let mut part = local_file::create_temp_for(path, mode)?;
         part.write_all(text.as_bytes())?;
         local_file::persist(part, path)
     };
     write().map_err(|cause| Error::usage(format!("cannot write {}", path.display())).because(cause))
 }
 
-fn cannot_make(cause: impl std::fmt::Display) -> Error {
+fn generation_error(cause: impl std::fmt::Display) -> Error {
     Error::new(Kind::Internal, "cannot generate a certificate").because(cause)
 }

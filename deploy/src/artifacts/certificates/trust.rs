@@ -50,7 +50,7 @@ impl Trust {
     /// `at`.
     pub(super) fn is_unknown_issuer(&self, chain: &Chain, at: SystemTime) -> bool {
         use CertificateError::{BadSignature, UnknownIssuer};
-        let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` already parsed it");
+        let leaf = ParsedCertificate::try_from(chain.leaf()).expect("`Chain` already parsed it");
         let at = UnixTime::since_unix_epoch(at.duration_since(UNIX_EPOCH).unwrap_or_default());
         let algorithms = default_provider().signature_verification_algorithms.all;
         let intermediates = chain.intermediates();
@@ -74,7 +74,7 @@ impl Trust {
     pub fn verify(&self, chain: &Chain, names: &[&str], now: SystemTime) -> Result<()> {
         let error = || Error::usage("clients would reject the certificate");
         let rejection = |cause| error().because(explain(&cause)).hint(remedy(&cause, names));
-        let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` already parsed it");
+        let leaf = ParsedCertificate::try_from(chain.leaf()).expect("`Chain` already parsed it");
         let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
         let algorithms = default_provider().signature_verification_algorithms.all;
         let intermediates = chain.intermediates();
@@ -94,7 +94,7 @@ impl Trust {
 /// error, formatted as `DnsName("db")` or `IpAddress(10.0.0.1)`.
 pub(super) fn names_in(chain: &Chain) -> Vec<String> {
     use CertificateError::NotValidForNameContext;
-    let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` already parsed it");
+    let leaf = ParsedCertificate::try_from(chain.leaf()).expect("`Chain` already parsed it");
     let wrong_name = ServerName::try_from("name.invalid").expect("this is a DNS name");
     let Err(rustls::Error::InvalidCertificate(NotValidForNameContext { presented, .. })) =
         verify_server_name(&leaf, &wrong_name)

@@ -16,19 +16,19 @@ use std::time::Duration;
 use api::status::{Configuration, NodeStatus};
 use paxos_host::protocol::Retire;
 
+use crate::discovery::{cluster_state, facts};
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
 use crate::execute::steps::start_stop::stop_node;
-use crate::learn::{cluster_state, facts};
 use crate::plan::HostPlan;
-use crate::reach::fleet::Member;
+use crate::remote::fleet::Member;
 
 /// Timeout for the node to exit on its own, and for a quorum to report the new configuration.
-const STOPS_WITHIN: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Ensures that a removed node has stopped and that a tombstone prevents it from starting again.
 pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
-    let poll = cluster_state::poll(STOPS_WITHIN);
+    let poll = cluster_state::poll(STOP_TIMEOUT);
     let mut found = facts::read(member).await?;
     while found.process.is_some() && poll.next_try().await {
         found = facts::read(member).await?;
@@ -36,13 +36,13 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Resu
     let has_stopped_itself = found.process.is_none() && found.is_removed;
     // The configuration number is needed only to write a new tombstone.
     let configuration =
-        if has_stopped_itself { 0 } else { known_by_a_quorum(run, &plan.name).await? };
+        if has_stopped_itself { 0 } else { await_configuration_on_quorum(run, &plan.name).await? };
     if found.process.is_some() {
         run.progress.step(&plan.name, "still running; stopping it now");
         stop_node(run, member).await?;
     }
     let doing = "record the removal on the node's disk";
-    let has_tombstone = member.ask(doing, Retire { id: plan.id, configuration }).await?;
+    let has_tombstone = member.call(doing, Retire { id: plan.id, configuration }).await?;
     let text = match has_tombstone {
         true if has_stopped_itself => "stopped permanently",
         true => "stopped; a tombstone on its disk prevents it from starting again",
@@ -54,15 +54,15 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Resu
 
 /// Waits until a quorum of the newest configuration's voters reports that configuration, and
 /// returns its number.
-async fn known_by_a_quorum(run: &Run<'_>, leaving: &str) -> Result<u32> {
-    let poll = cluster_state::poll(STOPS_WITHIN);
+async fn await_configuration_on_quorum(run: &Run<'_>, leaving: &str) -> Result<u32> {
+    let poll = cluster_state::poll(STOP_TIMEOUT);
     loop {
         let now = cluster_state::read(run.fleet).await;
         let Some(newest) = now.configuration() else {
             let doing = "determine which nodes know about the removal";
             return Err(now.no_leader(doing));
         };
-        let unaware = unaware(newest, now.statuses());
+        let unaware = unaware_voters(newest, now.statuses());
         let largest_minority = (newest.voters().count() - 1) / 2;
         if unaware.len() <= largest_minority {
             return Ok(newest.number);
@@ -84,15 +84,16 @@ async fn known_by_a_quorum(run: &Run<'_>, leaving: &str) -> Result<u32> {
 }
 
 /// Returns the voters of the configuration `newest` that have not persisted it yet.
-fn unaware<'a>(
+fn unaware_voters<'a>(
     newest: &Configuration,
     statuses: impl Iterator<Item = &'a NodeStatus>,
 ) -> Vec<String> {
-    let is_aware = |known: &Configuration| known.number >= newest.number && !known.change_under_way;
+    let is_aware =
+        |known: &Configuration| known.number >= newest.number && !known.change_in_progress;
     let aware = statuses.filter(|status| is_aware(&status.configuration));
     let aware: BTreeSet<u32> = aware.map(|status| status.id).collect();
-    let unaware = newest.voters().filter(|voter| !aware.contains(&voter.id));
-    unaware.map(|voter| newest.name_of(voter.id)).collect()
+    let unaware_voters = newest.voters().filter(|voter| !aware.contains(&voter.id));
+    unaware_voters.map(|voter| newest.name_of(voter.id)).collect()
 }
 
 #[cfg(test)]
@@ -113,20 +114,20 @@ mod tests {
     }
 
     /// The cluster had two voters, and the leader, n2, was removed. Only n2 knows the new
-    /// configuration. If n2 stopped now, n1 would wait forever for its promise, so `unaware` must
-    /// return n1 until n1 knows the new configuration.
+    /// configuration. If n2 stopped now, n1 would wait forever for its promise, so `unaware_voters`
+    /// must return n1 until n1 knows the new configuration.
     #[test]
     fn removed_node_runs_until_a_quorum_knows_of_the_removal() {
         let removed = knows(2, 7, &[1]);
         let newest = removed.configuration.clone();
         let asleep = knows(1, 6, &[1, 2]);
-        assert_eq!(unaware(&newest, [&removed, &asleep].into_iter()), ["n1"]);
-        assert_eq!(unaware(&newest, [&removed].into_iter()), ["n1"]);
-        assert!(unaware(&newest, [&knows(1, 7, &[1])].into_iter()).is_empty());
+        assert_eq!(unaware_voters(&newest, [&removed, &asleep].into_iter()), ["n1"]);
+        assert_eq!(unaware_voters(&newest, [&removed].into_iter()), ["n1"]);
+        assert!(unaware_voters(&newest, [&knows(1, 7, &[1])].into_iter()).is_empty());
         let mut unsynced = knows(1, 7, &[1]);
-        unsynced.configuration.change_under_way = true;
-        assert_eq!(unaware(&newest, [&unsynced].into_iter()), ["n1"]);
+        unsynced.configuration.change_in_progress = true;
+        assert_eq!(unaware_voters(&newest, [&unsynced].into_iter()), ["n1"]);
         let grown = knows(1, 8, &[1, 3]);
-        assert!(unaware(&newest, [&grown].into_iter()).is_empty());
+        assert!(unaware_voters(&newest, [&grown].into_iter()).is_empty());
     }
 }

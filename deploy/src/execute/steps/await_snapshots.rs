@@ -3,18 +3,18 @@
 
 use api::messages::{Verb, message};
 
+use crate::discovery::cluster_state;
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
-use crate::learn::cluster_state;
 use crate::plan::Step;
-use crate::reach::fleet::Member;
+use crate::remote::fleet::Member;
 
 /// Waits until the node has no snapshot older than `store_version`.
 pub(crate) async fn run(run: &Run<'_>, member: &Member, store_version: u32) -> Result<()> {
     let name = &member.host.name;
     let poll = cluster_state::poll(run.catch_up_within);
     loop {
-        run.fail_if_stopped(&Step::AwaitSnapshots { store_version }.words(run.plan.role).title)?;
+        run.fail_if_stopped(&Step::AwaitSnapshots { store_version }.describe(run.plan.role).title)?;
         let report = cluster_state::read_one(member.clone()).await?;
         let obstacle = match report.status() {
             Some(status) if status.store_version_on_disk >= store_version => break,

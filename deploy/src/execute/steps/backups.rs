@@ -8,19 +8,19 @@ use paxos_host::protocol::{BackupEnvironment, Boot, WriteBackupJob};
 
 use crate::artifacts::{backup_job, render};
 use crate::digest;
+use crate::discovery::{cluster_state, facts};
 use crate::error::{Kind, Result};
 use crate::execute::run::Run;
-use crate::learn::{cluster_state, facts};
 use crate::plan::HostPlan;
 use crate::poll::Poll;
-use crate::reach::fleet::Member;
+use crate::remote::fleet::Member;
 
 const DOING: &str = "send a backup with the new settings";
-const ASK_EVERY: Duration = Duration::from_millis(500);
-const STARTS_WITHIN: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// The backup job has its own, shorter timeout. This one guards against a host that falsely reports
 /// a running job.
-const ENDS_WITHIN: Duration = Duration::from_secs(48 * 3600);
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(48 * 3600);
 
 /// Writes the inventory's backup settings, or removes them from the host if the inventory has none.
 pub(crate) async fn write(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
@@ -34,17 +34,21 @@ async fn write_with(run: &Run<'_>, member: &Member, test_id: Option<String>) -> 
         settings: backup.map(|backup| backup_job::settings(backup, test_id)),
         environment: backup.map_or(Ok(BackupEnvironment::Remove), backup_job::environment)?,
     };
-    member.ask("write the backup settings", request).await
+    member.call("write the backup settings", request).await
 }
 
 /// Has the host send a backup now. Its agent starts the job, so the test runs in the same sandbox
 /// as all later backups.
-pub(crate) async fn try_once(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+pub(crate) async fn send_test_backup(
+    run: &Run<'_>,
+    member: &Member,
+    plan: &HostPlan,
+) -> Result<()> {
     let error = || member.session.error(Kind::Remote, DOING);
     let test_id = digest::random(6).map_err(|cause| error().because(cause))?;
     write_with(run, member, Some(test_id.clone())).await?;
     run.progress.step(&plan.name, "sending a backup");
-    let report = await_end(run, member, &test_id).await?;
+    let report = await_completion(run, member, &test_id).await?;
     if let Some(failure) = report.failure {
         let error = error().because(failure.reason).hint(format!(
             "fix [backup], its environment variables or the storage. Only {} received the new \
@@ -78,11 +82,11 @@ fn sandbox_hint(run: &Run<'_>, member: &Member) -> Message {
 }
 
 /// Waits for the report of the backup `test_id`. Fails if no job is seen running for
-/// `STARTS_WITHIN`.
-async fn await_end(run: &Run<'_>, member: &Member, test_id: &str) -> Result<Report> {
-    let poll = Poll::within(ENDS_WITHIN, ASK_EVERY);
+/// `START_TIMEOUT`.
+async fn await_completion(run: &Run<'_>, member: &Member, test_id: &str) -> Result<Report> {
+    let poll = Poll::within(COMPLETION_TIMEOUT, POLL_INTERVAL);
     let mut seen_running_at = Instant::now();
-    while seen_running_at.elapsed() < STARTS_WITHIN && poll.next_try().await {
+    while seen_running_at.elapsed() < START_TIMEOUT && poll.next_try().await {
         run.fail_if_stopped("completion of the backup, which continues on the host")?;
         let node = cluster_state::read_one(member.clone()).await?;
         match node.status().and_then(|status| status.backup.as_ref()) {

@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 
 use api::messages::{Verb, message};
 
+use crate::discovery::cluster_state::{self, NodeReport, NodeState, evaluate};
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
 use crate::execute::steps::exit::exited;
-use crate::learn::cluster_state::{self, NodeReport, NodeState, judge};
 use crate::plan::{HostPlan, Step};
 
 /// Interval between progress lines when the output is not a terminal.
-const SAY_EVERY: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// A node that is seen down again this long after it was first seen down has failed.
-const DOWN_MAX: Duration = Duration::from_millis(250);
+const DOWN_TIMEOUT: Duration = Duration::from_millis(250);
 /// A lost ssh connection is not reestablished, so the step fails if no poll succeeds for this long.
-const UNREAD_MAX: Duration = Duration::from_secs(10);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until the new learner has caught up. Fails if it exits, its status cannot be read, or the
 /// wait times out.
@@ -30,7 +30,7 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     let mut unread_since = None;
     let poll = cluster_state::poll(run.catch_up_within);
     loop {
-        run.fail_if_stopped(&Step::CatchUp.words(run.plan.role).title)?;
+        run.fail_if_stopped(&Step::CatchUp.describe(run.plan.role).title)?;
         let now = cluster_state::read(run.fleet).await;
         let chosen_slot = now.chosen_slot().unwrap_or(0);
         let learner = now.hosts.iter().find(|(member, _)| member.host.id == plan.id);
@@ -38,19 +38,19 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
             None => "the host is unreachable over ssh".to_owned(),
             Some((member, NodeReport::Stopped)) => {
                 // The host may restart the node after a crash.
-                if stopped_at.get_or_insert_with(Instant::now).elapsed() > DOWN_MAX {
+                if stopped_at.get_or_insert_with(Instant::now).elapsed() > DOWN_TIMEOUT {
                     return Err(exited(member).await);
                 }
                 "the node is not running".to_owned()
             }
-            Some((_, NodeReport::Silent)) => "the node is not responding yet".to_owned(),
+            Some((_, NodeReport::Unresponsive)) => "the node is not responding yet".to_owned(),
             Some((_, NodeReport::Running(status)))
                 if status.configuration.member(plan.id).is_none() =>
             {
                 "the node does not yet know that it is a member".to_owned()
             }
             Some((_, report @ NodeReport::Running(status))) => {
-                match judge(report, goal_slot.unwrap_or(chosen_slot), 0, true) {
+                match evaluate(report, goal_slot.unwrap_or(chosen_slot), 0, true) {
                     NodeState::CaughtUp if goal_slot.is_some() => {
                         let (seconds, slot) = (began.elapsed().as_secs_f64(), status.applied_slot);
                         let text = format!("caught up after {seconds:.1} s, at slot {slot}");
@@ -64,13 +64,17 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
         };
         goal_slot = Some(chosen_slot);
         run.progress.tick(&plan.name, format!("catching up: {obstacle}"));
-        if printed_at.elapsed() > SAY_EVERY {
+        if printed_at.elapsed() > PROGRESS_INTERVAL {
             printed_at = Instant::now();
             run.progress.step(&plan.name, format!("catching up: {obstacle}"));
         }
         let is_late = !poll.next_try().await;
-        if let Some(error) = now.unasked.iter().find(|it| it.host.as_deref() == Some(&plan.name)) {
-            if is_late || unread_since.get_or_insert_with(Instant::now).elapsed() > UNREAD_MAX {
+        if let Some(error) =
+            now.unreachable.iter().find(|it| it.host.as_deref() == Some(&plan.name))
+        {
+            if is_late
+                || unread_since.get_or_insert_with(Instant::now).elapsed() > UNREACHABLE_TIMEOUT
+            {
                 return Err(error.clone());
             }
         } else {

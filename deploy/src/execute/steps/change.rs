@@ -6,19 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::admin::{MemberChange, Node, Settings};
 use api::status::{Configuration, NodeStatus};
 
+use crate::discovery::cluster_state;
 use crate::error::{Kind, Result};
 use crate::execute::run::Run;
 use crate::execute::steps::{connect_members, members_toml};
-use crate::learn::cluster_state;
 use crate::manage::admin;
 use crate::plan::addresses::Addresses;
 use crate::plan::cluster_settings::ClusterSettings;
 use crate::plan::{HostPlan, Step};
-use crate::reach::fleet::Member;
+use crate::remote::fleet::Member;
 
 /// Sends `change` to the leader, and waits until the configuration satisfies `is_done`. Returns the
 /// leader's status after the change.
-async fn ask_leader(
+async fn request_change(
     run: &Run<'_>,
     doing: &str,
     is_done: impl Fn(&Configuration) -> bool,
@@ -52,7 +52,7 @@ pub(crate) async fn add_learner(run: &Run<'_>, member: &Member, plan: &HostPlan)
     let store_version_newest = identity.store_version_newest.filter(|newest| *newest > 1);
     let change = MemberChange::Add { node, in_place_of, store_version_newest };
     let is_done = |c: &Configuration| c.member(plan.id).is_some();
-    let leader = ask_leader(run, doing, is_done, change).await?;
+    let leader = request_change(run, doing, is_done, change).await?;
     // Another run may have added a member with the same id but a different disk, which is an error.
     if let Some(leader) = run.fleet.member(leader.id) {
         let list = admin::members(leader).await?;
@@ -80,7 +80,7 @@ pub(crate) async fn change_settings(
     let ClusterSettings { lease_ms, drift_percent } = *settings;
     let change = MemberChange::Settings(Settings { lease_ms, drift_percent, store_version: None });
     let is_done = |c: &Configuration| settings.are_in_effect(c);
-    let leader = ask_leader(run, "change cluster settings", is_done, change).await?;
+    let leader = request_change(run, "change cluster settings", is_done, change).await?;
     let number = leader.configuration.number;
     let text = format!("cluster settings changed: {settings} (configuration {number})");
     run.progress.step(&plan.name, text);
@@ -91,7 +91,7 @@ pub(crate) async fn raise_store_version(run: &Run<'_>, to: u32) -> Result<()> {
     let change =
         MemberChange::Settings(Settings { store_version: Some(to), ..Settings::default() });
     let is_done = |c: &Configuration| c.store_version >= to;
-    ask_leader(run, "raise the store version", is_done, change).await?;
+    request_change(run, "raise the store version", is_done, change).await?;
     run.progress.step("cluster", format!("store version {to} is in effect"));
     Ok(())
 }
@@ -119,10 +119,10 @@ pub(crate) async fn change_addresses(
 /// Changes one member's addresses in the log. The other members keep their open connections, and
 /// use the new addresses once this member restarts.
 pub(super) async fn set_addresses(run: &Run<'_>, plan: &HostPlan, to: &Addresses) -> Result<()> {
-    let is_done = |c: &Configuration| c.member(plan.id).is_some_and(|member| to.are_of(member));
+    let is_done = |c: &Configuration| c.member(plan.id).is_some_and(|member| to.matches(member));
     let addresses = api::admin::Addresses::new(&to.peer, &to.client, &to.http);
     let change = MemberChange::Move { member: plan.id.to_string(), to: addresses };
-    ask_leader(run, "change member addresses in the log", is_done, change).await?;
+    request_change(run, "change member addresses in the log", is_done, change).await?;
     run.progress.step(&plan.name, format!("clients now reach this node at {}", to.client));
     Ok(())
 }
@@ -131,7 +131,7 @@ pub(crate) async fn promote(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     run.check_quorum_after_change(1, &BTreeSet::new()).await?;
     let change = MemberChange::Promote(plan.id.to_string());
     let is_done = |c: &Configuration| c.is_voter(plan.id);
-    ask_leader(run, "promote the node to voter", is_done, change).await?;
+    request_change(run, "promote the node to voter", is_done, change).await?;
     run.progress.step(&plan.name, "is now a voter");
     Ok(())
 }
@@ -147,7 +147,7 @@ pub(crate) async fn replace_voter(
     transfer_leadership_from(run, old, old_name).await?;
     let change = MemberChange::Replace { old: old.to_string(), new: plan.id.to_string() };
     let is_done = |c: &Configuration| c.is_voter(plan.id) && c.member(old).is_none();
-    ask_leader(run, "replace the old voter with the new node", is_done, change).await?;
+    request_change(run, "replace the old voter with the new node", is_done, change).await?;
     let text = format!("is now a voter; {old_name} (id {old}) is no longer a member");
     run.progress.step(&plan.name, text);
     Ok(())
@@ -160,7 +160,7 @@ pub(crate) async fn remove_member(run: &Run<'_>, plan: &HostPlan) -> Result<()> 
     }
     let change = MemberChange::Remove(plan.id.to_string());
     let is_done = |c: &Configuration| c.member(plan.id).is_none();
-    let leader = ask_leader(run, "remove the node from the cluster", is_done, change).await?;
+    let leader = request_change(run, "remove the node from the cluster", is_done, change).await?;
     let number = leader.configuration.number;
     run.progress.step(&plan.name, format!("is no longer a member (configuration {number})"));
     Ok(())

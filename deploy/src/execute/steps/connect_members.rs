@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use config::MemberConfig;
 
+use crate::discovery::cluster_state::{self, NodeReport};
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
-use crate::learn::cluster_state::{self, NodeReport};
 use crate::manage::admin;
-use crate::reach::fleet::Member;
+use crate::remote::fleet::Member;
 use api::admin::{Addresses, Node, Request};
 use api::status::{Ballot, NodeStatus, Role};
 
@@ -60,7 +60,7 @@ fn rank(host_id: u32, status: &NodeStatus) -> Option<(Option<Ballot>, u32)> {
 /// newest configuration. If all other members have new addresses, the node may still hear from the
 /// leader but be unable to reply, in which case it reports that it is isolated.
 fn is_lost(status: &NodeStatus, newest: u32) -> bool {
-    (status.leader.is_none() || status.alone.is_some()) && status.configuration.number < newest
+    (status.leader.is_none() || status.isolation.is_some()) && status.configuration.number < newest
 }
 
 /// Sends each running node the new peer addresses of the others, until a leader is elected.
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn host_guides_lost_nodes_only_under_its_own_id() {
+    fn lost_nodes_are_not_sent_to_a_host_that_reports_a_different_id() {
         let leader = NodeStatus { id: 99, role: Role::Leader, ..NodeStatus::default() };
         let mut follower = NodeStatus { id: 1, role: Role::Follower, ..NodeStatus::default() };
         follower.configuration.number = 4;
@@ -135,7 +135,7 @@ mod tests {
         status.configuration.number = 4;
         // This node is merely lagging: it is connected to other members.
         assert!(!is_lost(&status, 5));
-        status.alone = Some("this node is isolated".to_owned());
+        status.isolation = Some("this node is isolated".to_owned());
         assert!(is_lost(&status, 5) && !is_lost(&status, 4));
     }
 }

@@ -1,12 +1,12 @@
 //! Creates, replaces and removes the nodes' data directories.
 
-use paxos_host::protocol::{Format, KeepStopped, Place, SetAside, TextFile, Wipe};
+use paxos_host::protocol::{Format, KeepStopped, PutTarget, SetAside, TextFile, Wipe};
 
 use crate::artifacts::backup_file::BackupFile;
 use crate::error::Result;
 use crate::execute::run::Run;
 use crate::plan::{HostPlan, Step};
-use crate::reach::fleet::Member;
+use crate::remote::fleet::Member;
 
 /// Formats the data directory. `paxos-node` refuses to format one that already has an identity.
 pub(crate) async fn format(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
@@ -15,7 +15,7 @@ pub(crate) async fn format(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Res
     if plan.steps.contains(&Step::AddLearner) {
         member.write_file(TextFile::Members, None).await?;
     }
-    member.ask("format the data directory", Format).await
+    member.call("format the data directory", Format).await
 }
 
 /// Moves the previous nodes' data into `replaced-TIME` directories, where it stays until the
@@ -25,7 +25,7 @@ pub(crate) async fn set_aside(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> 
     // node.
     let is_planned = |host: &hosts::Host| hosts.iter().any(|plan| plan.id == host.id);
     let keep_stopped =
-        async |member: Member| member.ask("keep the previous node stopped", KeepStopped).await;
+        async |member: Member| member.call("keep the previous node stopped", KeepStopped).await;
     run.fleet.all(is_planned, keep_stopped).await?;
     run.on_each(hosts, async |run, member, plan| {
         let backup = plan.steps.iter().find_map(|step| match step {
@@ -33,7 +33,7 @@ pub(crate) async fn set_aside(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> 
             _ => None,
         });
         let request = SetAside { backup };
-        let directory = member.ask("set the old data aside", request).await?;
+        let directory = member.call("set the old data aside", request).await?;
         run.progress.step(&plan.name, format!("the old data is in {directory:.200}"));
         Ok(())
     })
@@ -44,7 +44,7 @@ pub(crate) async fn set_aside(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> 
 pub(crate) async fn copy_backup(run: &Run<'_>, member: &Member, file: &BackupFile) -> Result<()> {
     let doing = format!("copy the backup {}", file.path.display());
     let on_sent = run.progress.transfer(&member.host.name, "copy");
-    member.session.upload(&doing, &file.path, Place::Backup, &file.digest, &on_sent).await
+    member.session.upload(&doing, &file.path, PutTarget::Backup, &file.digest, &on_sent).await
 }
 
 pub(crate) async fn begin_wipe(_: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
@@ -52,5 +52,5 @@ pub(crate) async fn begin_wipe(_: &Run<'_>, member: &Member, _: &HostPlan) -> Re
 }
 
 pub(crate) async fn wipe(member: &Member, incarnation: Option<String>) -> Result<()> {
-    member.ask("remove the data", Wipe { incarnation }).await
+    member.call("remove the data", Wipe { incarnation }).await
 }

@@ -3,11 +3,11 @@
 use api::messages::{Verb, message};
 use paxos_host::protocol::ReadLogs;
 
+use crate::discovery::facts;
+use crate::discovery::start_failure::StartFailure;
 use crate::error::{Error, Kind};
-use crate::learn::facts;
-use crate::learn::start_failure::StartFailure;
-use crate::reach::fleet::Member;
-use crate::reach::ssh::last_lines;
+use crate::remote::fleet::Member;
+use crate::remote::ssh::last_lines;
 
 const LAST_LINES: usize = 12;
 

@@ -4,15 +4,15 @@ use std::time::SystemTime;
 
 use hosts::Host;
 use monitoring::date::rfc3339;
-use paxos_host::protocol::{Boot, Place, Select, SetUp, TextFile, WriteAccess, WriteSettings};
+use paxos_host::protocol::{Boot, PutTarget, Select, SetUp, TextFile, WriteAccess, WriteSettings};
 
 use crate::artifacts::render;
+use crate::discovery::history::Author;
 use crate::error::Result;
 use crate::execute::run::Run;
-use crate::learn::history::Author;
 use crate::plan::HostPlan;
-use crate::reach::audit;
-use crate::reach::fleet::Member;
+use crate::remote::audit;
+use crate::remote::fleet::Member;
 
 pub(crate) async fn upload(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let release = plan.release.as_ref().expect("a plan with an Upload step has a release");
@@ -20,7 +20,10 @@ pub(crate) async fn upload(run: &Run<'_>, member: &Member, plan: &HostPlan) -> R
     run.progress.step(&plan.name, format!("copy {name} ({} KiB)", release.bytes >> 10));
     let on_sent = run.progress.transfer(&plan.name, "copy");
     let doing = format!("copy and run release {name}");
-    member.session.upload(&doing, &release.path, Place::Release, &release.digest, &on_sent).await
+    member
+        .session
+        .upload(&doing, &release.path, PutTarget::Release, &release.digest, &on_sent)
+        .await
 }
 
 /// Records the change in each host's history before it takes effect. This does not count as a
@@ -31,7 +34,7 @@ pub(crate) async fn record(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let write = async |member: Member| {
         let plan = plan_of(&member.host).expect("the plan contains every selected host");
         let mut history = plan.history.clone();
-        history.record(author.clone(), &plan.transition.differences(), plan.goes_back());
+        history.record(author.clone(), &plan.transition.differences(), plan.is_rollback());
         member.write_file(TextFile::History, Some(history.to_json())).await
     };
     run.fleet.all(|host| plan_of(host).is_some(), write).await.map(drop)
@@ -51,18 +54,18 @@ pub(crate) async fn stage_deployment(run: &Run<'_>, hosts: &[&HostPlan]) -> Resu
 pub(crate) async fn select(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     write_settings(member, plan).await?;
     let deployment = plan.deployment.clone().expect("a plan with a Deploy step has a deployment");
-    member.ask("select the release and settings", Select(deployment)).await
+    member.call("select the release and settings", Select(deployment)).await
 }
 
 async fn write_settings(member: &Member, plan: &HostPlan) -> Result<()> {
     let (settings, _) = config::split_node_toml(&plan.node_toml);
-    member.ask("write the settings", WriteSettings(settings.to_owned())).await
+    member.call("write the settings", WriteSettings(settings.to_owned())).await
 }
 
 pub(crate) async fn write_access(member: &Member, plan: &HostPlan, reloads: bool) -> Result<()> {
     let (_, text) = config::split_node_toml(&plan.node_toml);
     let doing = if reloads { "reload the settings" } else { "write the access settings" };
-    member.ask(doing, WriteAccess { text: text.to_owned(), reloads }).await
+    member.call(doing, WriteAccess { text: text.to_owned(), reloads }).await
 }
 
 pub(crate) async fn set_up_supervisor(
@@ -72,7 +75,7 @@ pub(crate) async fn set_up_supervisor(
 ) -> Result<()> {
     let setup = render::setup(run.inventory, &member.host);
     let role = run.plan.role;
-    let text = match member.ask(&format!("set up the {role} service"), SetUp(setup)).await? {
+    let text = match member.call(&format!("set up the {role} service"), SetUp(setup)).await? {
         Boot::None => format!("the {role} will not start at boot: `paxosctl check` explains why"),
         boot => format!("{boot} starts the {role} at boot"),
     };

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use paxos_host::protocol::{ReadFile, TextFile};
 
 use crate::artifacts::render;
+use crate::discovery::facts::Identity;
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
-use crate::learn::facts::Identity;
 use crate::manage::admin;
 use crate::plan::{HostPlan, Step};
-use crate::reach::fleet::Member;
+use crate::remote::fleet::Member;
 
 const FILE: &str = crate::layout::MEMBERS;
 const IDENTITY_SECONDS_MAX: u64 = 20;
@@ -20,20 +20,23 @@ const IDENTITY_SECONDS_MAX: u64 = 20;
 /// identity. Fails if a host already has a different list.
 pub(crate) async fn write_initial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let read_identity_and_list = async |member: Member| {
-        let text =
-            member.ask("read members.toml", ReadFile(TextFile::Members)).await?.unwrap_or_default();
+        let text = member
+            .call("read members.toml", ReadFile(TextFile::Members))
+            .await?
+            .unwrap_or_default();
         Ok((identity(&member).await?, text))
     };
     let (mut identities, mut existing_lists) = (BTreeMap::new(), Vec::new());
     for (member, (identity, text)) in
-        run.fleet.all(|host| run.takes_part(host.id), read_identity_and_list).await?
+        run.fleet.all(|host| run.is_participant(host.id), read_identity_and_list).await?
     {
         identities.insert(member.host.id, identity);
         if !text.trim().is_empty() {
             existing_lists.push((member.host.name.clone(), text));
         }
     }
-    let text = first_list(run.inventory, &run.plan.cluster_uuid, &identities, &existing_lists)?;
+    let text =
+        initial_member_list(run.inventory, &run.plan.cluster_uuid, &identities, &existing_lists)?;
     let write = async |_: &Run<'_>, member: &Member, _: &_| {
         member.write_file(TextFile::Members, Some(text.clone())).await
     };
@@ -44,7 +47,7 @@ pub(crate) async fn write_initial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<
 /// leader reports.
 pub(crate) async fn write_current(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let (leader, _) =
-        admin::await_leader(run.fleet, &Step::WriteCurrentMembers.words(run.plan.role).title)
+        admin::await_leader(run.fleet, &Step::WriteCurrentMembers.describe(run.plan.role).title)
             .await?;
     let members = admin::members(&leader).await?;
     let write = async |_: &Run<'_>, member: &Member, _: &_| {
@@ -59,13 +62,17 @@ pub(crate) async fn write_current(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<
 
 pub(super) async fn identity(member: &Member) -> Result<Identity> {
     member
-        .ask_node("read the node's identity", vec!["identity".to_owned()], IDENTITY_SECONDS_MAX)
+        .run_node_command(
+            "read the node's identity",
+            vec!["identity".to_owned()],
+            IDENTITY_SECONDS_MAX,
+        )
         .await
 }
 
 /// Builds the initial member list. `written` holds the name and list of each host that already has
 /// one. Those lists are compared but never reused, because a host may have forged its list.
-fn first_list(
+fn initial_member_list(
     inventory: &hosts::Inventory,
     cluster_uuid: &str,
     identities: &BTreeMap<u32, Identity>,
@@ -107,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_host_cannot_choose_the_first_members_of_the_others() {
+    fn one_host_cannot_dictate_the_initial_member_list() {
         let uuid = "0a".repeat(16);
         let inventory = |count: u32| {
             let host =
@@ -124,9 +131,15 @@ mod tests {
             store_version_newest: None,
         };
         let identities = |count| (1..=count).map(|id| (id, identity(id))).collect();
-        let list = |count| first_list(&inventory(count), &uuid, &identities(count), &[]).unwrap();
+        let list =
+            |count| initial_member_list(&inventory(count), &uuid, &identities(count), &[]).unwrap();
         let beside = |list: String, disks| {
-            first_list(&inventory(3), &uuid, &identities(disks), &[("n1".to_owned(), list)])
+            initial_member_list(
+                &inventory(3),
+                &uuid,
+                &identities(disks),
+                &[("n1".to_owned(), list)],
+            )
         };
         assert_eq!(beside(format!("# forged\n{}", list(3)), 3).unwrap(), list(3));
         for (forged, disks) in

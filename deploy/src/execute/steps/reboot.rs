@@ -10,23 +10,23 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use paxos_host::protocol::{Holder, Machine, ReadStatus, Reboot, StatusResponse, TakeLock};
 
+use crate::discovery::{facts, machine};
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
 use crate::execute::steps::exit::exited;
 use crate::execute::steps::wait_healthy;
-use crate::learn::{facts, machine};
 use crate::plan::{HostPlan, Step};
 use crate::poll::Poll;
-use crate::reach::fleet::Member;
-use crate::reach::lock;
-use crate::reach::ssh::Absence;
+use crate::remote::fleet::Member;
+use crate::remote::lock;
+use crate::remote::ssh::SuspendedSession;
 
 /// The delay between ssh login attempts doubles from the minimum to the maximum, because some
 /// firewalls block clients that connect too often.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(8);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-const SHUTS_DOWN_WITHIN: Duration = Duration::from_secs(120);
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(8);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One of the hosts on the machine, with its state before the reboot.
 struct Rebooted<'a> {
@@ -34,7 +34,7 @@ struct Rebooted<'a> {
     machine: Machine,
     holder: Holder,
     /// True for the one host that receives the reboot request. It stops its node before rebooting.
-    gets_order: bool,
+    receives_request: bool,
 }
 
 /// Reboots the machine that `hosts` share, and waits until all nodes are healthy again.
@@ -42,10 +42,10 @@ pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let mut rebooted = Vec::new();
     for plan in hosts {
         let member = run.fleet.member(plan.id).expect("a plan contains only connected hosts");
-        let holder = lock::look(member).await?.unwrap_or_default().holder;
+        let holder = lock::inspect(member).await?.unwrap_or_default().holder;
         let machine = facts::read(member).await?.machine;
         let is_first = rebooted.is_empty();
-        rebooted.push(Rebooted { member, machine, holder, gets_order: is_first });
+        rebooted.push(Rebooted { member, machine, holder, receives_request: is_first });
     }
     let ids = BTreeSet::from_iter(hosts.iter().map(|host| host.id));
     let reboot_and_wait = async {
@@ -55,24 +55,24 @@ pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
         run.check_quorum(&ids).await?;
         let began = Instant::now();
         reboot(run, &rebooted, began).await?;
-        run.on_each(hosts, async |run, member, plan| match plan.stays_out {
+        run.on_each(hosts, async |run, member, plan| match plan.is_excluded {
             true => Ok(()),
             false => await_node(run, member, began).await,
         })
         .await?;
         wait_healthy::wait_for_all(run, Duration::ZERO).await.map(drop)
     };
-    reboot_and_wait.await.map_err(|error| with_hosts_left(run, hosts[0], error))
+    reboot_and_wait.await.map_err(|error| with_remaining_hosts(run, hosts[0], error))
 }
 
-/// Sends the reboot request to the first host. While a host is down, an `Absence` blocks other
-/// requests on its session. Returns once all hosts on the machine have booted and this command has
-/// reacquired their locks.
+/// Sends the reboot request to the first host. While a host is down, an `SuspendedSession` blocks
+/// other requests on its session. Returns once all hosts on the machine have booted and this
+/// command has reacquired their locks.
 async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result<()> {
-    let mut absences = join_all(hosts.iter().map(|host| host.member.session.absence())).await;
+    let mut absences = join_all(hosts.iter().map(|host| host.member.session.suspend())).await;
     run.progress.step(&hosts[0].member.host.name, "rebooting");
-    let request = Reboot { seconds: run.boots_within.min(SHUTS_DOWN_WITHIN).as_secs() };
-    match absences[0].ask("reboot the host", request).await {
+    let request = Reboot { seconds: run.boots_within.min(SHUTDOWN_TIMEOUT).as_secs() };
+    match absences[0].call("reboot the host", request).await {
         Err(error) if error.kind != Kind::Ssh => return Err(error),
         // The reboot closes the connection, so an ssh error is expected.
         _ => {}
@@ -86,23 +86,23 @@ async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result
 async fn await_boot(
     run: &Run<'_>,
     host: &Rebooted<'_>,
-    absence: Absence<'_>,
+    absence: SuspendedSession<'_>,
     began: Instant,
 ) -> Result<()> {
     let name = &host.member.host.name;
-    let mut pause = PAUSE_MIN;
+    let mut pause = BACKOFF_MIN;
     loop {
         tokio::time::sleep(pause).await;
-        pause = (2 * pause).min(PAUSE_MAX);
+        pause = (2 * pause).min(BACKOFF_MAX);
         run.fail_if_stopped("wait until the host has booted")?;
         let cause = match log_in(host, &absence).await {
             Ok(LoginOutcome::Booted(member)) => {
-                absence.end(member.session).await;
+                absence.resume(member.session).await;
                 run.progress
                     .step(name, format!("back online after {} s", began.elapsed().as_secs()));
                 return Ok(());
             }
-            Ok(LoginOutcome::OrderWasLost) => {
+            Ok(LoginOutcome::RequestLost) => {
                 return Err(Error::new(Kind::Ssh, "the host did not reboot")
                     .on(&**name)
                     .because("the connection was lost, but the node is still running")
@@ -125,19 +125,19 @@ enum LoginOutcome {
     /// The new connection holds the operator lock.
     Booted(Box<Member>),
     /// The node is still running, so the host never received the reboot request.
-    OrderWasLost,
+    RequestLost,
 }
 
 /// Reconnects and checks whether the host has booted. An error means that it is not back yet.
-async fn log_in(host: &Rebooted<'_>, absence: &Absence<'_>) -> Result<LoginOutcome> {
+async fn log_in(host: &Rebooted<'_>, absence: &SuspendedSession<'_>) -> Result<LoginOutcome> {
     let member = Member { host: host.member.host.clone(), session: absence.connect().await? };
     // A host holds the previous lock for as long as it is handling the reboot request.
-    member.ask("reacquire the operator lock", TakeLock(host.holder.clone())).await?;
+    member.call("reacquire the operator lock", TakeLock(host.holder.clone())).await?;
     let found = facts::read(&member).await?;
     if machine::has_booted(&host.machine, &found.machine) {
         Ok(LoginOutcome::Booted(Box::new(member)))
-    } else if host.gets_order && found.process.is_some() {
-        Ok(LoginOutcome::OrderWasLost)
+    } else if host.receives_request && found.process.is_some() {
+        Ok(LoginOutcome::RequestLost)
     } else {
         Err(Error::new(Kind::Remote, "the host is responding but has not rebooted yet"))
     }
@@ -145,8 +145,8 @@ async fn log_in(host: &Rebooted<'_>, absence: &Absence<'_>) -> Result<LoginOutco
 
 /// Waits until the booted host has started its node, which may happen after sshd starts.
 async fn await_node(run: &Run<'_>, member: &Member, began: Instant) -> Result<()> {
-    let poll = Poll::until(began + run.boots_within, LOOK_EVERY);
-    while member.ask("read the node's status", ReadStatus).await? == StatusResponse::Stopped {
+    let poll = Poll::until(began + run.boots_within, POLL_INTERVAL);
+    while member.call("read the node's status", ReadStatus).await? == StatusResponse::Stopped {
         run.fail_if_stopped("wait until the host has started its node")?;
         if !poll.next_try().await {
             let doing = "the host booted but did not start its node".to_owned();
@@ -157,7 +157,7 @@ async fn await_node(run: &Run<'_>, member: &Member, began: Instant) -> Result<()
 }
 
 /// Adds a hint that lists the host `failed` and all hosts that were due to reboot after it.
-fn with_hosts_left(run: &Run<'_>, failed: &HostPlan, error: Error) -> Error {
+fn with_remaining_hosts(run: &Run<'_>, failed: &HostPlan, error: Error) -> Error {
     let mut reboots = run.plan.schedule();
     reboots.retain(|it| matches!(it.step, Step::Reboot { .. }));
     let left = reboots.iter().flat_map(|it| &it.hosts).skip_while(|host| host.id != failed.id);

@@ -22,14 +22,14 @@ use api::format::mebibytes;
 use api::status::NodeStatus;
 use paxos_host::protocol::{Confirm, FailedDeployment, UnconfirmedDeployment, Undo};
 
+use crate::discovery::cluster_state;
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
 use crate::execute::steps::wait_healthy::{self, MIN_HEALTHY_TIME};
 use crate::execute::steps::{change, connect_members, start_stop};
-use crate::learn::cluster_state;
 use crate::plan::{HostPlan, Step};
-use crate::reach::fleet::Member;
-use crate::reach::ssh::excerpt;
+use crate::remote::fleet::Member;
+use crate::remote::ssh::excerpt;
 
 const LAST_LINES_OF_CAUSE: usize = 13;
 
@@ -68,7 +68,7 @@ pub(crate) async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> 
         return Err(error);
     }
     if let Some(error) = restart_error {
-        let which = if plan.goes_back() { "previous" } else { "new" };
+        let which = if plan.is_rollback() { "previous" } else { "new" };
         return Err(error.because(format!(
             "{} is healthy after its restart and keeps the {which} release and settings",
             plan.name
@@ -78,24 +78,24 @@ pub(crate) async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> 
 }
 
 struct FailedRestart {
-    node: Restarted,
+    node: RestartedState,
     error: Error,
 }
 
 /// The state of the restarted node after a failed restart.
 #[derive(PartialEq)]
-enum Restarted {
+enum RestartedState {
     Healthy,
     NotHealthy,
     /// The connection was lost, or the run was asked to stop.
     Unknown,
 }
 
-impl Restarted {
-    fn after(error: &Error) -> Restarted {
+impl RestartedState {
+    fn after(error: &Error) -> RestartedState {
         match error.kind {
-            Kind::Ssh | Kind::Stopped => Restarted::Unknown,
-            _ => Restarted::NotHealthy,
+            Kind::Ssh | Kind::Stopped => RestartedState::Unknown,
+            _ => RestartedState::NotHealthy,
         }
     }
 }
@@ -110,7 +110,7 @@ async fn restart_unconfirmed_and_wait(
     let before = cluster_state::read_some(run.fleet, |host| host.id == plan.id).await;
     let was_at_memory_limit = before.statuses().any(NodeStatus::is_memory_full);
     if let Err(error) = start_stop::start(run, member, plan).await {
-        return Err(FailedRestart { node: Restarted::after(&error), error });
+        return Err(FailedRestart { node: RestartedState::after(&error), error });
     }
     let deadline = Instant::now() + run.healthy_within;
     let (statuses, cluster_error) = match wait_healthy::wait_for_all(run, MIN_HEALTHY_TIME).await {
@@ -121,7 +121,7 @@ async fn restart_unconfirmed_and_wait(
             match wait_healthy::wait(run, deadline, MIN_HEALTHY_TIME, is_restarted).await {
                 Ok(statuses) => (statuses, Some(error)),
                 Err(own_error) => {
-                    return Err(FailedRestart { node: Restarted::after(&own_error), error });
+                    return Err(FailedRestart { node: RestartedState::after(&own_error), error });
                 }
             }
         }
@@ -133,17 +133,17 @@ async fn restart_unconfirmed_and_wait(
         && !was_at_memory_limit
     {
         return Err(FailedRestart {
-            node: Restarted::NotHealthy,
-            error: without_memory(plan, own),
+            node: RestartedState::NotHealthy,
+            error: memory_limit_error(plan, own),
         });
     }
     match cluster_error {
-        Some(error) => Err(FailedRestart { node: Restarted::Healthy, error }),
+        Some(error) => Err(FailedRestart { node: RestartedState::Healthy, error }),
         None => Ok(()),
     }
 }
 
-fn without_memory(plan: &HostPlan, status: &NodeStatus) -> Error {
+fn memory_limit_error(plan: &HostPlan, status: &NodeStatus) -> Error {
     let [data, limit] = [status.store_bytes, status.store_limit_bytes].map(mebibytes);
     Error::new(Kind::Remote, "the node reached its memory limit, so writes were rejected")
         .on(&*plan.name)
@@ -170,13 +170,13 @@ async fn confirm_or_roll_back(
     member: &Member,
     plan: &HostPlan,
     unconfirmed: UnconfirmedDeployment,
-    state: Restarted,
+    state: RestartedState,
     error: Error,
 ) -> Result<(Option<FailedDeployment>, Error)> {
-    if state == Restarted::Unknown || run.progress.stopped_because().is_some() {
+    if state == RestartedState::Unknown || run.progress.stop_reason().is_some() {
         return Err(error.because(wait_healthy::describe_unconfirmed_deployment(run, plan)));
     }
-    if state == Restarted::Healthy {
+    if state == RestartedState::Healthy {
         return match confirm(member, unconfirmed).await {
             Ok(failed_deployment) => Ok((failed_deployment, error)),
             Err(host_error) => Err(error.and(host_error)),
@@ -233,11 +233,11 @@ pub(crate) async fn confirm_deployment(
     let is_unconfirmed =
         |id| run.plan.hosts.iter().any(|it| it.id == id && it.steps.contains(&Step::Confirm));
     let state = cluster_state::read(run.fleet).await;
-    let nodes_without_memory = || state.statuses().filter(|status| status.is_memory_full());
-    if let Some(own) = nodes_without_memory().find(|status| status.id == plan.id)
-        && nodes_without_memory().all(|status| is_unconfirmed(status.id))
+    let nodes_at_memory_limit = || state.statuses().filter(|status| status.is_memory_full());
+    if let Some(own) = nodes_at_memory_limit().find(|status| status.id == plan.id)
+        && nodes_at_memory_limit().all(|status| is_unconfirmed(status.id))
     {
-        let error = without_memory(plan, own);
+        let error = memory_limit_error(plan, own);
         return Err(match undo(member, unconfirmed).await? {
             Some(failed) => report_failed_deployment(run, plan, &failed).and(error),
             None => error,
@@ -254,7 +254,7 @@ async fn confirm(
     member: &Member,
     unconfirmed: UnconfirmedDeployment,
 ) -> Result<Option<FailedDeployment>> {
-    member.ask("confirm the new release and settings", Confirm(unconfirmed)).await
+    member.call("confirm the new release and settings", Confirm(unconfirmed)).await
 }
 
 /// Rolls back the unconfirmed deployment. Returns `None` if it never began.
@@ -262,11 +262,11 @@ async fn undo(
     member: &Member,
     unconfirmed: UnconfirmedDeployment,
 ) -> Result<Option<FailedDeployment>> {
-    member.ask("roll back to the previous release and settings", Undo(unconfirmed)).await
+    member.call("roll back to the previous release and settings", Undo(unconfirmed)).await
 }
 
 fn report_failed_deployment(run: &Run<'_>, plan: &HostPlan, failed: &FailedDeployment) -> Error {
-    let (name, previous) = (&plan.name, &failed.returned_to.release);
+    let (name, previous) = (&plan.name, &failed.rolled_back_to.release);
     run.progress.step(name, format!("rolled back to release {previous} and its previous settings"));
     let role = run.plan.role;
     Error::new(Kind::Remote, format!("the {role} does not work with its new release and settings"))

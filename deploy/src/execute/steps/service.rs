@@ -6,15 +6,15 @@ use api::messages::{Verb, message};
 use paxos_host::protocol::{TextFile, WriteAlertSecrets};
 
 use super::exit::exited;
+use crate::discovery::alerts::{self, WantedSecrets};
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
-use crate::learn::alerts::{self, WantedSecrets};
 use crate::plan::HostPlan;
-use crate::reach::fleet::Member;
+use crate::remote::fleet::Member;
 use crate::role;
 use crate::role::report::{self, Report};
 
-const BETWEEN_READINGS: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) async fn claim(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
     // For a gateway that is already installed, the plan shows the path as a changed setting
@@ -34,7 +34,7 @@ pub(crate) async fn write_alert_secrets(
 ) -> Result<()> {
     match alerts::wanted_secrets(&run.inventory.monitoring.alerts)? {
         WantedSecrets::Known(secrets) => {
-            member.ask("write the alert secrets", WriteAlertSecrets(secrets)).await
+            member.call("write the alert secrets", WriteAlertSecrets(secrets)).await
         }
         WantedSecrets::Unknown(error) => Err(error),
     }
@@ -81,6 +81,6 @@ pub(super) async fn wait(
             }
             Some(_) => healthy_since = None,
         }
-        tokio::time::sleep(BETWEEN_READINGS).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -4,12 +4,12 @@ use api::crash::Position;
 use api::format::sanitize_word;
 use paxos_host::protocol::SkipRequest;
 
+use crate::discovery::{crashes, facts};
 use crate::error::{Error, Result};
 use crate::execute::run::Run;
-use crate::learn::{crashes, facts};
 use crate::manage::surviving_disks;
 use crate::plan::HostPlan;
-use crate::reach::fleet::Member;
+use crate::remote::fleet::Member;
 
 /// Fails if a member may have applied the request at `position`. Members in `unchecked` are exempt.
 /// The planner made the same check, but the nodes were still running then.
@@ -35,7 +35,7 @@ pub(crate) async fn check(
     let newest = disks.iter().max_by_key(|disk| disk.configuration).expect("a step has a host");
     for member in &newest.members {
         let name = sanitize_word(&member.name);
-        if !run.takes_part(member.id) && !unchecked.contains(&name) {
+        if !run.is_participant(member.id) && !unchecked.contains(&name) {
             let why = "it is a member, but no host in the inventory has its data";
             return Err(with_start_hint(crashes::unknown(&name, why)));
         }
@@ -43,6 +43,6 @@ pub(crate) async fn check(
     Ok(())
 }
 
-pub(crate) async fn leave_out(member: &Member, position: Position) -> Result<()> {
-    member.ask("skip the request", SkipRequest { position: position.to_string() }).await
+pub(crate) async fn skip_request(member: &Member, position: Position) -> Result<()> {
+    member.call("skip the request", SkipRequest { position: position.to_string() }).await
 }

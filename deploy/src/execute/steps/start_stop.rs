@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use paxos_host::protocol::{Hold, STOP_BOUND, Start, Started, Stop, Stopped};
+use paxos_host::protocol::{Hold, STOP_TIMEOUT, Start, Started, Stop, Stopped};
 
 use super::exit::failed_start;
+use crate::discovery::facts;
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
-use crate::learn::facts;
 use crate::plan::{Goal, HostPlan};
-use crate::reach::fleet::Member;
+use crate::remote::fleet::Member;
 
 /// Starts or restarts the node, as an unconfirmed deployment if the plan says so. The host
 /// completes the operation even if the ssh connection is lost.
@@ -23,7 +23,7 @@ pub(crate) async fn start(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Re
         confirm_seconds: run.confirm_timeout_seconds(),
     };
     let doing = format!("{} the {}", if restarts { "restart" } else { "start" }, run.plan.role);
-    let Started { pid, is_new } = match member.ask(&doing, request).await {
+    let Started { pid, is_new } = match member.call(&doing, request).await {
         Err(error) if error.kind == Kind::Remote => {
             return Err(failed_start(member).await.unwrap_or(error));
         }
@@ -34,7 +34,7 @@ pub(crate) async fn start(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Re
 }
 
 pub(crate) async fn stop(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
-    let helping_quorum = hosts.iter().filter(|host| !host.is_cut_off);
+    let helping_quorum = hosts.iter().filter(|host| !host.is_isolated);
     run.check_quorum(&helping_quorum.map(|host| host.id).collect()).await?;
     run.on_each(hosts, async |run, member, _| stop_node(run, member).await).await
 }
@@ -43,11 +43,11 @@ pub(crate) async fn stop(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
 pub(super) async fn stop_node(run: &Run<'_>, member: &Member) -> Result<()> {
     let doing = format!("stop the {}", run.plan.role);
     let Stopped { was_running, was_killed, is_recorded } = match run.plan.goal {
-        Goal::Held => member.ask(&doing, Hold).await?,
-        _ => member.ask(&doing, Stop).await?,
+        Goal::Held => member.call(&doing, Hold).await?,
+        _ => member.call(&doing, Stop).await?,
     };
     let outcome = match (was_running, was_killed) {
-        (_, true) => &format!("killed because it did not stop within {} s", STOP_BOUND.as_secs()),
+        (_, true) => &format!("killed because it did not stop within {} s", STOP_TIMEOUT.as_secs()),
         (true, _) => "stopped",
         (false, _) => "not running",
     };

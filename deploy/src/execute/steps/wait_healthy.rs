@@ -6,19 +6,19 @@ use std::time::{Duration, Instant};
 use api::status::NodeStatus;
 
 use super::exit::exited;
+use crate::discovery::cluster_state::{self, NodeReport, NodeState, evaluate};
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
 use crate::execute::steps::connect_members;
-use crate::learn::cluster_state::{self, NodeReport, NodeState, judge};
 use crate::plan::{HostPlan, Step};
-use crate::reach::fleet::Member;
+use crate::remote::fleet::Member;
 
 /// How long a new release or new settings must stay healthy before they are confirmed. This is the
 /// only fixed wait: a release that crashes later stays installed and needs a manual `rollback`.
 pub(crate) const MIN_HEALTHY_TIME: Duration = Duration::from_secs(2);
 /// Interval between calls to `connect_lost`, which reconnects nodes that know no current member.
-const CONNECT_EVERY: Duration = Duration::from_secs(2);
-const SAY_EVERY: Duration = Duration::from_millis(500);
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Explains what will happen to a deployment that this run leaves unconfirmed.
 pub(crate) fn describe_unconfirmed_deployment(run: &Run<'_>, plan: &HostPlan) -> String {
@@ -42,7 +42,8 @@ pub(crate) fn describe_unconfirmed_deployment(run: &Run<'_>, plan: &HostPlan) ->
 }
 
 pub(crate) async fn wait_for_all(run: &Run<'_>, steady_for: Duration) -> Result<Vec<NodeStatus>> {
-    wait(run, Instant::now() + run.healthy_within, steady_for, |host| run.takes_part(host.id)).await
+    wait(run, Instant::now() + run.healthy_within, steady_for, |host| run.is_participant(host.id))
+        .await
 }
 
 /// Waits until the nodes on the hosts selected by `which` have been healthy for `steady_for`, and
@@ -63,7 +64,7 @@ pub(crate) async fn wait(
     let mut printed_at = Instant::now();
     let mut helped_lost_at = Instant::now();
     loop {
-        run.fail_if_stopped(&Step::WaitHealthy.words(run.plan.role).title)?;
+        run.fail_if_stopped(&Step::WaitHealthy.describe(run.plan.role).title)?;
         let readings = read(run, &which).await?;
         let statuses = || readings.iter().filter_map(|(_, report)| report.status());
         let unmet = unmet_conditions(&readings, goal_slot.unwrap_or(0)).join("; ");
@@ -87,11 +88,11 @@ pub(crate) async fn wait(
                     .because(format!("after {within:?}: {unmet}"))
                     .hint("`paxosctl status` and `paxosctl logs` show the reason"));
             }
-            if helped_lost_at.elapsed() > CONNECT_EVERY {
+            if helped_lost_at.elapsed() > RECONNECT_INTERVAL {
                 helped_lost_at = Instant::now();
                 connect_members::connect_lost(run, &readings).await?;
             }
-            if unmet != last_printed && printed_at.elapsed() > SAY_EVERY {
+            if unmet != last_printed && printed_at.elapsed() > PROGRESS_INTERVAL {
                 run.progress.step("cluster", format!("waiting: {unmet}"));
                 last_printed = unmet;
                 printed_at = Instant::now();
@@ -100,7 +101,7 @@ pub(crate) async fn wait(
         // Under load, even a healthy node needs a moment to apply the slots seen at the last poll.
         // Frequent polling would eventually catch it lagging and reset its timer.
         let pause =
-            if healthy_since.is_some() { steady_for / 2 } else { cluster_state::BETWEEN_READINGS };
+            if healthy_since.is_some() { steady_for / 2 } else { cluster_state::POLL_INTERVAL };
         tokio::time::sleep(pause).await;
     }
 }
@@ -111,7 +112,7 @@ async fn read(
     which: impl Fn(&hosts::Host) -> bool,
 ) -> Result<Vec<(Member, NodeReport)>> {
     let now = cluster_state::read_some(run.fleet, which).await;
-    let mut errors = now.unasked;
+    let mut errors = now.unreachable;
     for (member, _) in now.hosts.iter().filter(|(_, report)| *report == NodeReport::Stopped) {
         errors.push(exited(member).await);
     }
@@ -125,12 +126,12 @@ fn unmet_conditions(readings: &[(Member, NodeReport)], goal: u64) -> Vec<String>
     let mut unmet = Vec::new();
     for (member, report) in readings {
         let name = &member.host.name;
-        match judge(report, goal, 0, true) {
+        match evaluate(report, goal, 0, true) {
             // Waiting cannot bring back a lost data directory. The quorum guard does not count such
             // a node.
             NodeState::CaughtUp | NodeState::LostData => {}
-            NodeState::Silent => unmet.push(format!("{name} is not responding yet")),
-            NodeState::CutOff => unmet.push(format!("{name} has no leader yet")),
+            NodeState::Unresponsive => unmet.push(format!("{name} is not responding yet")),
+            NodeState::Partitioned => unmet.push(format!("{name} has no leader yet")),
             state => unmet.push(format!("{name} {state}")),
         }
     }

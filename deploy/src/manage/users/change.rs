@@ -77,7 +77,7 @@ impl Change {
 
     /// Returns whether the change has taken effect. `user` is `None` if no user with this name
     /// currently exists.
-    pub(super) fn is_shown_by(&self, user: Option<&User>) -> bool {
+    pub(super) fn is_reflected_in(&self, user: Option<&User>) -> bool {
         let Some(user) = user else { return matches!(self.edit, Edit::Remove) };
         match &self.edit {
             Edit::Add { digest, .. } | Edit::AddPassword { digest } => {

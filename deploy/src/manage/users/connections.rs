@@ -10,13 +10,13 @@ use api::format::counted;
 use api::users::User;
 use futures_util::future::join_all;
 
-use super::{BETWEEN_ATTEMPTS, Change, Edit, Node, Nodes, Users, users_at};
+use super::{Change, Edit, Node, Nodes, RETRY_INTERVAL, Users, users_at};
 use crate::error::{Error, Kind, Result};
 use crate::plan::{Risk, RiskKind};
 use crate::poll::Poll;
 
 /// Maximum time to wait for an unresponsive host.
-const COUNT_WITHIN: Duration = Duration::from_secs(10);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub struct Connections {
@@ -38,8 +38,8 @@ impl<N: Node> Nodes<N> {
             }
         }
         let count = async |node: &N| {
-            let asking = count_at(node, users, self.retry_timeout.min(COUNT_WITHIN / 2));
-            let response = tokio::time::timeout(COUNT_WITHIN, asking).await;
+            let counting = count_at(node, users, self.retry_timeout.min(COUNT_TIMEOUT / 2));
+            let response = tokio::time::timeout(COUNT_TIMEOUT, counting).await;
             response.unwrap_or_else(|_| {
                 Err(Error::new(Kind::Unavailable, "the host is not responding"))
             })
@@ -69,7 +69,7 @@ async fn count_at(
     users: &Users,
     retry_timeout: Duration,
 ) -> Result<BTreeMap<String, u32>> {
-    let poll = Poll::within(retry_timeout, BETWEEN_ATTEMPTS);
+    let poll = Poll::within(retry_timeout, RETRY_INTERVAL);
     loop {
         match count_once(node, users).await {
             Err(_) if node.is_stopped().await => return Ok(BTreeMap::new()),

@@ -12,12 +12,12 @@ use paxos_host::protocol::{AskNode, Output};
 use tokio::sync::{OnceCell, Semaphore};
 
 use super::{Node, Nodes, Users};
+use crate::discovery::cluster_state::{self, NodeReport};
 use crate::error::{Error, Kind, Result};
-use crate::learn::cluster_state::{self, NodeReport};
 use crate::manage::admin::RESPONSE_TIMEOUT;
-use crate::reach::audit;
-use crate::reach::fleet::Member;
-use crate::reach::ssh::{Destination, Session};
+use crate::remote::audit;
+use crate::remote::fleet::Member;
+use crate::remote::ssh::{Destination, Session};
 
 /// How long the remaining hosts get to write an audit log entry after the first hosts have done so.
 const AUDIT_GRACE: Duration = Duration::from_secs(1);
@@ -84,7 +84,9 @@ impl HostNode {
                 Err(Error::new(Kind::Guard, problem))
             }
             NodeReport::Stopped => Err(Error::new(Kind::Remote, "no node is running on this host")),
-            NodeReport::Silent => Err(Error::new(Kind::Unavailable, "the node is not responding")),
+            NodeReport::Unresponsive => {
+                Err(Error::new(Kind::Unavailable, "the node is not responding"))
+            }
         }
     }
 
@@ -111,7 +113,7 @@ impl Node for HostNode {
     async fn run(&self, arguments: Vec<String>) -> Result<Output> {
         let login = self.login.clone();
         let request = AskNode { arguments, seconds: RESPONSE_TIMEOUT.as_secs() };
-        in_task(async move { login.member().await?.ask("query the node", request).await }).await
+        in_task(async move { login.member().await?.call("query the node", request).await }).await
     }
 }
 
@@ -137,7 +139,7 @@ impl Nodes<HostNode> {
         let responded = self.all.iter().filter(|node| node.status_in(users).is_some());
         let mut writing: FuturesUnordered<_> = responded.map(&write).collect();
         let mut written = 0;
-        while written < self.witnesses()
+        while written < self.required_confirmations()
             && let Some(outcome) = writing.next().await
         {
             written += usize::from(outcome.is_ok());

@@ -3,19 +3,19 @@
 
 use api::messages::{Verb, message};
 use api::start_error::Reason;
-use api::status::{NodeStatus, older_copies};
+use api::status::{NodeStatus, stale_members};
 use hosts::Host;
 
 use super::{MembershipPlanner, replacement};
+use crate::discovery::cluster_state::NodeState;
+use crate::discovery::facts::{AllFacts, Data, Facts, SETTINGS, statuses};
+use crate::discovery::start_failure::StartFailure;
 use crate::error::{Error, Kind, Result};
 use crate::layout;
-use crate::learn::cluster_state::NodeState;
-use crate::learn::facts::{AllFacts, Data, Facts, SETTINGS, statuses};
-use crate::learn::start_failure::StartFailure;
-use crate::plan::preconditions::{OTHER_DIR_HINT, TRY_LATER, free_id};
+use crate::plan::preconditions::{OTHER_DIR_HINT, TRY_LATER_HINT, free_id};
 use crate::plan::{DesiredState, Plan, Step, guard, replaced_data};
 
-const WITHOUT_QUORUM: &str = "start the other nodes first. If a majority of the disks is lost, run \
+const NO_QUORUM_HINT: &str = "start the other nodes first. If a majority of the disks is lost, run \
                               `paxosctl recover`, which may need this node's old data";
 
 /// Returns the id that the host must have in the inventory for [`rebuild`]. The host keeps its id
@@ -35,7 +35,7 @@ pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) 
     let works_with_intact_data = |status: &NodeStatus| {
         status.leader.is_some()
             && !status.has_lost_data
-            && !older_copies(statuses(facts)).contains(&status.id)
+            && !stale_members(statuses(facts)).contains(&status.id)
             && status.scrub.is_none_or(|it| it.corrupt_count == 0)
     };
     let is_healthy = facts.get(&host.id).is_some_and(|found| {
@@ -89,14 +89,14 @@ fn planner<'a>(
     name: &str,
 ) -> Result<MembershipPlanner<'a>> {
     MembershipPlanner::new(desired, facts, format!("rebuild {name}"))
-        .map_err(|error| without_quorum(error, desired, facts))
+        .map_err(|error| with_no_quorum_hints(error, desired, facts))
 }
 
 /// Adds hints to `error` for the repairs that would bring voters back. Suggests `recover` only if
 /// there are none.
-fn without_quorum(error: Error, desired: &DesiredState<'_>, facts: &AllFacts) -> Error {
+fn with_no_quorum_hints(error: Error, desired: &DesiredState<'_>, facts: &AllFacts) -> Error {
     let mut repairs = replaced_data::repairs(desired.inventory, facts).into_iter();
-    let error = error.hint(repairs.next().unwrap_or_else(|| WITHOUT_QUORUM.into()));
+    let error = error.hint(repairs.next().unwrap_or_else(|| NO_QUORUM_HINT.into()));
     repairs.fold(error, Error::and_hint)
 }
 
@@ -123,7 +123,7 @@ fn ensure_no_foreign_data(
         || found.identity().is_some_and(|it| it.id != previous || it.cluster_uuid != *uuid);
     let (cause, hint) = match &found.data {
         _ if is_foreign => ("the directories on this host belong to another node", OTHER_DIR_HINT),
-        Data::NotNow { why } => (why.as_str(), TRY_LATER),
+        Data::Unavailable { why } => (why.as_str(), TRY_LATER_HINT),
         _ => return Ok(()),
     };
     let error = planner.error(Kind::Guard, &host.name, cause);
@@ -144,7 +144,11 @@ fn ensure_quorum_without(planner: &MembershipPlanner<'_>, name: &str, previous: 
         return Ok(());
     }
     let cause = format!("a quorum needs {needed} other caught-up voters, but there are {count}");
-    Err(without_quorum(planner.error(Kind::Guard, name, cause), planner.desired, planner.facts))
+    Err(with_no_quorum_hints(
+        planner.error(Kind::Guard, name, cause),
+        planner.desired,
+        planner.facts,
+    ))
 }
 
 /// Returns the host's facts as they will be after [`Step::SetAsidePrevious`].

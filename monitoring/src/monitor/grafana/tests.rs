@@ -111,7 +111,7 @@ fn directories_are_found_in_each_kind_of_installation() {
 
 /// The user's directories start with `/srv/grafana` here, which is also the string being replaced.
 #[test]
-fn settings_reach_the_files() {
+fn settings_are_rendered_into_the_files() {
     let directories =
         InstallDirs { home: "/srv/grafana".into(), bundled_plugins: "/srv/grafana/b".into() };
     let files = files_for(&directories, Path::new("/srv/grafana"), &settings());

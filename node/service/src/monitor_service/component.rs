@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use api::receivers::hide_secrets_of_urls;
+use api::receivers::redact_urls;
 use monitoring::monitor::{CommandLine, State};
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use tokio::process::Child;
@@ -72,7 +72,7 @@ impl Component {
             Some(child) => self.command.state_of(child).await,
             None => State::NotReady,
         };
-        if let State::Ended(status) = state {
+        if let State::Exited(status) = state {
             self.child = None;
             self.note_failure(format!("exited with {status}"));
         }
@@ -111,7 +111,7 @@ impl Component {
         let last_error = self.last_error.clone();
         std::thread::Builder::new().spawn(move || {
             for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
-                let line = hide_secrets_of_urls(&String::from_utf8_lossy(&line));
+                let line = redact_urls(&String::from_utf8_lossy(&line));
                 tracing::info!("{name}: {line}");
                 if let Some((_, error)) = line.split_once(" err=") {
                     last_error.send_replace(Some(error.replace(['"', '\\'], "")));

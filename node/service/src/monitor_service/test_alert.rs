@@ -34,7 +34,7 @@ pub(crate) async fn send(
     let mut results = Vec::new();
     for other in &access.alertmanagers {
         let outcome = match direct_alerts::send(other, &alert, EXTERNAL_ALERT_DURATION).await {
-            Ok(()) => DeliveryOutcome::HandedOver,
+            Ok(()) => DeliveryOutcome::Forwarded,
             Err(error) => DeliveryOutcome::Failed { reason: error.to_string() },
         };
         results.push(Delivery { receiver: other.address.clone(), outcome });
@@ -49,7 +49,7 @@ pub(crate) async fn send(
     for (receiver, attempts) in attempts {
         // Older Alertmanagers report success even if the mail server rejects the message body.
         let success = if receiver == "email" {
-            DeliveryOutcome::HandedOver
+            DeliveryOutcome::Forwarded
         } else {
             DeliveryOutcome::Delivered
         };

@@ -63,11 +63,11 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus) {
     for peer in &status.peers {
         let is_rejected = status.rejected.iter().any(|rejected| rejected.name == peer.name);
         let is_stale =
-            status.rejected.iter().any(|rejected| rejected.older_copy.as_ref() == Some(&peer.name));
+            status.rejected.iter().any(|rejected| rejected.stale_disk.as_ref() == Some(&peer.name));
         for (metric, value) in [
             (&table::PEER_CONNECTED, peer.connected.into()),
             (&table::PEER_REJECTED, is_rejected.into()),
-            (&table::PEER_OLDER_COPY, is_stale.into()),
+            (&table::PEER_STALE_DISK, is_stale.into()),
             (&table::PEER_ACKED_SLOT, peer.acked_slot as f64),
             (&table::WRITERS_SLOWED, peer.slows_writers.into()),
         ] {

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::{show, skipped};
 use e2e::local_cluster::{
-    SOON, TestCluster, assert_no_lost_writes, call, current_leader, spec, status_of,
+    TIMEOUT, TestCluster, assert_no_lost_writes, call, current_leader, spec, status_of,
     wait_for_writes,
 };
 use test_support::wait::until;
@@ -42,7 +42,7 @@ async fn one_disk_fills(whose: impl Fn(u32) -> u32) {
     let mut load_spec = LoadSpec::new(cluster.target(), 4);
     load_spec.value_bytes = 2_000;
     let load = Load::start(load_spec);
-    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let victim = whose(leader);
     let filler = disks[victim as usize - 1].path.join("filler");
     fill(&filler);
@@ -50,7 +50,7 @@ async fn one_disk_fills(whose: impl Fn(u32) -> u32) {
     let mut reason = None;
     until("the node reports why it cannot accept, or exits", async || {
         reason = cluster.node(victim).status().await.and_then(|status| status.can_accept_reason);
-        reason.is_some() || cluster.node(victim).has_ended()
+        reason.is_some() || cluster.node(victim).has_exited()
     })
     .await;
     show(&format!("with a full disk, n{victim} reports: {reason:?}"));
@@ -71,11 +71,11 @@ async fn one_disk_fills(whose: impl Fn(u32) -> u32) {
     );
 
     fs::remove_file(&filler).unwrap();
-    if cluster.node(victim).has_ended() {
+    if cluster.node(victim).has_exited() {
         cluster.node(victim).start().unwrap();
     }
     let finished = load.stop().await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     assert_no_lost_writes(finished, &cluster.target()).await;
 }
 
@@ -104,13 +104,13 @@ async fn full_disks_on_all_nodes_reject_new_data_and_accept_deletions() {
         fs::remove_file(disk.path.join("filler")).unwrap();
     }
     call(&mut client, &[b"SET", b"again", &value]).await;
-    cluster.nobody_died().unwrap();
+    cluster.check_no_node_exited().unwrap();
     for number in 0..acknowledged {
         let key = format!("big-{number}");
         let strlen = call(&mut client, &[b"STRLEN", key.as_bytes()]).await;
         assert_eq!(strlen, Reply::Integer(value.len() as i64), "{key} was acknowledged");
     }
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
 /// Other files fill the disks, so no snapshot fits and the nodes cannot trim their logs. Deletions
@@ -118,7 +118,7 @@ async fn full_disks_on_all_nodes_reject_new_data_and_accept_deletions() {
 /// freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
-async fn nodes_without_space_even_for_deletions_say_so_and_recover() {
+async fn nodes_without_space_even_for_deletions_report_it_and_recover() {
     let small_files = |spec: &mut Spec| spec.behaviour.segment_bytes = 1 << 20;
     let Some((disks, mut cluster)) = start_on_small_disks(48, small_files).await else { return };
     let mut client = Client::new(cluster.target(), 0);
@@ -145,8 +145,8 @@ async fn nodes_without_space_even_for_deletions_say_so_and_recover() {
     let mut client = Client::new(cluster.target(), 0);
     call(&mut client, &[b"SET", b"again", b"1"]).await;
     assert_eq!(call(&mut client, &[b"GET", b"kept"]).await, Reply::Bulk(b"1".as_slice().into()));
-    cluster.wait_until_caught_up(SOON).await.unwrap();
-    cluster.nobody_died().unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
+    cluster.check_no_node_exited().unwrap();
 }
 
 /// The log itself has filled the disks. Deleting keys must be enough to free space, without help
@@ -164,15 +164,15 @@ async fn deletions_free_disks_that_the_log_has_filled() {
         call(&mut client, &[b"FLUSHALL"]).await;
         call(&mut client, &[b"SET", b"again", &value]).await;
     }
-    cluster.nobody_died().unwrap();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.check_no_node_exited().unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
 /// The log has filled only n3's disk, so n3 misses some writes, and also the deletions that follow
 /// them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
-async fn only_full_disk_is_freed_by_a_snapshot_of_the_leader() {
+async fn single_full_disk_is_freed_by_a_snapshot_from_the_leader() {
     let few_snapshots = |spec: &mut Spec| spec.behaviour.snapshot_every_bytes = 64 << 20;
     let Some((disks, mut cluster)) = start_on_small_disks(256, few_snapshots).await else { return };
     let mut shrink = std::process::Command::new("mount");
@@ -193,14 +193,14 @@ async fn only_full_disk_is_freed_by_a_snapshot_of_the_leader() {
         cluster.wait_until_caught_up(Duration::from_secs(1)).await.is_ok()
     })
     .await;
-    cluster.nobody_died().unwrap();
+    cluster.check_no_node_exited().unwrap();
 }
 
 /// Stops all nodes and replaces their data with sparse copies, like those that `rsync -aS` creates.
 async fn stop_and_copy_sparsely(cluster: &mut TestCluster) {
     for id in 1..=3 {
         cluster.node(id).terminate();
-        until("the node exits", async || cluster.node(id).has_ended()).await;
+        until("the node exits", async || cluster.node(id).has_exited()).await;
         let data = cluster.node(id).data_dir();
         let copy = data.with_extension("copy");
         let mut cp = std::process::Command::new("cp");
@@ -247,12 +247,12 @@ async fn stopped_with_sparse_data() -> Option<(Vec<Tmpfs>, TestCluster)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
-async fn sparse_copy_gets_its_reserve_back_at_the_start() {
+async fn sparse_copy_reallocates_its_reserve_at_startup() {
     let Some((disks, mut cluster)) = stopped_with_sparse_data().await else { return };
     (1..=3).for_each(|id| cluster.node(id).start().unwrap());
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     assert_deletion_works_on_full_disks(&disks, &cluster).await;
-    cluster.nobody_died().unwrap();
+    cluster.check_no_node_exited().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -281,9 +281,9 @@ async fn sparse_copy_on_a_full_disk_starts_reports_it_and_allocates_later() {
         .await;
     }
     until("no holes", async || (1..=3).all(|id| hole_bytes(&mut cluster, id) == 0)).await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     assert_deletion_works_on_full_disks(&disks, &cluster).await;
-    cluster.nobody_died().unwrap();
+    cluster.check_no_node_exited().unwrap();
 }
 
 /// Writes until the nodes reject a write because their disks are full. Returns the number of
@@ -320,7 +320,7 @@ async fn start_on_small_disks(
     let disks = disks.collect::<Option<Vec<Tmpfs>>>()?;
     let cluster = LocalCluster::start(spec).unwrap_or_else(|error| panic!("{error}"));
     let mut cluster = TestCluster { cluster, dir };
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     Some((disks, cluster))
 }
 

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use super::{has_redis_cli, has_ruby_redis, node_js, python, redis_rs_builder};
 use crate::show;
-use e2e::local_cluster::{SOON, TestCluster, counter, spec};
+use e2e::local_cluster::{TIMEOUT, TestCluster, counter, spec};
 
 /// The clients increment this key, and never get a reply.
 const KEY: &str = "unanswered";
@@ -42,13 +42,13 @@ impl Relayed {
         assert_eq!(text.matches(&node.to_string()).count(), 1, "{text}");
         std::fs::write(&members, text.replace(&node.to_string(), &relay.to_string())).unwrap();
         cluster.node(1).start().unwrap();
-        cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         let arrived = Arc::new(AtomicU32::new(0));
         let counted = arrived.clone();
         std::thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 let (node, arrived) = (TcpStream::connect(node).unwrap(), counted.clone());
-                std::thread::spawn(move || pass_on(client, node, &arrived));
+                std::thread::spawn(move || forward(client, node, &arrived));
             }
         });
         Relayed { cluster, relay, arrived }
@@ -90,9 +90,9 @@ impl Relayed {
 
 /// Forwards all data in both directions, except the reply to the write. Instead of forwarding that
 /// reply, it closes the connection.
-fn pass_on(mut client: TcpStream, mut node: TcpStream, arrived: &AtomicU32) {
-    let is_next_reply_kept = Arc::new(AtomicBool::new(false));
-    let kept = is_next_reply_kept.clone();
+fn forward(mut client: TcpStream, mut node: TcpStream, arrived: &AtomicU32) {
+    let should_drop_next_reply = Arc::new(AtomicBool::new(false));
+    let kept = should_drop_next_reply.clone();
     let (mut replies, mut back) = (node.try_clone().unwrap(), client.try_clone().unwrap());
     std::thread::spawn(move || {
         let mut bytes = [0; 16 << 10];
@@ -116,7 +116,7 @@ fn pass_on(mut client: TcpStream, mut node: TcpStream, arrived: &AtomicU32) {
             };
             let words: Vec<_> = words.iter().map(word).collect();
             if words.iter().any(|word| word == KEY) {
-                is_next_reply_kept.store(true, Ordering::SeqCst);
+                should_drop_next_reply.store(true, Ordering::SeqCst);
                 arrived.fetch_add(1, Ordering::SeqCst);
             }
             let mut command = BytesMut::new();

@@ -12,20 +12,20 @@ use super::btrfs::Btrfs;
 use super::data_dir::{self, Kind, flip_bit, middle_of, offset_of};
 use super::keys::Keys;
 use super::{file_of, prepare, start_nodes, stop_node, take_snapshot};
-use e2e::local_cluster::{SOON, TestCluster, description, member, scrub, status_of};
+use e2e::local_cluster::{TIMEOUT, TestCluster, member, member_args, scrub, status_of};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Harm {
+pub(super) enum Corruption {
     /// One bit in the middle of the content is flipped.
-    Changed,
+    BitFlip,
     /// The file is truncated in the middle of its content.
-    Cut,
+    Truncated,
     Removed,
     /// Reading the block in the middle of the content fails with `EIO`.
     Unreadable,
     /// The file is reverted to an earlier version. A snapshot gets the content of an earlier
     /// snapshot.
-    Older,
+    Stale,
     /// The file is overwritten with n2's file of the same kind.
     OtherNode,
     /// The file is overwritten with the file of the same kind from n1 of another cluster.
@@ -55,7 +55,7 @@ pub(super) enum Outcome {
 pub(super) struct Cell {
     pub(super) state: State,
     pub(super) kind: Kind,
-    pub(super) harm: Harm,
+    pub(super) corruption: Corruption,
 }
 
 pub(super) type Contents = BTreeMap<Kind, Vec<u8>>;
@@ -73,7 +73,7 @@ pub(super) struct Experiment {
 impl Cell {
     /// Panics if the result matches no `Outcome`. `foreign` holds the files of another cluster.
     pub(super) async fn run(self, foreign: &Contents) -> Outcome {
-        let disk = (self.harm == Harm::Unreadable).then(|| Btrfs::mount().unwrap());
+        let disk = (self.corruption == Corruption::Unreadable).then(|| Btrfs::mount().unwrap());
         let mut experiment = Experiment::start(disk, Keys::new("own")).await;
         match self.state {
             State::Running => {
@@ -103,7 +103,7 @@ impl Cell {
         assert_eq!(experiment.restart().await, Ok(()), "restart after the repair");
         assert_eq!(scrub(&experiment.cluster, 1).await, 0, "some corruption remained");
         experiment.keys.assert_at(&experiment.cluster, 1).await;
-        experiment.cluster.nobody_died().unwrap();
+        experiment.cluster.check_no_node_exited().unwrap();
         if is_repaired { Outcome::Repaired } else { Outcome::Harmless }
     }
 }
@@ -203,25 +203,25 @@ impl Experiment {
         .await;
     }
 
-    fn corrupt_file(&self, Cell { state, kind, harm }: Cell, foreign: &Contents) {
+    fn corrupt_file(&self, Cell { state, kind, corruption }: Cell, foreign: &Contents) {
         let path = file_of(&self.cluster, 1, kind);
-        match harm {
-            Harm::Changed => flip_bit(&path, middle_of(&path)),
-            Harm::Cut => {
+        match corruption {
+            Corruption::BitFlip => flip_bit(&path, middle_of(&path)),
+            Corruption::Truncated => {
                 let file = File::options().write(true).open(&path).unwrap();
                 file.set_len(middle_of(&path) as u64).unwrap();
             }
-            Harm::Removed => fs::remove_file(path).unwrap(),
+            Corruption::Removed => fs::remove_file(path).unwrap(),
             // A running node maps this file, so its block cannot be evicted from the page cache.
-            Harm::Unreadable if (state, kind) == (State::Running, Kind::Applying) => {
+            Corruption::Unreadable if (state, kind) == (State::Running, Kind::Applying) => {
                 self.disk.as_ref().unwrap().flip_bit_in_image(&path, middle_of(&path))
             }
-            Harm::Unreadable => {
+            Corruption::Unreadable => {
                 self.disk.as_ref().unwrap().make_unreadable(&path, middle_of(&path))
             }
-            Harm::Older => fs::write(path, &self.older[&kind]).unwrap(),
-            Harm::OtherNode => fs::write(path, self.content(2, kind)).unwrap(),
-            Harm::OtherCluster => fs::write(path, &foreign[&kind]).unwrap(),
+            Corruption::Stale => fs::write(path, &self.older[&kind]).unwrap(),
+            Corruption::OtherNode => fs::write(path, self.content(2, kind)).unwrap(),
+            Corruption::OtherCluster => fs::write(path, &foreign[&kind]).unwrap(),
         }
     }
 
@@ -243,7 +243,7 @@ impl Experiment {
         fs::remove_file(node.log_path()).unwrap();
         node.start().unwrap();
         until("n1 serves or exits", async || {
-            let Some(status) = node.status().await else { return node.has_ended() };
+            let Some(status) = node.status().await else { return node.has_exited() };
             let peer_count = status.peers.iter().filter(|peer| peer.connected).count();
             peer_count == 2 && status.leader.is_some() && status.cannot_serve.is_none()
         })
@@ -260,7 +260,7 @@ impl Experiment {
         self.cluster.node(1).kill();
         let new = self.cluster.prepare_another().unwrap();
         self.cluster.node(new.id).start().unwrap();
-        self.change_members(&description("add", &new), |it| it.member(new.id).is_some()).await;
+        self.change_members(&member_args("add", &new), |it| it.member(new.id).is_some()).await;
         self.change_members(&["replace", "n1", &new.name], |it| it.is_voter(new.id)).await;
         // Without n3, a write needs the vote of the new node.
         stop_node(&mut self.cluster, 3).await;
@@ -274,7 +274,7 @@ impl Experiment {
         is_done: impl Fn(&Configuration) -> bool,
     ) {
         until("the membership change", async || {
-            let leader = self.cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+            let leader = self.cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
             // If the leader changes, a request can take effect even though it reported a failure.
             member(&self.cluster, leader, words).is_ok()
                 || is_done(&status_of(&self.cluster, leader).await.configuration)

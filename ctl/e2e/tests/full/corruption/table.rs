@@ -7,25 +7,25 @@ use std::sync::Mutex;
 use std::thread;
 
 use super::btrfs::Btrfs;
-use super::cell::{Cell, Contents, Experiment, Harm, Outcome, State};
+use super::cell::{Cell, Contents, Corruption, Experiment, Outcome, State};
 use super::data_dir::Kind;
 use super::keys::Keys;
 use crate::{show, skipped};
 
 /// The columns of both tables.
-const HARMS: [Harm; 7] = [
-    Harm::Changed,
-    Harm::Cut,
-    Harm::Removed,
-    Harm::Unreadable,
-    Harm::Older,
-    Harm::OtherNode,
-    Harm::OtherCluster,
+const CORRUPTIONS: [Corruption; 7] = [
+    Corruption::BitFlip,
+    Corruption::Truncated,
+    Corruption::Removed,
+    Corruption::Unreadable,
+    Corruption::Stale,
+    Corruption::OtherNode,
+    Corruption::OtherCluster,
 ];
 
 /// The outcomes that a cell may have.
 type Expected = &'static [Outcome];
-type Row = (Kind, [Expected; HARMS.len()]);
+type Row = (Kind, [Expected; CORRUPTIONS.len()]);
 
 const HARMLESS: Expected = &[Outcome::Harmless];
 const REPAIRED: Expected = &[Outcome::Repaired];
@@ -112,7 +112,7 @@ fn check_cells(step: usize) {
     assert!(!cells.is_empty(), "no cell matches `{wanted}`");
     if let Err(why) = Btrfs::mount() {
         skipped(&why);
-        cells.retain(|(cell, _)| cell.harm != Harm::Unreadable);
+        cells.retain(|(cell, _)| cell.corruption != Corruption::Unreadable);
     }
 
     let results = run_all(cells.iter().map(|(cell, _)| *cell).collect(), &foreign);
@@ -130,9 +130,9 @@ fn expected_outcomes() -> Vec<(Cell, Expected)> {
     let mut cells = Vec::new();
     for (state, rows) in TABLES {
         for &(kind, outcomes) in rows {
-            for (harm, expected) in HARMS.into_iter().zip(outcomes) {
+            for (corruption, expected) in CORRUPTIONS.into_iter().zip(outcomes) {
                 if expected != NONE {
-                    cells.push((Cell { state, kind, harm }, expected));
+                    cells.push((Cell { state, kind, corruption }, expected));
                 }
             }
         }
@@ -140,8 +140,8 @@ fn expected_outcomes() -> Vec<(Cell, Expected)> {
     cells
 }
 
-fn name_of(Cell { state, kind, harm }: &Cell) -> String {
-    format!("{state:?} {kind:?} {harm:?}")
+fn name_of(Cell { state, kind, corruption }: &Cell) -> String {
+    format!("{state:?} {kind:?} {corruption:?}")
 }
 
 fn run_all(cells: Vec<Cell>, foreign: &Contents) -> Results {
@@ -175,19 +175,24 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 
 fn show_tables(results: &Results) {
     for (state, rows) in TABLES {
-        show_row(&format!("{state:?} node"), HARMS.map(|harm| format!("{harm:?}")));
+        show_row(
+            &format!("{state:?} node"),
+            CORRUPTIONS.map(|corruption| format!("{corruption:?}")),
+        );
         for &(kind, _) in rows {
-            let words = HARMS.map(|harm| match results.get(&Cell { state, kind, harm }) {
-                Some(Some(outcome)) => format!("{outcome:?}").to_lowercase(),
-                Some(None) => "FAILED".to_owned(),
-                None => "-".to_owned(),
+            let words = CORRUPTIONS.map(|corruption| {
+                match results.get(&Cell { state, kind, corruption }) {
+                    Some(Some(outcome)) => format!("{outcome:?}").to_lowercase(),
+                    Some(None) => "FAILED".to_owned(),
+                    None => "-".to_owned(),
+                }
             });
             show_row(&format!("  {kind:?}"), words);
         }
     }
 }
 
-fn show_row(title: &str, words: [String; HARMS.len()]) {
+fn show_row(title: &str, words: [String; CORRUPTIONS.len()]) {
     let columns = words.map(|word| format!("{word:11}")).concat();
     show(&format!("{title:18}{}", columns.trim_end()));
 }

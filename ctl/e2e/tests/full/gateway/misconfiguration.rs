@@ -36,12 +36,16 @@ async fn wrong_addresses_are_explained() {
     ] {
         assert_fails(gateway, cause, hint);
     }
-    assert!(two_clusters.says("belongs to another cluster").contains("only nodes of one cluster"));
-    closing.says("client port");
+    assert!(
+        two_clusters
+            .wait_for_log("belongs to another cluster")
+            .contains("only nodes of one cluster")
+    );
+    closing.wait_for_log("client port");
 }
 
 #[tokio::test]
-async fn wrong_options_for_tls_are_explained() {
+async fn wrong_tls_options_are_explained() {
     let site = Encrypted::start(1).await;
     let (node, directory) = (site.cluster.nodes[0].listen.client, site.cluster.dir.path());
     let other = directory.join("other.pem");

@@ -10,7 +10,7 @@ use tempfile::NamedTempFile;
 use test_support::wait::blocking::eventually;
 
 use e2e::binaries::paxosctl_binary;
-use e2e::local_cluster::{PASSWORD, SOON};
+use e2e::local_cluster::{PASSWORD, TIMEOUT};
 
 pub(crate) struct Gateway {
     process: ChildProcess,
@@ -45,20 +45,20 @@ impl Gateway {
 
     /// Waits for `text` to appear in the log, and returns the rest of that line.
     #[track_caller]
-    pub(crate) fn says(&self, text: &str) -> String {
+    pub(crate) fn wait_for_log(&self, text: &str) -> String {
         eventually(text, || Some(self.log().split_once(text)?.1.split_once('\n')?.0.to_owned()))
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
-        self.says("listening for clients at ").split(' ').next().unwrap().parse().unwrap()
+        self.wait_for_log("listening for clients at ").split(' ').next().unwrap().parse().unwrap()
     }
 
     pub(crate) fn http(&self) -> SocketAddr {
-        self.says("serving HTTP endpoints at ").parse().unwrap()
+        self.wait_for_log("serving HTTP endpoints at ").parse().unwrap()
     }
 
-    pub(crate) async fn code_of(&self, path: &str) -> u16 {
-        monitoring::http::get(&self.http().to_string(), path, SOON).await.unwrap().code
+    pub(crate) async fn http_status(&self, path: &str) -> u16 {
+        monitoring::http::get(&self.http().to_string(), path, TIMEOUT).await.unwrap().code
     }
 
     pub(crate) async fn until_metric(&self, name: &str, is_wanted: impl Fn(f64) -> bool) {
@@ -87,11 +87,11 @@ impl Gateway {
 
     pub(crate) fn connect(&self) -> Client {
         let stream = TcpStream::connect(self.address()).unwrap();
-        stream.set_read_timeout(Some(SOON)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         Client(stream)
     }
 
-    pub(crate) fn log_in(&self) -> Client {
+    pub(crate) fn connect_authenticated(&self) -> Client {
         let mut client = self.connect();
         client.call(&format!("AUTH app {PASSWORD}"), "+OK");
         client
@@ -144,7 +144,7 @@ impl Client {
 
     /// Checks that the connection is closed at this point, without a reset.
     #[track_caller]
-    pub(crate) fn expect_end(self) {
+    pub(crate) fn expect_eof(self) {
         assert_eq!(std::io::read_to_string(self.0).unwrap(), "");
     }
 }

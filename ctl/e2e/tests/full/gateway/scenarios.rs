@@ -5,7 +5,7 @@ use std::time::Duration;
 use ctl::local::metric;
 
 use super::process::Gateway;
-use crate::lab_site::{Site, TABLE};
+use crate::lab_harness::{Site, TABLE};
 use e2e::local_cluster::start;
 
 #[test]

@@ -13,7 +13,7 @@ const EVENTS: &str = "ACL SETUSER default -client\nCONFIG SET notify-keyspace-ev
 
 #[track_caller]
 fn assert_unfit(result: Result<Summary, Error>, words: &str) {
-    assert!(matches!(&result, Err(Error::Unfit(_, why)) if why.contains(words)), "{result:?}");
+    assert!(matches!(&result, Err(Error::Unsuitable(_, why)) if why.contains(words)), "{result:?}");
 }
 
 async fn problems(pair: &Pair) -> String {
@@ -135,7 +135,7 @@ async fn job_taken_on_the_target_aborts_the_migration_and_names_the_key() {
 /// The worker takes its job just as the queue is first copied. The next copy of the busy queue
 /// would put the job back.
 #[tokio::test]
-async fn worker_that_waits_at_the_target_is_noticed_although_the_source_changes_too() {
+async fn worker_blocked_on_the_target_is_detected_even_if_the_source_changes_too() {
     let Some(pair) = Pair::start() else { return };
     pair.fill();
     pair.source.call("RPUSH jobs a b");

@@ -12,10 +12,10 @@ use super::servers::{INSTALLED, Redis};
 pub(super) struct Script<'a>(pub(super) &'a dyn Fn(&str));
 
 impl Operator for Script<'_> {
-    fn tell(&self, event: Event<'_>) {
+    fn notify(&self, event: Event<'_>) {
         match event {
             Event::Progress { doing, done: 0, .. } => self.0(doing),
-            Event::LastCheck => self.0("check"),
+            Event::FinalCheck => self.0("check"),
             Event::Warning(text) => self.0(text),
             _ => {}
         }
@@ -124,7 +124,7 @@ async fn each_kind_of_change_at_the_source_arrives_with_tracking_and_with_events
 }
 
 #[tokio::test]
-async fn source_without_reports_cannot_be_followed_but_is_compared() {
+async fn source_without_notifications_cannot_be_followed_but_is_compared() {
     let Some(mut pair) = Pair::start() else { return };
     pair.source.call("ACL SETUSER default -client -memory -config");
     pair.fill();
@@ -135,7 +135,7 @@ async fn source_without_reports_cannot_be_followed_but_is_compared() {
 }
 
 #[tokio::test]
-async fn wrong_copy_is_mended_and_one_that_stays_wrong_is_no_success() {
+async fn wrong_copy_is_repaired_and_one_that_stays_wrong_is_an_error() {
     let Some(pair) = Pair::start() else { return };
     for step in ["comparing", "stop"] {
         pair.fill();
@@ -144,7 +144,7 @@ async fn wrong_copy_is_mended_and_one_that_stays_wrong_is_no_success() {
     }
 
     pair.fill();
-    assert!(matches!(pair.run("stop", &pair.target, "FLUSHALL").await, Err(Error::MarkChanged)));
+    assert!(matches!(pair.run("stop", &pair.target, "FLUSHALL").await, Err(Error::MarkerChanged)));
 
     // This target reverses each list.
     let target = Redis::start(INSTALLED, "--rename-command RPUSH old --rename-command LPUSH RPUSH");
@@ -155,7 +155,7 @@ async fn wrong_copy_is_mended_and_one_that_stays_wrong_is_no_success() {
 }
 
 #[tokio::test]
-async fn expiry_and_other_databases_are_no_writes() {
+async fn expiry_and_other_databases_do_not_count_as_writes() {
     let Some(mut pair) = Pair::of("valkey-9") else { return };
     let expiring = "EVAL \"for i = 1, 3000 do redis.call('SET', i, i, 'PX', i) \
                     redis.call('HSET', -i, 'a', 1, 'b', 1) redis.call('HPEXPIRE', -i, i, 'FIELDS', 1, 'b') end\" 0";
@@ -214,7 +214,10 @@ async fn closed_idle_connections_are_tolerated_but_eviction_aborts_the_migration
     pair.source.call("EXPIRE a 1000");
     let evict = "CONFIG SET maxmemory-policy volatile-lru maxmemory 1\nCONFIG SET maxmemory 0";
     let result = pair.run("check", &pair.target, evict).await;
-    assert!(matches!(&result, Err(Error::Unfit(_, why)) if why.contains("evicted")), "{result:?}");
+    assert!(
+        matches!(&result, Err(Error::Unsuitable(_, why)) if why.contains("evicted")),
+        "{result:?}"
+    );
 }
 
 #[tokio::test]

@@ -10,11 +10,11 @@ use tempfile::TempDir;
 use test_support::wait::blocking::eventually;
 
 use crate::clients::has_redis_cli;
-use crate::lab_site::{CommandOutput, HEALTHY, read_until};
+use crate::lab_harness::{CommandOutput, HEALTHY, read_until};
 use crate::make_target::{checkout, free_base_port};
 use crate::run::nodes_of;
 use e2e::binaries::{node_binary, paxosctl_binary};
-use e2e::local_cluster::own_address;
+use e2e::local_cluster::unique_address;
 
 /// The system's Redis, which is 7.0 on Debian 12. Other names refer to the servers that
 /// `ctl/xtask/scripts/servers` installs.
@@ -45,7 +45,8 @@ impl Redis {
             INSTALLED => Command::new(name),
             _ => Command::new(checkout().join(format!("target/servers/{name}/bin/redis-server"))),
         };
-        let (address, directory) = (SocketAddr::new(own_address(), 7379), TempDir::new().unwrap());
+        let (address, directory) =
+            (SocketAddr::new(unique_address(), 7379), TempDir::new().unwrap());
         let ip = address.ip();
         let options = format!(
             "--bind {ip} --cluster-announce-ip {ip} --port 7379 --cluster-port 7380 --protected-mode no \
@@ -136,7 +137,7 @@ impl Following {
     }
 
     /// Presses Enter to cut over, then stops the watch for late writes with Ctrl-C.
-    pub(super) fn switch(mut self) -> CommandOutput {
+    pub(super) fn cut_over(mut self) -> CommandOutput {
         self.press_enter();
         let earlier = self.until(" your programs");
         assert!(earlier.ends_with("start your programs"), "{earlier}");

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::{args, lines_until, nodes_of, paxosctl, start};
 use crate::make_target::free_base_port;
-use e2e::binaries::node_that_can_break_rules;
+use e2e::binaries::node_with_test_hooks;
 use e2e::local_cluster::call;
 use redis_client::{Client, Target};
 use rustix::process::{Pid, Signal, kill_process};
@@ -64,12 +64,12 @@ fn chaos_run_passes_and_its_report_lists_the_faults() {
 /// happens constantly. Most other broken rules only matter if a fault hits at exactly the right
 /// moment.
 #[test]
-fn chaos_run_explains_the_harm_of_a_broken_rule() {
+fn chaos_run_explains_the_effect_of_a_broken_rule() {
     let dir = tempfile::tempdir().unwrap();
     let mut args =
         args(dir.path(), free_base_port(), &["--chaos", "--seed", "7", "--duration", "8s"]);
     let binary = args.iter().position(|arg| arg == "--binary").unwrap() + 1;
-    args[binary] = node_that_can_break_rules().to_str().unwrap().to_owned();
+    args[binary] = node_with_test_hooks().to_str().unwrap().to_owned();
     args.extend(["--broken-rule", "PopWithoutElementBlocksAgain"].map(Into::into));
     let html = report(&paxosctl(&args, 6).stdout);
     assert!(html.contains("The database violated its guarantees."), "{html}");

@@ -18,7 +18,7 @@ fn lines_about(cluster: &Cluster, text: &str, count: u32) -> Vec<String> {
 }
 
 #[test]
-fn flushes_and_slow_writes_are_logged_with_their_user_also_in_a_flood() {
+fn flushes_and_slow_writes_are_logged_with_their_user_even_in_a_flood() {
     if !has_redis_cli() {
         return crate::skipped("slow write logging, because redis-cli is not installed");
     }
@@ -52,7 +52,7 @@ fn flushes_and_slow_writes_are_logged_with_their_user_also_in_a_flood() {
 }
 
 #[test]
-fn since_takes_durations_and_printed_times_and_says_what_it_leaves_out() {
+fn since_accepts_durations_and_timestamps_and_reports_omitted_lines() {
     let cluster = Cluster::start(1);
     for _ in 0..3 {
         cluster.ctl(&["call", "FLUSHALL"]).expect(0);
@@ -64,13 +64,13 @@ fn since_takes_durations_and_printed_times_and_says_what_it_leaves_out() {
     let time = all[1].split(' ').nth(1).unwrap();
     let words = time.replace(['T', 'Z'], " ");
     for time in [time, &format!("{words}UTC"), &format!("{words}+0000 UTC")] {
-        let output = since(time, "2").expect(0).never_says("more lines");
+        let output = since(time, "2").expect(0).never_prints("more lines");
         assert_eq!(Vec::from_iter(output.stdout.lines()), all[1..], "{time}");
     }
     for time in ["1h", &format!("{words}+0100 CET")] {
-        let output = since(time, "1").expect(0).says("n1 has more lines since that time");
+        let output = since(time, "1").expect(0).prints("n1 has more lines since that time");
         assert_eq!(output.stdout.trim_end(), all[2]);
     }
-    since(&words, "1").expect(2).says("a timestamp with a time zone");
-    since("2999-01-01T00:00Z", "1").expect(2).says("in the future");
+    since(&words, "1").expect(2).prints("a timestamp with a time zone");
+    since("2999-01-01T00:00Z", "1").expect(2).prints("in the future");
 }

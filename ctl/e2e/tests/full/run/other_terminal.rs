@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::lines_until;
-use crate::lab_site::CommandOutput;
+use crate::lab_harness::CommandOutput;
 use crate::make_target::checkout;
 use e2e::binaries::paxosctl_binary;
 
@@ -39,25 +39,25 @@ impl Terminal<'_> {
         status["leader"]["name"].as_str().unwrap().to_owned()
     }
 
-    /// `talk` is what `run` printed at startup.
-    pub(super) fn uses_the_cluster(&self, talk: &str) {
+    /// `banner` is what `run` printed at startup.
+    pub(super) fn uses_the_cluster(&self, banner: &str) {
         let [n1, n2, n3] = [0, 10, 20].map(|offset| self.port + offset);
         let binary = paxosctl_binary();
         let places = format!("gateway: 127.0.0.1:{}\nnodes: ports {n1}, {n2}, {n3}\n", n1 + 3);
-        assert!(talk.contains(&places), "{talk}");
-        assert!(talk.contains(&format!("`{binary} call SET greeting hello`")), "{talk}");
-        self.ctl("status --wait healthy -o wide").expect(0).says("3 voters, 2 needed");
+        assert!(banner.contains(&places), "{banner}");
+        assert!(banner.contains(&format!("`{binary} call SET greeting hello`")), "{banner}");
+        self.ctl("status --wait healthy -o wide").expect(0).prints("3 voters, 2 needed");
         self.ctl("call SET greeting hello").expect(0);
         let output = self.ctl("call GET greeting").expect(0);
         let choice = format!("`paxosctl run` cluster: {} (found on this machine)\n", self.dir());
         assert_eq!((output.stdout.as_str(), output.stderr.as_str()), ("hello\n", choice.as_str()));
-        self.ctl(&format!("-i {} restart --yes", self.dir())).expect(2).says("only `status`");
+        self.ctl(&format!("-i {} restart --yes", self.dir())).expect(2).prints("only `status`");
         let mut call_with_user = self.command("call --user app GET greeting");
         let output = CommandOutput::of(
             call_with_user.env("PAXOS_PASSWORD", "of-another-cluster").output().unwrap(),
         );
-        output.expect(2).says("may belong to another cluster");
-        self.ctl("user list").expect(0).says(&choice);
+        output.expect(2).prints("may belong to another cluster");
+        self.ctl("user list").expect(0).prints(&choice);
         self.reads_the_logs();
         self.prefers_a_named_inventory();
         self.ignores_a_cluster_that_others_can_change();
@@ -92,11 +92,11 @@ impl Terminal<'_> {
         assert_eq!(first_line("-i a.toml logs"), "inventory: a.toml (from -i)");
         assert_eq!(first_line("status"), "inventory: b.toml (from PAXOS_INVENTORY)");
         // A command that changes hosts never chooses a `run` cluster.
-        self.ctl("restart --yes").expect(2).says("no cluster is selected");
+        self.ctl("restart --yes").expect(2).prints("no cluster is selected");
         let default = self.directory.join(ctl::cli::DEFAULT_INVENTORY);
         fs::create_dir_all(default.parent().unwrap()).unwrap();
         fs::copy(checkout().join("hosts/inventories/loopback.toml"), default).unwrap();
-        self.ctl("monitor render").expect(0).says("inventory.toml (from `make ssh_up`)");
+        self.ctl("monitor render").expect(0).prints("inventory.toml (from `make ssh_up`)");
     }
 
     fn ignores_a_cluster_that_others_can_change(&self) {
@@ -105,14 +105,15 @@ impl Terminal<'_> {
         set(0o777).unwrap();
         // The command may pick another test's cluster. That cluster has no such node, so nothing is
         // read.
-        let output = self.ctl("logs -n none").expect(2).says("is world-writable");
+        let output = self.ctl("logs -n none").expect(2).prints("is world-writable");
         assert!(!output.stderr.contains(&format!("{} (found", self.dir())), "{}", output.stderr);
-        self.ctl(&format!("-i {} logs", self.dir())).expect(0).never_says("warning");
+        self.ctl(&format!("-i {} logs", self.dir())).expect(0).never_prints("warning");
         set(0o755).unwrap();
     }
 
     pub(super) fn starts_the_dead_node(&self, name: &str) {
-        let output = self.ctl("status --wait available").expect(0).says(&format!("{name} is down"));
+        let output =
+            self.ctl("status --wait available").expect(0).prints(&format!("{name} is down"));
         assert!(
             !output.stdout.contains("power") && !output.stdout.contains("ssh"),
             "{}",
@@ -120,16 +121,16 @@ impl Terminal<'_> {
         );
         let (before, _) = output.stdout.split_once("` restarts it").expect(&output.stdout);
         let (_, step) = before.rsplit_once("`paxosctl ").unwrap();
-        self.ctl(&format!("{step} --dry-run")).expect(0).says(&format!("would start {name}"));
-        self.ctl(step).expect(0).says(&format!("started {name}"));
-        self.ctl("status --wait healthy").expect(0).says("3/3 up");
-        self.ctl("start").expect(0).says("are already running");
+        self.ctl(&format!("{step} --dry-run")).expect(0).prints(&format!("would start {name}"));
+        self.ctl(step).expect(0).prints(&format!("started {name}"));
+        self.ctl("status --wait healthy").expect(0).prints("3/3 up");
+        self.ctl("start").expect(0).prints("are already running");
     }
 
-    pub(super) fn finds_the_run_ended(&self) {
+    pub(super) fn reports_that_the_run_exited(&self) {
         let dir = self.dir();
-        self.ctl(&format!("-i {dir} start")).expect(2).says("has exited").says("run --keep");
-        self.ctl("logs -n none").never_says(&format!("{dir} (found"));
-        self.ctl(&format!("-i {dir} logs")).expect(0).says("n1 ");
+        self.ctl(&format!("-i {dir} start")).expect(2).prints("has exited").prints("run --keep");
+        self.ctl("logs -n none").never_prints(&format!("{dir} (found"));
+        self.ctl(&format!("-i {dir} logs")).expect(0).prints("n1 ");
     }
 }

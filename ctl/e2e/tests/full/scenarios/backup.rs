@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::lab_site::{CommandOutput, Site};
-use e2e::binaries::node_that_can_break_rules;
+use crate::lab_harness::{CommandOutput, Site};
+use e2e::binaries::node_with_test_hooks;
 use serde_json::Value;
 use test_support::wait::blocking::eventually;
 
@@ -60,7 +60,7 @@ fn hidden_majority_is_not_lost(site: &Site, inventory: &Path) {
     let restore = ["restore", "one.paxos", "--set-aside", "--yes"];
     for command in [&recover, &restore] {
         let output = site.ctl(partial, command).expect(7);
-        output.says("this member is not lost: n4 can reach it at");
+        output.prints("this member is not lost: n4 can reach it at");
     }
     hide("del");
 }
@@ -79,14 +79,14 @@ fn rejected_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) 
     // `recover` has to stop n3 before it discovers that n4's disk is unreadable, so it must restart
     // n3 afterward.
     site.lab.output("n4", "mv /var/lib/paxos/journal /var/lib/paxos/away").unwrap();
-    recover().expect(4).says("this command restarted the nodes that it had stopped: n3");
+    recover().expect(4).prints("this command restarted the nodes that it had stopped: n3");
     n3_runs();
     site.lab.output("n4", "mv /var/lib/paxos/away /var/lib/paxos/journal").unwrap();
     if !site.lab.run("n1", "command -v python3").unwrap().status.success() {
         crate::skipped(
             "other processes at a lost node's address, because python3 is not installed",
         );
-        recover().expect(2).says("--accept-data-loss");
+        recover().expect(2).prints("--accept-data-loss");
         return;
     }
     let listen = |command_line: &str| {
@@ -100,12 +100,12 @@ fn rejected_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) 
     };
     let silent = "import socket, time; s = socket.create_server((\"\", 7381)); time.sleep(600)";
     listen(&format!("python3 -c '{silent}'"));
-    recover().expect(7).says("an unidentified process at").says("--stopped n1");
+    recover().expect(7).prints("an unidentified process at").prints("--stopped n1");
     n3_runs();
     site.lab.output("n1", "kill $(pidof python3)").unwrap();
     listen("python3 -m http.server 7381");
     let output =
-        recover().expect(2).says("--accept-data-loss").says("users will be restored: app.");
+        recover().expect(2).prints("--accept-data-loss").prints("users will be restored: app.");
     site.lab.output("n1", "kill $(pidof python3)").unwrap();
     assert!(output.stderr.contains("Without the disks of n1, n2"), "{}", output.stderr);
     assert!(
@@ -119,9 +119,9 @@ fn rejected_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) 
 /// `status`.
 fn next_step_of_unfinished_restore(site: &Site, inventory: &Path) -> String {
     let output =
-        site.ctl(inventory, &["start", "-n", "n3"]).expect(7).says("was interrupted on this");
+        site.ctl(inventory, &["start", "-n", "n3"]).expect(7).prints("was interrupted on this");
     assert_eq!(output.suggested(), ["status"], "{output:?}");
-    let output = site.ctl(inventory, &["status"]).expect(5).says("started but has not finished");
+    let output = site.ctl(inventory, &["status"]).expect(5).prints("started but has not finished");
     let [command] = &output.suggested()[..] else { panic!("{output:?}") };
     command.clone()
 }
@@ -131,7 +131,7 @@ fn next_step_of_unfinished_restore(site: &Site, inventory: &Path) -> String {
 /// other two, and report what is lost.
 #[test]
 #[ignore = "needs root"]
-fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
+fn data_is_restored_after_a_wipe_and_after_the_loss_of_a_majority() {
     let Some(site) = Site::new("backup", 4) else { return };
     let inventory = &site.open_inventory();
     let name = site.lab.name().to_owned();
@@ -155,23 +155,23 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     assert_eq!(fs::read(&path).unwrap(), good);
 
     // `restore` refuses to replace a running cluster, and rejects corrupt files.
-    site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(7).says(" stop --all` first");
+    site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(7).prints(" stop --all` first");
     fs::write(&path, &good[..good.len() - 20]).unwrap();
-    site.ctl(inventory, &["restore", "stdout.paxos"]).expect(2).says("corrupt, incomplete");
-    site.ctl(inventory, &["recover", "--yes"]).expect(7).says("has a leader");
+    site.ctl(inventory, &["restore", "stdout.paxos"]).expect(2).prints("corrupt, incomplete");
+    site.ctl(inventory, &["recover", "--yes"]).expect(7).prints("has a leader");
 
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
-    site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(7).says("--set-aside");
+    site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(7).prints("--set-aside");
     // An older release could not start from this backup, so the data must stay where it is.
-    let binary = format!("[cluster]\nbinary = {:?}", node_that_can_break_rules());
+    let binary = format!("[cluster]\nbinary = {:?}", node_with_test_hooks());
     let older = site.lab.dir().join("older.toml");
     fs::write(&older, fs::read_to_string(inventory).unwrap().replace("[cluster]", &binary))
         .unwrap();
     let mut restore = site.command(&older, &["restore", "one.paxos", "--set-aside", "--yes"]);
     let output = CommandOutput::of(restore.env("PAXOS_STORE_VERSION", "0").output().unwrap());
-    output.expect(2).says(&format!("needs store version {}", e2e::binaries::store_version()));
+    output.expect(2).prints(&format!("needs store version {}", e2e::binaries::store_version()));
     site.ctl(inventory, &["destroy", "--yes-destroy", &name]).expect(0);
-    site.ctl(inventory, &["restore", "one.paxos"]).expect(2).says("users will be restored: app.");
+    site.ctl(inventory, &["restore", "one.paxos"]).expect(2).prints("users will be restored: app.");
     let restore = ["restore", "one.paxos", "--yes"];
     let output = site.ctrl_c_at(inventory, &restore, "==> copy the backup").expect(9);
     let finish = format!("restore {}", site.path("one.paxos").display());
@@ -211,19 +211,19 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     let ended = site.kill_at(inventory, &recover, |line| line.contains("copy the backup"));
     assert!(ended.is_none(), "{ended:?}");
     assert_eq!(next_step_of_unfinished_restore(&site, inventory), "restore --set-aside FILE");
-    site.ctl(inventory, &["recover", "--yes"]).expect(2).says("--accept-data-loss");
-    let output = site.ctl(inventory, &recover).expect(0).says("An earlier run was interrupted");
-    output.says("Prometheus now monitors n1, n3, n4");
+    site.ctl(inventory, &["recover", "--yes"]).expect(2).prints("--accept-data-loss");
+    let output = site.ctl(inventory, &recover).expect(0).prints("An earlier run was interrupted");
+    output.prints("Prometheus now monitors n1, n3, n4");
     let targets = site.path(&format!(".monitor/prometheus/targets/{name}.json"));
     assert!(!fs::read_to_string(targets).unwrap().contains("\"n2\""));
     assert_eq!(call(&site, inventory, &["GET", "city"]), "Leiden");
-    site.ctl(inventory, &["user", "list"]).expect(0).says("\napp ");
+    site.ctl(inventory, &["user", "list"]).expect(0).prints("\napp ");
     let left_ms: u64 = call(&site, inventory, &["PTTL", "lock"]).parse().unwrap();
     assert!((1..=600_000).contains(&left_ms), "{left_ms}");
     assert_eq!(call(&site, inventory, &["GET", "visits"]), "1");
     let kept = site.lab.output("n3", "ls /var/lib/paxos/replaced-*").unwrap();
     assert!(kept.contains("journal") && kept.contains("identity"), "{kept}");
-    site.ctl(inventory, &["debug", "audit"]).expect(0).says("recover: read the remaining disks");
+    site.ctl(inventory, &["debug", "audit"]).expect(0).prints("recover: read the remaining disks");
 
     let output =
         site.ctl(inventory, &["debug", "bundle", "bundle.tar", "-o", "json"]).expect(0).json();

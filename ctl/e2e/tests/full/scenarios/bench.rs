@@ -62,7 +62,7 @@ fn path() -> String {
 }
 
 #[test]
-fn all_installed_servers_are_measured_in_turns() {
+fn all_installed_servers_are_measured_round_robin() {
     let dir = tempfile::tempdir().unwrap();
     let more = ["--duration=700ms", "--rounds=2", "--servers=paxos,redis-replicated,etcd,redis"];
     let output = bench(&path(), dir.path(), "1 client", &more);
@@ -182,7 +182,7 @@ mod long_runs {
     /// Each server is measured with both commands, and a wrong reply to either fails the measurement.
     #[test]
     #[ignore = "long run"]
-    fn current_redis_and_valkey_wait_with_their_better_command() {
+    fn current_redis_and_valkey_use_the_better_of_wait_and_waitaof() {
         let (empty, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let servers = "--servers=redis-replicated,valkey-replicated";
         let more = ["--duration=200ms", "--rounds=1", servers, CURRENT_SERVERS];
@@ -238,7 +238,7 @@ mod long_runs {
     /// This also runs the daily scrub, with its pauses.
     #[test]
     #[ignore = "long run"]
-    fn scrub_is_measured_beside_a_load_without_it() {
+    fn load_is_measured_with_and_without_a_scrub() {
         let dir = tempfile::tempdir().unwrap();
         let report = json(&bench(&path(), dir.path(), "scrub", &["--duration=20ms", "--rounds=1"]));
         let rows = report["scrub"].as_array().unwrap();

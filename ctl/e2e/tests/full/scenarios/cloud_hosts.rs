@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use lab::SUDO_PASSWORD;
 
-use crate::lab_site::{HEALTHY, Site};
+use crate::lab_harness::{HEALTHY, Site};
 use crate::skipped;
 use crate::terminal::tmux::Tmux;
 use e2e::binaries::paxosctl_binary;
@@ -51,42 +51,42 @@ fn login_with_sudo_gives_the_same_result_as_root() {
         |line: &str| site.lab.output("n1", &format!("echo '{line}' >> /etc/sudoers")).unwrap();
     configure("Defaults requiretty");
     let remedy = "Defaults:ubuntu !requiretty";
-    site.ctl(&inventory, &["check", "-n", "n1"]).expect(4).says(remedy).never_says("NOPASSWD");
+    site.ctl(&inventory, &["check", "-n", "n1"]).expect(4).prints(remedy).never_prints("NOPASSWD");
     configure(remedy);
     site.ctl(&inventory, &["check"]).expect(0);
     assert_eq!(site.lab.output("n1", "ls -A /opt").unwrap(), "", "`check` leaves nothing behind");
     site.ctl(&inventory, &["up"]).expect(0);
     site.ctl(&inventory, &HEALTHY).expect(0);
-    site.ctl(&inventory, &["up"]).expect(0).says("No changes");
+    site.ctl(&inventory, &["up"]).expect(0).prints("No changes");
     assert!(owners(&site, "n1").starts_with("paxos:paxos"));
     assert_eq!(owners(&site, "n1"), owners(&site, "n3"));
-    site.ctl(&inventory, &["logs", "-n", "n1"]).expect(0).says("n1");
+    site.ctl(&inventory, &["logs", "-n", "n1"]).expect(0).prints("n1");
     site.ctl(&inventory, &["backup", "saved.paxos"]).expect(0);
     site.ctl(&inventory, &["destroy", "--yes-destroy", "demo"]).expect(0);
 }
 
 #[test]
 #[ignore = "needs root"]
-fn password_of_sudo_is_asked_once_and_only_on_a_terminal() {
+fn sudo_password_is_requested_once_and_only_on_a_terminal() {
     let Some((site, inventory)) = init("asked", &["admin"; 3]) else { return };
     let on_all =
         |script: &str| ["n1", "n2", "n3"].map(|host| site.lab.output(host, script).unwrap());
     on_all(&format!("echo '{PAM}' > /run/pam && mount --bind /run/pam /etc/pam.d/sudo"));
     for command in ["check", "up"] {
         let output =
-            site.ctl(&inventory, &[command]).says("sudo").says("password").says("terminal");
+            site.ctl(&inventory, &[command]).prints("sudo").prints("password").prints("terminal");
         assert_ne!(output.code, 0);
     }
     let Some(terminal) = Tmux::open(site.directory.path(), 200) else { return };
-    let is_question = |line: &str| line.contains("sudo") && line.trim_end().ends_with(':');
+    let is_prompt = |line: &str| line.contains("sudo") && line.trim_end().ends_with(':');
     terminal.enter(&format!("{} -i mine.toml up --yes", paxosctl_binary()));
-    terminal.until("the password prompt", |screen| screen.lines().any(is_question));
+    terminal.until("the password prompt", |screen| screen.lines().any(is_prompt));
     terminal.answer("mistyped");
     terminal.until("the second prompt", |screen| screen.contains("wrong password"));
     terminal.answer(SUDO_PASSWORD);
     terminal.until_exit(0);
     let shown = terminal.history();
-    assert_eq!(shown.lines().filter(|line| is_question(line)).count(), 2, "{shown}");
+    assert_eq!(shown.lines().filter(|line| is_prompt(line)).count(), 2, "{shown}");
     let failures = on_all("faillock --dir /run/lock --user admin").concat();
     assert_eq!(failures.lines().filter(|line| line.ends_with(" V")).count(), 1, "{failures}");
     assert!(!shown.contains(SUDO_PASSWORD), "{shown}");

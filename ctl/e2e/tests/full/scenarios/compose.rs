@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use crate::lab_site::CommandOutput;
+use crate::lab_harness::CommandOutput;
 use crate::make_target::{documented, free_base_port, make};
 use test_support::wait::blocking::{until, within};
 use test_support::wait::wait_timeout;
@@ -136,7 +136,7 @@ fn missing() -> Option<&'static str> {
 
 #[test]
 #[ignore = "needs Docker"]
-fn containers_elect_another_leader_when_the_leaders_is_killed() {
+fn containers_elect_a_new_leader_when_the_leader_is_killed() {
     if let Some(missing) = missing() {
         eprintln!("skipped: {missing}");
         return;
@@ -171,11 +171,11 @@ fn containers_elect_another_leader_when_the_leaders_is_killed() {
 
     project.documented("make down").expect(0);
     assert_eq!(project.left(), "", "a container or network was left behind");
-    project.documented("make show").expect(0).says("no containers here: make up");
+    project.documented("make show").expect(0).prints("no containers here: make up");
     if rustix::process::geteuid().is_root() {
         let mut route = Command::new("ip");
         route.args(["route", "get", &format!("{}.11", project.network)]);
-        CommandOutput::of(route.output().unwrap()).says("No route to host");
+        CommandOutput::of(route.output().unwrap()).prints("No route to host");
     }
 
     project.documented("make up SERVERS=5 CLIENTS=2").expect(0);

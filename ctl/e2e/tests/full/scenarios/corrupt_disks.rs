@@ -4,10 +4,10 @@ use std::fs;
 
 use test_support::wait::blocking::eventually;
 
-use crate::lab_site::{HEALTHY, KILL_FIRST, SMALL_FILES, Site};
+use crate::lab_harness::{HEALTHY, KILL_FIRST, SMALL_FILES, Site};
 
 /// Changes a byte in the checkpoint of the oldest segment.
-const SPOIL_JOURNAL: &str = "printf X | dd bs=1 seek=4096 conv=notrunc of=$(ls /var/lib/paxos/journal/segment-* | head -n 1)";
+const CORRUPT_JOURNAL: &str = "printf X | dd bs=1 seek=4096 conv=notrunc of=$(ls /var/lib/paxos/journal/segment-* | head -n 1)";
 
 #[test]
 #[ignore = "needs root"]
@@ -18,22 +18,22 @@ fn check_and_restart_let_idle_nodes_repair_their_journals() {
     ctl("up").expect(0);
     ctl("call SET k kept").expect(0);
     for host in ["n1", "n2", "n3"] {
-        site.lab.output(host, SPOIL_JOURNAL).unwrap();
+        site.lab.output(host, CORRUPT_JOURNAL).unwrap();
     }
-    ctl("check -n n1,n2").says("n1, n2 (scrub): the node repaired 1 corrupt file");
-    site.ctl(&inventory, &HEALTHY).expect(0).says("n1 repaired 1 corrupt file");
-    ctl("restart --yes").expect(0).says("n3: the node repaired 1 corrupt file");
-    ctl("call GET k").expect(0).says("kept");
+    ctl("check -n n1,n2").prints("n1, n2 (scrub): the node repaired 1 corrupt file");
+    site.ctl(&inventory, &HEALTHY).expect(0).prints("n1 repaired 1 corrupt file");
+    ctl("restart --yes").expect(0).prints("n3: the node repaired 1 corrupt file");
+    ctl("call GET k").expect(0).prints("kept");
 }
 
 #[test]
 #[ignore = "needs root"]
-fn start_repairs_a_majority_and_status_names_the_remedy_for_the_rest() {
+fn start_repairs_a_majority_and_status_suggests_a_fix_for_other_corruption() {
     let Some(site) = Site::new("repair", 3) else { return };
     let inventory = site.open_inventory();
     let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
     // Writes this value, then corrupts its entry while all nodes are stopped.
-    let write_and_spoil = |value: &str, hosts: &[&str]| {
+    let write_and_corrupt = |value: &str, hosts: &[&str]| {
         ctl(&format!("call SET k {value}")).expect(0);
         let journal = "/var/lib/paxos/journal/segment-*";
         for host in hosts {
@@ -54,25 +54,25 @@ fn start_repairs_a_majority_and_status_names_the_remedy_for_the_rest() {
         }
     };
     ctl("up").expect(0);
-    write_and_spoil("first-value", &["n1", "n2"]);
+    write_and_corrupt("first-value", &["n1", "n2"]);
     ctl("start").expect(0);
     site.until_status_shows(
         &inventory,
         0,
         &["n1 repaired 1 corrupt file", "n2 repaired 1 corrupt file"],
     );
-    ctl("call -n n1 GET k").expect(0).says("first-value");
+    ctl("call -n n1 GET k").expect(0).prints("first-value");
 
     // A node cannot repair a truncated newest segment without an operator.
     ctl("stop -n n2 --yes").expect(0);
     let cut = "truncate -s 5000 $(ls /var/lib/paxos/journal/segment-* | tail -n 1)";
     site.lab.output("n2", cut).unwrap();
-    ctl("start").says("member rebuild n2");
-    ctl("status").expect(12).says("member rebuild n2").never_says("start -n n2");
-    ctl("member rebuild n2 --yes").expect(0).says("redundancy restored");
+    ctl("start").prints("member rebuild n2");
+    ctl("status").expect(12).prints("member rebuild n2").never_prints("start -n n2");
+    ctl("member rebuild n2 --yes").expect(0).prints("redundancy restored");
 
     // The cluster does not guess a value that is lost on every disk.
-    write_and_spoil("second-value", &["n1", "n2", "n3"]);
+    write_and_corrupt("second-value", &["n1", "n2", "n3"]);
     ctl("start --settle 3s");
     site.until_status_shows(&inventory, 5, &["no running node has them", "recover` merges"]);
     ctl("stop --all --yes").expect(0);
@@ -83,7 +83,7 @@ fn start_repairs_a_majority_and_status_names_the_remedy_for_the_rest() {
     site.until_status_shows(&inventory, 5, &["too few voters can start", "recover` to start"]);
     ctl("stop --all --yes").expect(0);
     let output = ctl(&format!("recover --yes --accept-data-loss {}", site.lab.name())).expect(2);
-    output.says("permanently lost because of disk corruption").never_says("all data");
+    output.prints("permanently lost because of disk corruption").never_prints("all data");
 }
 
 const MOUNT_IMAGE: &str = "mount -o loop /var/lib/image /var/lib/paxos";
@@ -105,7 +105,7 @@ fn flip_bit(site: &Site, host: &str, key: &str) {
 
 #[test]
 #[ignore = "needs root"]
-fn unreadable_blocks_of_btrfs_cost_no_key() {
+fn unreadable_btrfs_blocks_lose_no_keys() {
     let Some(site) = Site::new("btrfs", 3) else { return };
     let format = format!(
         "mkdir /var/lib/paxos && truncate -s 96M /var/lib/image && \
@@ -118,7 +118,7 @@ fn unreadable_blocks_of_btrfs_cost_no_key() {
     }
     let inventory = site.open_inventory_with(SMALL_FILES);
     let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
-    ctl("check -n n1").says("/var/lib/paxos is on a copy-on-write file system");
+    ctl("check -n n1").prints("/var/lib/paxos is on a copy-on-write file system");
     ctl("up").expect(0);
     site.write_keys("n1", "a", 300);
     for host in ["n2", "n3"] {
@@ -129,9 +129,13 @@ fn unreadable_blocks_of_btrfs_cost_no_key() {
         flip_bit(&site, host, key);
     }
     let recover = format!("recover --yes --accept-data-loss {}", site.lab.name());
-    let output = ctl(&format!("{recover} --out first.paxos")).expect(2).never_says("all data");
-    output.says("(300 keys)").says("Unreadable on n2: ").says("segment-").says("--accept-damage");
-    ctl(&format!("{recover} --accept-damage")).expect(0).says("n1, n2, n3 is unreadable");
+    let output = ctl(&format!("{recover} --out first.paxos")).expect(2).never_prints("all data");
+    output
+        .prints("(300 keys)")
+        .prints("Unreadable on n2: ")
+        .prints("segment-")
+        .prints("--accept-damage");
+    ctl(&format!("{recover} --accept-damage")).expect(0).prints("n1, n2, n3 is unreadable");
     assert_eq!(site.key_count(&inventory, "n1"), 300);
 
     // As long as one disk is intact, the other nodes repair themselves.
@@ -165,20 +169,20 @@ fn rebuild_needs_a_quorum_and_finishes_after_each_interruption() {
     ctl("stop -n n2 --yes").expect(0);
     site.lab.output("n1", "rm -r /var/lib/paxos/*").unwrap();
     site.until_status_shows(&inventory, 12, &["the data directory of n1 is gone"]);
-    ctl("member rebuild n1 --yes").expect(7).says("a quorum needs 2 other caught-up voters");
+    ctl("member rebuild n1 --yes").expect(7).prints("a quorum needs 2 other caught-up voters");
     ctl("start").expect(0);
-    ctl("member rebuild n1").expect(2).says("is mounted");
+    ctl("member rebuild n1").expect(2).prints("is mounted");
     assert_eq!(fs::read_to_string(&inventory).unwrap(), text);
-    ctl("member rebuild n1 --yes").expect(0).says("redundancy restored");
-    ctl("member rebuild n1 --yes").expect(0).says("No changes");
+    ctl("member rebuild n1 --yes").expect(0).prints("redundancy restored");
+    ctl("member rebuild n1 --yes").expect(0).prints("No changes");
 
     ctl("stop -n n2 --yes").expect(0);
     let identity = |host| site.disk(host).join("var/lib/paxos/identity");
     fs::write(identity("n2"), fs::read(identity("n3")).unwrap()).unwrap();
-    ctl("member rebuild n2 --yes").expect(7).says("belong to another node");
+    ctl("member rebuild n2 --yes").expect(7).prints("belong to another node");
     site.lab.output("n2", "rm /var/lib/paxos/identity").unwrap();
-    ctl("status").expect(12).says("member rebuild n2").never_says("start -n n2");
-    site.break_at_each_step(
+    ctl("status").expect(12).prints("member rebuild n2").never_prints("start -n n2");
+    site.interrupt_at_each_step(
         &inventory,
         &["member", "rebuild", "n2", "--yes"],
         KILL_FIRST,
@@ -190,7 +194,7 @@ fn rebuild_needs_a_quorum_and_finishes_after_each_interruption() {
         text.replace("id = 1", "id = 4").replace("id = 2", "id = 5")
     );
     site.lab.output("n2", "ls /var/lib/paxos/replaced-*/journal/segment-*").unwrap();
-    site.ctl(&inventory, &HEALTHY).expect(0).says("can lose 1 more");
-    ctl("call -n n2 GET k").expect(0).says("kept");
-    ctl("up").expect(0).says("No changes");
+    site.ctl(&inventory, &HEALTHY).expect(0).prints("can lose 1 more");
+    ctl("call -n n2 GET k").expect(0).prints("kept");
+    ctl("up").expect(0).prints("No changes");
 }

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::lab_site::{CommandOutput, HEALTHY, Site};
+use crate::lab_harness::{CommandOutput, HEALTHY, Site};
 
 const VOTERS: [&str; 3] = ["n1", "n2", "n3"];
 const DENIED: &str = "Permission denied";
@@ -16,14 +16,14 @@ const DENIED: &str = "Permission denied";
 fn firewalls_and_rejected_logins_are_reported_and_destroy_leaves_no_data() {
     let Some(site) = Site::new("cause", 4) else { return };
     let cluster = Cluster::new(site);
-    cluster.firewalls_are_named_on_new_hosts();
-    cluster.firewalls_are_named_while_nodes_run();
+    cluster.firewalls_are_reported_on_new_hosts();
+    cluster.firewalls_are_reported_while_nodes_run();
     cluster.ctl("member lead n1").expect(0);
     cluster.no_host_accepts_the_login();
     cluster.leader_rejects_the_login();
     cluster.ctl("stop --all --yes").expect(0);
     cluster.ctl("restore --set-aside two.paxos --yes").expect(0);
-    cluster.firewall_of_a_new_member_is_named();
+    cluster.firewall_on_a_new_member_is_reported();
     cluster.destroy_removes_old_data();
 }
 
@@ -85,37 +85,37 @@ impl Cluster {
         }
     }
 
-    fn firewalls_are_named_on_new_hosts(&self) {
+    fn firewalls_are_reported_on_new_hosts(&self) {
         self.firewall(&["n2"], "tcp dport { 6379, 7381 } drop");
         let output = self.ctl("check").expect(0);
         let output = output
-            .says("the client port 6379 cannot be reached from the other hosts and this machine");
+            .prints("the client port 6379 cannot be reached from the other hosts and this machine");
         let output = output
-            .says("the HTTP port 7381 cannot be reached from the other hosts and this machine");
+            .prints("the HTTP port 7381 cannot be reached from the other hosts and this machine");
         assert_eq!(output.stdout.matches("cannot be reached").count(), 2, "{output:?}");
 
         self.firewall(&VOTERS, "tcp dport 7380 drop");
         let output = self.ctl("up --settle 1s").expect(9);
         output
-            .says("n1: the peer port 7380 cannot be reached from the other hosts: open it")
-            .says("(same for n2, n3)");
+            .prints("n1: the peer port 7380 cannot be reached from the other hosts: open it")
+            .prints("(same for n2, n3)");
         self.firewall(&VOTERS, "accept");
         self.ctl("up").expect(0);
         self.site.ctl(&self.three, &HEALTHY).expect(0);
     }
 
-    fn firewalls_are_named_while_nodes_run(&self) {
+    fn firewalls_are_reported_while_nodes_run(&self) {
         // The peer connections are already established, so the cluster stays healthy.
         self.firewall(&["n3"], "tcp flags syn tcp dport { 6379, 7380 } reject with tcp reset");
         let output = self.ctl("check").expect(4);
         let output = output
-            .says("the client port 6379 cannot be reached from the other hosts and this machine");
-        let output = output.says("the peer port 7380 cannot be reached from the other hosts");
+            .prints("the client port 6379 cannot be reached from the other hosts and this machine");
+        let output = output.prints("the peer port 7380 cannot be reached from the other hosts");
         assert_eq!(output.stdout.matches("cannot be reached").count(), 2, "{output:?}");
 
         self.firewall(&VOTERS, "tcp dport 6379 reject with icmpx type admin-prohibited");
         for line in ["call GET k", "import redis://127.0.0.1:1"] {
-            self.ctl(line).expect(11).says("the cluster may still be healthy").says("firewall");
+            self.ctl(line).expect(11).prints("the cluster may still be healthy").prints("firewall");
         }
         self.firewall(&VOTERS, "accept");
     }
@@ -149,24 +149,24 @@ impl Cluster {
             "up --dry-run",
             "up --skip-unreachable",
         ];
-        self.expect_error_of_ssh(&inventory, &needs_ssh.map(|line| (line, 3)));
+        self.expect_ssh_error(&inventory, &needs_ssh.map(|line| (line, 3)));
         self.ctl_with(&inventory, "call SET k v").expect(0);
-        self.ctl_with(&inventory, "debug bundle bundle.tar -o json").expect(0).says(DENIED);
+        self.ctl_with(&inventory, "debug bundle bundle.tar -o json").expect(0).prints(DENIED);
 
         let inventory = self.inventory(3, &VOTERS);
         for verdict in ["accept", "drop", "reject with tcp reset"] {
             self.firewall(&VOTERS, &format!("tcp dport 7381 {verdict}"));
-            self.expect_error_of_ssh(&inventory, &[("status", 11)]);
+            self.expect_ssh_error(&inventory, &[("status", 11)]);
         }
         self.ctl_with(&inventory, "monitor render").expect(0);
         let watch = self.site.ctrl_c_at(&inventory, &["status", "--watch"], DENIED);
-        watch.expect(11).never_says(" start`");
+        watch.expect(11).never_prints(" start`");
     }
 
     /// The HTTP ports are still blocked.
     fn leader_rejects_the_login(&self) {
-        self.expect_error_of_ssh(&self.inventory(3, &["n1"]), &[("status", 12)]);
-        self.expect_error_of_ssh(
+        self.expect_ssh_error(&self.inventory(3, &["n1"]), &[("status", 12)]);
+        self.expect_ssh_error(
             &self.inventory(4, &["n1"]),
             &[
                 ("backup .", 3),
@@ -188,7 +188,7 @@ impl Cluster {
 
     /// Runs each command, and checks that it exits with the given code and reports the ssh error.
     #[track_caller]
-    fn expect_error_of_ssh(&self, inventory: &Path, commands: &[(&str, i32)]) {
+    fn expect_ssh_error(&self, inventory: &Path, commands: &[(&str, i32)]) {
         let mut wrong = String::new();
         for (line, code) in commands {
             let output = self.ctl_with(inventory, line);
@@ -203,10 +203,10 @@ impl Cluster {
         assert!(wrong.is_empty(), "{wrong}");
     }
 
-    fn firewall_of_a_new_member_is_named(&self) {
+    fn firewall_on_a_new_member_is_reported(&self) {
         self.firewall(&["n4"], "tcp dport 7380 drop; tcp sport 7380 drop");
         let output = self.ctl_with(&self.inventory(4, &[]), "member add n4 --yes --catch-up 1s");
-        output.expect(9).says("n4: the peer port 7380 cannot be reached from the other hosts");
+        output.expect(9).prints("n4: the peer port 7380 cannot be reached from the other hosts");
     }
 
     fn destroy_removes_old_data(&self) {
@@ -227,8 +227,8 @@ impl Cluster {
         let set_aside = on("n3", "ls -d /var/lib/paxos/replaced-*");
         let output = self.ctl_with(&self.inventory(4, &[]), "destroy --yes-destroy NAME").expect(0);
         let output =
-            output.says(set_aside.trim()).says("/replaced-Ab12Cd").says("/replaced-recovery");
-        output.never_says("replaced-photos").never_says("replaced-linked");
+            output.prints(set_aside.trim()).prints("/replaced-Ab12Cd").prints("/replaced-recovery");
+        output.never_prints("replaced-photos").never_prints("replaced-linked");
         let left = "ls -d /var/lib/paxos/* /var/lib/paxos/*/* 2>/dev/null; true";
         assert_eq!([on("n1", left).trim(), on("n3", left).trim()], ["", ""]);
         let left = on("n2", left).replace("/var/lib/paxos/replaced-", "");
@@ -248,12 +248,13 @@ fn commands_suggest_the_same_fix_for_a_shared_directory() {
     let ctl = |line: &str| site.ctl(inventory, &line.split(' ').collect::<Vec<_>>());
     let on_all = |script: &str| VOTERS.map(|host| site.lab.output(host, script).unwrap());
     let (share, fix) = ("chgrp ops /opt && chmod 2775 /opt", "chmod go-w /opt");
-    let names_the_fix =
-        |output: CommandOutput| output.says("write to /opt").says(fix).never_says("log in as");
+    let suggests_the_fix = |output: CommandOutput| {
+        output.prints("write to /opt").prints(fix).never_prints("log in as")
+    };
 
     on_all(share);
     for command in ["check", "up"] {
-        let output = names_the_fix(ctl(command)).says("n1, n2, n3").never_says("pass ");
+        let output = suggests_the_fix(ctl(command)).prints("n1, n2, n3").never_prints("pass ");
         assert_ne!(output.code, 0);
         assert_eq!((output.stdout + &output.stderr).matches(fix).count(), 1, "{command}");
     }
@@ -262,21 +263,21 @@ fn commands_suggest_the_same_fix_for_a_shared_directory() {
     ctl("up").expect(0);
 
     on_all(share);
-    assert_ne!(names_the_fix(ctl("check")).code, 0);
-    names_the_fix(ctl("up")).says("No changes");
+    assert_ne!(suggests_the_fix(ctl("check")).code, 0);
+    suggests_the_fix(ctl("up")).prints("No changes");
     let settings = fs::read_to_string(site.path("patient.toml")).unwrap();
     fs::write(site.path("patient.toml"), format!("{settings}hold_ms = 4000\n")).unwrap();
-    names_the_fix(ctl("up")).expect(4);
+    suggests_the_fix(ctl("up")).expect(4);
     fs::write(site.path("patient.toml"), settings).unwrap();
-    names_the_fix(ctl("status")).says("3/3 up");
-    names_the_fix(ctl("backup saved.paxos")).expect(0);
-    ctl("logs").expect(0).says("n1");
+    suggests_the_fix(ctl("status")).prints("3/3 up");
+    suggests_the_fix(ctl("backup saved.paxos")).expect(0);
+    ctl("logs").expect(0).prints("n1");
     ctl("restart -n n1 --yes").expect(0);
     ctl("stop --all --yes").expect(0);
     ctl("start").expect(0);
     on_all(fix);
-    ctl("up").expect(0).says("No changes");
-    site.ctl(inventory, &HEALTHY).expect(0).never_says("/opt");
+    ctl("up").expect(0).prints("No changes");
+    site.ctl(inventory, &HEALTHY).expect(0).never_prints("/opt");
 }
 
 #[test]
@@ -287,6 +288,6 @@ fn corrupt_startup_file_prevents_a_restart_until_check_repairs_it() {
     site.ctl(inventory, &["up"]).expect(0);
     let file = "members.toml";
     site.lab.output("n1", &format!("echo 'x[' > /var/lib/paxos/{file}")).unwrap();
-    site.ctl(inventory, &["restart", "--yes"]).expect(7).says(file).says("check -n n1");
-    site.ctl(inventory, &["check"]).says("repaired 1 corrupt file").never_says(file);
+    site.ctl(inventory, &["restart", "--yes"]).expect(7).prints(file).prints("check -n n1");
+    site.ctl(inventory, &["check"]).prints("repaired 1 corrupt file").never_prints(file);
 }

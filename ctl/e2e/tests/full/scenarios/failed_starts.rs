@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use test_support::wait::blocking::eventually;
 
 use self::cases::{CASES, Case, Guard, MOUNT_VOLUME, Repair};
-use crate::lab_site::{CommandOutput, HEALTHY, SMALL_FILES, Site};
+use crate::lab_harness::{CommandOutput, HEALTHY, SMALL_FILES, Site};
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 const ONE_NODE: &[&str] = &["n1"];
@@ -28,7 +28,7 @@ fn unmounted_majority_is_not_recovered_from_the_lagging_node() {
 
 #[test]
 #[ignore = "needs root"]
-fn node_with_files_of_root_is_repaired_and_not_rebuilt() {
+fn node_with_root_owned_files_is_repaired_and_not_rebuilt() {
     check_cell(case("files owned by root"), ONE_NODE);
 }
 
@@ -37,13 +37,13 @@ mod long_runs {
 
     #[test]
     #[ignore = "long run"]
-    fn each_failure_of_one_node_is_named_and_its_advice_loses_nothing() {
+    fn each_failure_of_one_node_is_reported_and_its_advice_loses_nothing() {
         check_cells(ONE_NODE, "one");
     }
 
     #[test]
     #[ignore = "long run"]
-    fn each_failure_of_a_majority_is_named_and_its_advice_loses_nothing() {
+    fn each_failure_of_a_majority_is_reported_and_its_advice_loses_nothing() {
         check_cells(MAJORITY, "majority");
     }
 
@@ -89,8 +89,8 @@ mod long_runs {
                 .output("n1", "grep 'is not mounted' /var/lib/paxos/trace/node.out")
                 .ok()
         });
-        cluster.ctl("status").expect(12).says("is not mounted at /var/lib/paxos");
-        cluster.ctl("up --yes").expect(2).says("--allow unmounted-volume");
+        cluster.ctl("status").expect(12).prints("is not mounted at /var/lib/paxos");
+        cluster.ctl("up --yes").expect(2).prints("--allow unmounted-volume");
         cluster.on("n1", MOUNT_VOLUME);
         cluster.ctl("start -n n1").expect(0);
         cluster.expect_all_keys();
@@ -140,7 +140,7 @@ fn check_cell(case: &Case, victims: &[&str]) {
     }
 
     for host in victims {
-        let output = cluster.ctl(&format!("start -n {host}")).says(case.cause);
+        let output = cluster.ctl(&format!("start -n {host}")).prints(case.cause);
         assert_ne!(output.code, 0);
     }
     let status = eventually(case.cause, || {
@@ -157,13 +157,13 @@ fn check_cell(case: &Case, victims: &[&str]) {
     match case.repair {
         Repair::Lossless(by_hand) => {
             let status = status
-                .never_says("recover")
-                .never_says("rebuild")
-                .never_says("restore --set-aside");
+                .never_prints("recover")
+                .never_prints("rebuild")
+                .never_prints("restore --set-aside");
             cluster.follow_lossless_advice(&status, case, by_hand, victims);
         }
         Repair::MoveBack(by_hand) => {
-            status.says(if victims == MAJORITY { "put it back" } else { "move it back" });
+            status.prints(if victims == MAJORITY { "put it back" } else { "move it back" });
             victims.iter().for_each(|host| by_hand(&cluster, host));
             cluster.ctl("start").expect(0);
         }
@@ -214,8 +214,8 @@ impl Cluster {
 
     /// Power-cycles a host. Its volume is not mounted afterward.
     fn reboot(&self, host: &str) {
-        self.site.lab.switch_off(host).unwrap();
-        self.site.lab.switch_on(host).unwrap();
+        self.site.lab.power_off(host).unwrap();
+        self.site.lab.power_on(host).unwrap();
     }
 
     /// Runs the destructive command that would be right for real data loss, with all the general
@@ -223,18 +223,18 @@ impl Cluster {
     fn expect_rejection(&self, case: &Case, guard: &Guard, victims: &[&str]) {
         let command = match (victims == MAJORITY, guard) {
             (true, _) => "recover --yes --accept-data-loss NAME --accept-damage",
-            (false, Guard::RecoverAsks(_)) => return,
+            (false, Guard::RecoverNeedsAllow(_)) => return,
             (false, _) => "member rebuild n1 --yes",
         };
         let inventory = fs::read_to_string(&self.inventory).unwrap();
         let output = self.ctl(command);
         match guard {
-            Guard::Asks(risk) | Guard::RecoverAsks(risk) => {
-                output.expect(2).says(case.cause).says(&format!("--allow {risk}"))
+            Guard::NeedsAllow(risk) | Guard::RecoverNeedsAllow(risk) => {
+                output.expect(2).prints(case.cause).prints(&format!("--allow {risk}"))
             }
             Guard::Rejects => {
                 assert_ne!(output.code, 0, "{output:?}");
-                output.says(case.cause)
+                output.prints(case.cause)
             }
         };
         assert_eq!(fs::read_to_string(&self.inventory).unwrap(), inventory);
@@ -267,7 +267,7 @@ impl Cluster {
     }
 
     fn expect_all_keys(&self) {
-        self.site.ctl(&self.inventory, &HEALTHY).expect(0).says("can lose 1 more");
+        self.site.ctl(&self.inventory, &HEALTHY).expect(0).prints("can lose 1 more");
         for host in HOSTS {
             assert_eq!(self.site.key_count(&self.inventory, host), KEY_COUNT, "at {host}");
         }

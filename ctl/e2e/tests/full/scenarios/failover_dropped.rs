@@ -11,10 +11,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::lab_site::Site;
+use crate::lab_harness::Site;
 use crate::show;
 use e2e::local_cluster::{
-    SOON, assert_no_lost_writes, is_strict, number_from_env, show_times, wait_for_writes, within,
+    TIMEOUT, assert_no_lost_writes, assert_within, is_strict, number_from_env, show_times,
+    wait_for_writes,
 };
 use proof::load::{Load, Spec as LoadSpec};
 use redis_client::Target;
@@ -30,7 +31,7 @@ const CLIENTS: usize = 8;
 /// The number of rounds between cluster restarts. After three elections within a minute, the nodes
 /// wait twice as long before the next one, which would skew the results. Cluster startup counts as
 /// the first election, which leaves two rounds.
-const CALM_ROUNDS: usize = 2;
+const ROUNDS_PER_RESTART: usize = 2;
 
 /// The timings of one round, measured from when packet dropping starts.
 struct Round {
@@ -44,7 +45,7 @@ struct Round {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
-async fn writes_come_back_after_the_leaders_packets_are_dropped() {
+async fn writes_resume_after_the_leaders_packets_are_dropped() {
     let rounds = number_from_env("FAILOVER_DROPS").unwrap_or(3) as usize;
     let Some(site) = Site::new("drop", 3) else { return };
     // With the default timeouts, a busy machine can replace the leader before the test does.
@@ -59,7 +60,7 @@ async fn writes_come_back_after_the_leaders_packets_are_dropped() {
     for round in 0..rounds {
         // After three elections within a minute, the nodes wait twice as long before the next one.
         // Restart all nodes every two rounds to reset the election count.
-        if round > 0 && round % CALM_ROUNDS == 0 {
+        if round > 0 && round % ROUNDS_PER_RESTART == 0 {
             site.ctl(&inventory, &["stop", "--all", "--yes"]).expect(0);
             site.ctl(&inventory, &["up", "--yes"]).expect(0);
         }
@@ -71,10 +72,10 @@ async fn writes_come_back_after_the_leaders_packets_are_dropped() {
     numbers("  until the next leader started phase 1", |round| round.phase1_began);
     numbers("  until it became the leader", |round| round.led);
     let (median, worst) = numbers("  time without a write", |round| round.gap);
-    within("median without a leader", median, Duration::from_millis(300));
-    within("worst without a leader", worst, Duration::from_millis(800));
+    assert_within("median without a leader", median, Duration::from_millis(300));
+    assert_within("worst without a leader", worst, Duration::from_millis(800));
 
-    target.timeout = SOON;
+    target.timeout = TIMEOUT;
     assert_no_lost_writes(load.stop().await, &target).await;
 }
 
@@ -93,7 +94,7 @@ async fn drop_the_leader(site: &Site, inventory: &Path, load: &Load) -> Round {
 
     load.stats().reset_gap();
     let cut_at = since_midnight();
-    site.cut(&leader);
+    site.partition(&leader);
     let elected = eventually("another leader", || {
         let status = site.status(inventory);
         let name = status["leader"]["name"].as_str()?.to_owned();
@@ -101,7 +102,7 @@ async fn drop_the_leader(site: &Site, inventory: &Path, load: &Load) -> Round {
     });
     wait_for_writes(load, 100).await;
     let gap = load.stats().longest_gap();
-    prove_silence(site, &leader);
+    assert_unreachable(site, &leader);
     site.heal(&leader);
 
     let new = log_file(site, &elected).split_off(lines[elected.as_str()]);
@@ -127,7 +128,7 @@ fn settled(site: &Site, inventory: &Path) -> Option<String> {
 
 /// Checks that a host's packets are really being dropped: its node must still be running, but
 /// connecting to it must time out instead of being refused.
-fn prove_silence(site: &Site, host: &str) {
+fn assert_unreachable(site: &Site, host: &str) {
     assert_eq!(
         site.lab.processes(host, "paxos-node").unwrap().len(),
         1,

@@ -7,7 +7,7 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use crate::inventory::paxosctl;
-use crate::lab_site::{CommandOutput, HEALTHY, Site};
+use crate::lab_harness::{CommandOutput, HEALTHY, Site};
 use e2e::binaries::{host_binary, paxosctl_binary};
 use test_support::wait::blocking::eventually;
 
@@ -19,12 +19,12 @@ const POSE: &str = "/tmp/pose";
 
 #[test]
 #[ignore = "needs root"]
-fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
+fn attacker_on_a_host_cannot_compromise_the_operators_machine() {
     let Some(site) = Site::new("hostile", 1) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
     control_characters_are_escaped(&site);
-    host_suggests_no_command(&site);
+    host_cannot_suggest_a_command(&site);
     modified_binary_is_replaced(&site);
     hidden_binary_is_replaced(&site);
     wrapped_binary_is_replaced(&site);
@@ -33,7 +33,7 @@ fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
 
     // From now on, every command on the host first produces endless output.
     fs::write(site.lab.dir().join("hosts/n1/disk/root/.bashrc"), "cat /dev/zero\n").unwrap();
-    site.ctl(inventory, &["up", "--dry-run"]).expect(3).says("than 256 KiB");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(3).prints("than 256 KiB");
 }
 
 fn node_status(site: &Site, host: &str) -> serde_json::Value {
@@ -86,7 +86,7 @@ fn write_status(site: &Site, host: &str, name: &str, page: &serde_json::Value) {
 /// is down, and n2 claims that n1 is not a member.
 #[test]
 #[ignore = "needs root"]
-fn host_hides_no_warning_about_another_host() {
+fn host_cannot_suppress_a_warning_about_another_host() {
     let Some(site) = Site::new("pretend", 2) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
@@ -99,7 +99,7 @@ fn host_hides_no_warning_about_another_host() {
         Some(site.ctl(inventory, &["status"]))
             .filter(|output| output.stdout.contains("`rollback` started"))
     });
-    output.says("on n1 was modified");
+    output.prints("on n1 was modified");
 
     let mut page = node_status(&site, "n2");
     page["configuration"]["members"].as_array_mut().unwrap().remove(0);
@@ -108,7 +108,9 @@ fn host_hides_no_warning_about_another_host() {
     let copy = "cd /opt/paxos/releases && cp -a * $(cat */paxos-node | sha256sum | cut -c1-12)";
     site.lab.output("n1", copy).unwrap();
     pose_as_node(&site, "n2", &page);
-    site.ctl(inventory, &["status"]).says("non-member").says("the node binary on n1 was modified");
+    site.ctl(inventory, &["status"])
+        .prints("non-member")
+        .prints("the node binary on n1 was modified");
 
     // Another process responds on n1's HTTP port.
     let response = r#"setsid perl -MIO::Socket::INET -e '
@@ -121,7 +123,7 @@ fn host_hides_no_warning_about_another_host() {
         let connect = "bash -c 'echo > /dev/tcp/127.0.0.1/7381'";
         site.lab.run("n1", connect).unwrap().status.success().then_some(())
     });
-    site.ctl(inventory, &["status"]).says("the node binary on n1 was modified");
+    site.ctl(inventory, &["status"]).prints("the node binary on n1 was modified");
 }
 
 /// n3 was removed. Its host claims that n3 is the leader of a newer configuration with n1, and that
@@ -137,21 +139,21 @@ fn removed_host_cannot_pose_as_the_leader() {
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
     site.lab.output("n3", "chmod u-w /var/lib/paxos").unwrap();
     let remove = ["member", "remove", "n3", "--yes"];
-    site.ctl(inventory, &remove).expect(9).says("delete its [[host]] from the inventory first");
+    site.ctl(inventory, &remove).expect(9).prints("delete its [[host]] from the inventory first");
     site.lab.output("n3", "chmod u+w /var/lib/paxos").unwrap();
     site.ctl(inventory, &remove).expect(0);
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     pose_as_node(&site, "n3", &page);
-    site.ctl(inventory, &["start"]).expect(0).never_says("read the membership");
-    site.ctl(inventory, &HEALTHY).expect(0).says("2/2 up").never_says("n3");
-    site.ctl(inventory, &["backup"]).expect(0).never_says("backup of n3");
+    site.ctl(inventory, &["start"]).expect(0).never_prints("read the membership");
+    site.ctl(inventory, &HEALTHY).expect(0).prints("2/2 up").never_prints("n3");
+    site.ctl(inventory, &["backup"]).expect(0).never_prints("backup of n3");
     assert_eq!(site.kill_node("n3"), 1, "the impostor is still running on n3");
 }
 
 /// To remain a member, the host of n3 claims to be the leader of a newer configuration without n3.
 #[test]
 #[ignore = "needs root"]
-fn host_cannot_pretend_its_own_removal() {
+fn host_cannot_fake_its_own_removal() {
     let Some(site) = Site::new("stays", 3) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
@@ -162,7 +164,7 @@ fn host_cannot_pretend_its_own_removal() {
     site.lab.output("n3", "mv /var/lib/paxos /var/lib/hidden").unwrap();
     let removal_is_not_believed = || {
         let output = site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(9);
-        output.says("the other nodes still list n3 as a member").never_says("be reused");
+        output.prints("the other nodes still list n3 as a member").never_prints("be reused");
     };
     removal_is_not_believed();
 
@@ -218,12 +220,12 @@ fn oversized_reply_from_a_node_is_rejected() {
         let (_directory, path) = fake_node("client_port", response);
         let output = paxosctl(&["-i", &path, "call", "GET", "k"]);
         assert!(output.stderr.contains("needs too much memory"), "{}", output.stderr);
-        paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("needs too much memory");
+        paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).prints("needs too much memory");
     }
 }
 
 #[test]
-fn value_begins_no_line_on_a_terminal() {
+fn value_cannot_forge_a_line_on_a_terminal() {
     let (_directory, path) = fake_node("client_port", "$14\r\nv\nhint: forged\r\n".to_owned());
     let line = format!("{} -i {path} call GET k", paxosctl_binary());
     let output = CommandOutput::of(
@@ -234,13 +236,13 @@ fn value_begins_no_line_on_a_terminal() {
 }
 
 #[test]
-fn error_reply_suggests_no_command() {
+fn error_reply_cannot_suggest_a_command() {
     for word in ["ERR", "CLUSTERDOWN", "MOVED 1"] {
         let (_directory, path) = fake_node("client_port", format!("-{word} `evil`:1\r\n"));
-        paxosctl(&["-i", &path, "call", "GET", "k"]).says("evil").never_says("`evil");
+        paxosctl(&["-i", &path, "call", "GET", "k"]).prints("evil").never_prints("`evil");
     }
     let (_directory, path) = fake_node("client_port", "-`evil`\r\n".to_owned());
-    paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("evil").never_says("`evil");
+    paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).prints("evil").never_prints("`evil");
 }
 
 #[test]
@@ -252,7 +254,7 @@ fn redirect_to_an_address_outside_the_inventory_is_not_followed() {
     for command in [&["call", "GET", "k"][..], &["import", "redis://127.0.0.1:1"]] {
         let output = paxosctl(&[&["-i", &*path], command].concat());
         assert_eq!(victim.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
-        output.says("in the inventory");
+        output.prints("in the inventory");
     }
 }
 
@@ -297,17 +299,17 @@ fn control_characters_are_escaped(site: &Site) {
 
 /// Backticks mark the commands that `paxosctl` suggests, so they must not survive in text from a
 /// host.
-fn host_suggests_no_command(site: &Site) {
+fn host_cannot_suggest_a_command(site: &Site) {
     let profile = site.lab.dir().join("hosts/n1/disk/root/.bashrc");
     fs::write(&profile, "echo 'run `evil`' >&2; exit\n").unwrap();
     for command in [&["status", "-o", "wide"][..], &["check"], &["up", "--dry-run"]] {
-        site.ctl(&site.open_inventory(), command).says("evil").never_says("`evil");
+        site.ctl(&site.open_inventory(), command).prints("evil").never_prints("`evil");
     }
     fs::remove_file(profile).unwrap();
     // The host controls the name of a symlink's target directory.
     let link = "cd /var/lib; mkdir -m 777 '`evil`'; mv paxos '`evil`'; ln -s '`evil`/paxos' paxos";
     site.lab.output("n1", link).unwrap();
-    site.ctl(&site.open_inventory(), &["check"]).says("evil").never_says("`evil");
+    site.ctl(&site.open_inventory(), &["check"]).prints("evil").never_prints("`evil");
     site.lab.output("n1", "cd /var/lib; rm paxos; mv '`evil`/paxos' .").unwrap();
 }
 
@@ -334,13 +336,13 @@ fn hidden_binary_is_replaced(site: &Site) {
         ));
         site.crash_node("n1");
         on(&format!("cd /opt/paxos/releases/* && {then}"));
-        site.ctl(inventory, &["stop", "--all", "--dry-run"]).says("binary on n1 was modified");
+        site.ctl(inventory, &["stop", "--all", "--dry-run"]).prints("binary on n1 was modified");
         if mode == "755" {
             site.ctl(inventory, &HEALTHY).expect(0);
-            site.ctl(inventory, &["backup"]).expect(0).says("the node binary was modified");
+            site.ctl(inventory, &["backup"]).expect(0).prints("the node binary was modified");
         }
-        site.ctl(inventory, &["up", "--yes"]).expect(0).says("replace release");
-        site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
+        site.ctl(inventory, &["up", "--yes"]).expect(0).prints("replace release");
+        site.ctl(inventory, &["up", "--dry-run"]).expect(0).prints("No changes");
     }
 }
 
@@ -351,11 +353,11 @@ fn wrapped_binary_is_replaced(site: &Site) {
     on(r#"cd /opt/paxos/releases/* && cp -p paxos-node new && cp -p paxos-node /opt/paxos/copy &&
         printf '#!/bin/sh\nexec /opt/paxos/copy "$@"\n' > new && mv new paxos-node"#);
     site.lab.kill_processes("n1", "paxos-node").unwrap();
-    site.ctl(inventory, &HEALTHY).expect(0).says("n1 was modified");
+    site.ctl(inventory, &HEALTHY).expect(0).prints("n1 was modified");
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     assert!(site.lab.processes("n1", "copy").unwrap().is_empty());
     site.ctl(inventory, &["up", "--yes"]).expect(0);
-    site.ctl(inventory, &HEALTHY).expect(0).never_says("n1 was modified");
+    site.ctl(inventory, &HEALTHY).expect(0).never_prints("n1 was modified");
 }
 
 fn modified_binary_is_replaced(site: &Site) {
@@ -365,7 +367,7 @@ fn modified_binary_is_replaced(site: &Site) {
     let plan_warns = || {
         site.ctl(inventory, &["up", "--dry-run"])
             .expect(0)
-            .says("the node binary on n1 was modified");
+            .prints("the node binary on n1 was modified");
     };
     let binary = format!("/opt/paxos/releases/{}/paxos-node", site.running_release("n1").unwrap());
 
@@ -373,12 +375,14 @@ fn modified_binary_is_replaced(site: &Site) {
     on(&format!("mv {binary} /opt/kept; mkfifo -m 755 {binary}"));
     plan_warns();
     assert!(status_warns());
-    site.ctrl_c_at(inventory, &["status", "--watch"], "n1 was modified").says("n1 was modified");
+    site.ctrl_c_at(inventory, &["status", "--watch"], "n1 was modified").prints("n1 was modified");
     on(&format!("mv /opt/kept {binary}"));
 
     for (file, part) in [("node-*.toml", "settings file"), ("paxos-host", "agent")] {
         on(&format!("cd /opt/paxos; cp -p {file} new; echo >> new; mv new {file}"));
-        site.ctl(inventory, &["restart"]).expect(7).says(&format!("the node {part} was modified"));
+        site.ctl(inventory, &["restart"])
+            .expect(7)
+            .prints(&format!("the node {part} was modified"));
         site.ctl(inventory, &["up", "--yes"]).expect(0);
     }
 
@@ -386,7 +390,7 @@ fn modified_binary_is_replaced(site: &Site) {
     on(MODIFY_BINARY);
     assert!(status_warns());
     plan_warns();
-    site.ctl(inventory, &["restart"]).expect(7).says("the node binary was modified");
+    site.ctl(inventory, &["restart"]).expect(7).prints("the node binary was modified");
 
     // The host starts the modified binary after a crash.
     let changed = on(&format!("sha256sum < {binary} | cut -c1-12"));
@@ -396,14 +400,14 @@ fn modified_binary_is_replaced(site: &Site) {
         site.status(inventory).to_string().contains(changed).then_some(())
     });
     assert!(status_warns());
-    site.ctl(inventory, &["status", "-o", "wide"]).says(&format!("{changed} (binary changed)"));
-    site.ctl(inventory, &["status", "-o", "wide-json"]).says(r#""changed":"program""#);
-    site.ctl(inventory, &["member", "lead"]).says("on n1 was modified");
+    site.ctl(inventory, &["status", "-o", "wide"]).prints(&format!("{changed} (binary changed)"));
+    site.ctl(inventory, &["status", "-o", "wide-json"]).prints(r#""changed":"program""#);
+    site.ctl(inventory, &["member", "lead"]).prints("on n1 was modified");
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(0)
-        .says(&format!("replace release {changed} with"));
+        .prints(&format!("replace release {changed} with"));
     site.ctl(inventory, &["up", "--yes"]).expect(0);
-    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).prints("No changes");
     assert!(!site.status(inventory).to_string().contains(changed) && !status_warns());
 
     // The node is down, and its modified binary cannot read the data directory.
@@ -412,8 +416,8 @@ fn modified_binary_is_replaced(site: &Site) {
     assert!(status_warns());
     site.ctl(inventory, &["up", "--yes", "--allow=undo-stop"])
         .expect(0)
-        .says("the node binary on n1 was modified");
-    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
+        .prints("the node binary on n1 was modified");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).prints("No changes");
 }
 
 /// The modified binary runs, but it is not a node and cannot read the data directory.
@@ -427,6 +431,6 @@ fn unresponsive_binary_is_reported(site: &Site) {
     eventually("the modified binary is running", || {
         on("cat /proc/[0-9]*/cmdline 2>/dev/null; true").contains("sleep\x00600").then_some(())
     });
-    site.ctl(inventory, &["up", "--dry-run"]).says("the node binary on n1 was modified");
-    site.ctl(inventory, &["status"]).says("the node binary on n1 was modified");
+    site.ctl(inventory, &["up", "--dry-run"]).prints("the node binary on n1 was modified");
+    site.ctl(inventory, &["status"]).prints("the node binary on n1 was modified");
 }

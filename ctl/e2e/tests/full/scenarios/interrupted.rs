@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::lab_site::{CommandOutput, HEALTHY, Releases, Site, read_until};
+use crate::lab_harness::{CommandOutput, HEALTHY, Releases, Site, read_until};
 use e2e::binaries::paxosctl_binary;
 
 /// Two operators each try to stop one of three nodes. The cluster needs two running nodes, so only
@@ -23,12 +23,12 @@ fn two_operators_cannot_stop_one_node_each() {
 
     // The first operator is at the confirmation prompt and has not answered yet.
     let mut slow = on_terminal(inventory, "stop -n n2").spawn().expect("script(1), of util-linux");
-    let mut voice = slow.stdout.take().unwrap();
-    let mut output = read_until(&mut voice, "[y/N]");
+    let mut stdout = slow.stdout.take().unwrap();
+    let mut output = read_until(&mut stdout, "[y/N]");
 
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
     slow.stdin.as_mut().unwrap().write_all(b"y\n").unwrap();
-    voice.read_to_string(&mut output).unwrap();
+    stdout.read_to_string(&mut output).unwrap();
     assert_eq!(slow.wait().unwrap().code(), Some(7), "{output}");
     assert!(output.contains("n1 is down; stopping n2 leaves 1 caught-up voter of 3"), "{output}");
     assert_eq!(site.lab.processes("n2", "paxos-node").unwrap().len(), 1);
@@ -52,7 +52,7 @@ fn run_that_waited_for_the_lock_makes_a_new_plan() {
     for tool in [start(), start()] {
         CommandOutput::of(tool.wait_with_output().unwrap()).expect(0);
     }
-    site.ctl(inventory, &["up"]).expect(0).says("No changes");
+    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
 
     // n2 is down before the command starts, and n3 stops while the command waits for the lock. The
     // new plan must start both nodes.
@@ -67,12 +67,12 @@ fn run_that_waited_for_the_lock_makes_a_new_plan() {
     output += &rest.stderr;
     assert_eq!(rest.code, 0, "{output}");
     assert!(output.contains("the operator lock is free; planning"), "{output}");
-    site.ctl(inventory, &["up"]).expect(0).says("No changes");
+    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
 
     // Another operator holds the lock. Without `--lock-wait`, `up` fails and changes nothing.
     let _lock = site.hold_lock("n1");
     site.kill_node("n3");
-    site.ctl(inventory, &["up"]).expect(8).says("ann@desk");
+    site.ctl(inventory, &["up"]).expect(8).prints("ann@desk");
     assert!(site.lab.processes("n3", "paxos-node").unwrap().is_empty());
 }
 
@@ -97,7 +97,7 @@ fn interrupted_rolling_restart_changes_nothing_else() {
     );
     assert!(!output.stderr.contains("rolled back to"), "{}", output.stderr);
     site.ctl(inventory, &HEALTHY).expect(0);
-    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("2 nodes to restart");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).prints("2 nodes to restart");
 
     // Second interruption: the lock is released while its holder is still running. The holder must
     // stop, and must not take the lock again.
@@ -153,9 +153,9 @@ fn failed_upgrade_rolls_back_to_the_last_confirmed_release() {
     assert!(site.kill_at(inventory, &up, |line| line.contains(" started ")).is_none());
     site.ctl(inventory, &HEALTHY).expect(0);
 
-    let Some(bad) = release.build_one_that_does_not_run() else { return };
-    let output = site.ctl(inventory, &up).expect(9).says("I will not run");
-    output.says(&format!("rolled back to release {confirmed}"));
+    let Some(bad) = release.build_broken_release() else { return };
+    let output = site.ctl(inventory, &up).expect(9).prints("I will not run");
+    output.prints(&format!("rolled back to release {confirmed}"));
     site.ctl(inventory, &HEALTHY).expect(0);
     assert_eq!(site.running_release("n2"), Some(confirmed));
     assert!(!site.lab.output("n2", "cat /opt/paxos/state.json").unwrap().contains(&bad));
@@ -172,25 +172,28 @@ fn cluster_with_a_broken_host_can_be_started_and_stopped() {
     let mount = "mount --bind /opt/paxos /opt/paxos && mount -o remount,bind,ro /opt/paxos";
     site.lab.output("n3", mount).unwrap();
     site.kill_node("n1");
-    site.ctl(inventory, &["start", "--dry-run"]).expect(0).says("Plan: start 1 node");
-    site.ctl(inventory, &["start"]).expect(4).says("error[REMOTE] n3").says("--skip-unreachable");
+    site.ctl(inventory, &["start", "--dry-run"]).expect(0).prints("Plan: start 1 node");
+    site.ctl(inventory, &["start"])
+        .expect(4)
+        .prints("error[REMOTE] n3")
+        .prints("--skip-unreachable");
     let output = site.ctl(inventory, &["start", "--skip-unreachable"]).expect(9);
-    output.says("Plan: start 1 node").says("is read-only");
+    output.prints("Plan: start 1 node").prints("is read-only");
     site.lab.output("n3", "umount -l /opt/paxos").unwrap();
 
-    site.lab.switch_off("n3").unwrap();
+    site.lab.power_off("n3").unwrap();
     site.ctl(inventory, &["stop", "--all", "--yes"])
         .expect(3)
-        .says("error[SSH] n3")
-        .says("--skip-unreachable");
+        .prints("error[SSH] n3")
+        .prints("--skip-unreachable");
     let name = site.lab.name().to_owned();
     site.ctl(inventory, &["destroy", "--yes-destroy", &name])
         .expect(3)
-        .says("only if all nodes can be stopped");
+        .prints("only if all nodes can be stopped");
     site.ctl(inventory, &["stop", "--all", "--yes", "--skip-unreachable"])
         .expect(9)
-        .says("error[PARTLY]")
-        .says("error[SSH] n3");
+        .prints("error[PARTLY]")
+        .prints("error[SSH] n3");
     for host in ["n1", "n2"] {
         assert!(site.lab.processes(host, "paxos-node").unwrap().is_empty(), "on {host}");
     }

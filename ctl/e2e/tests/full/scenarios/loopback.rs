@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use crate::lab_site::CommandOutput;
+use crate::lab_harness::CommandOutput;
 use crate::make_target::{checkout, free_base_port};
 use e2e::binaries::binary_dir;
 
@@ -79,27 +79,31 @@ fn printed_commands(output: &CommandOutput) -> &str {
 #[ignore = "needs root"]
 fn user_gets_a_cluster_and_commands_that_work_as_printed() {
     let Some(user) = Newcomer::new(USER) else { return };
-    user.run("make ssh_show").expect(2).says("no cluster yet");
-    user.run("make ssh_down").expect(0).says("nothing was stopped");
-    user.run("make ssh_up HOSTS=mine.toml BIN=target/debug").expect(2).says("mine.toml");
+    user.run("make ssh_show").expect(2).prints("no cluster yet");
+    user.run("make ssh_down").expect(0).prints("nothing was stopped");
+    user.run("make ssh_up HOSTS=mine.toml BIN=target/debug").expect(2).prints("mine.toml");
     let holder = TcpListener::bind(("127.0.0.1", user.port + 21)).unwrap();
     let taken = holder.local_addr().unwrap().to_string();
-    user.create().expect(2).says(&taken).says("`make ssh_up BASE_PORT=");
+    user.create().expect(2).prints(&taken).prints("`make ssh_up BASE_PORT=");
     drop(holder);
 
-    let output =
-        user.create().expect(0).says("3/3 up").says("it needs Prometheus").says("debug build");
+    let output = user
+        .create()
+        .expect(0)
+        .prints("3/3 up")
+        .prints("it needs Prometheus")
+        .prints("debug build");
     // The last command is `status`, which may still see the killed node.
-    user.run(printed_commands(&output)).says("OK\nhello\n").says("LEADER");
+    user.run(printed_commands(&output)).prints("OK\nhello\n").prints("LEADER");
     let readme = fs::read_to_string(checkout().join("README.md")).unwrap();
     crate::run::connect_as_in_readme(&readme, user.port);
 
     let machine = user.machine();
     assert_ne!(pids(&machine), "");
-    user.run(&format!("echo '[[' >> {INVENTORY}; make ssh_down")).expect(0).says("with signals");
+    user.run(&format!("echo '[[' >> {INVENTORY}; make ssh_down")).expect(0).prints("with signals");
     assert_eq!(pids(&machine), "");
-    user.run("make ssh_show").expect(2).says("`make ssh_up` starts");
-    user.ctl("restart --yes").expect(5).says("`make ssh_up` to start");
+    user.run("make ssh_show").expect(2).prints("`make ssh_up` starts");
+    user.ctl("restart --yes").expect(5).prints("`make ssh_up` to start");
 }
 
 #[test]
@@ -109,28 +113,28 @@ fn neither_variables_nor_a_copy_of_the_checkout_reach_another_cluster() {
     // A command that read this inventory would fail.
     let exported = "export PAXOS_INVENTORY=production.toml HOSTS=production.toml";
     let output = user.run(&format!("{exported}; make ssh_up BASE_PORT={}", user.port)).expect(0);
-    let output = output.never_says("next: paxosctl status");
-    user.run(&format!("{exported}; make ssh_show")).expect(0).says("loopback");
-    user.run(&format!("{exported}\n{}", printed_commands(&output))).says("OK\nhello\n");
+    let output = output.never_prints("next: paxosctl status");
+    user.run(&format!("{exported}; make ssh_show")).expect(0).prints("loopback");
+    user.run(&format!("{exported}\n{}", printed_commands(&output))).prints("OK\nhello\n");
 
     let in_copy =
         |lines: &str| user.run(&format!("rm -rf ../copy; cp -a . ../copy; cd ../copy; {lines}"));
     let elsewhere = "belongs to another checkout";
-    in_copy("make ssh_clean").expect(0).says(elsewhere).never_says("deleted");
-    in_copy("make clean").expect(0).says(elsewhere);
-    in_copy("make ssh_down").expect(0).says("nothing was stopped");
-    in_copy("make ssh_show").expect(2).says("no cluster yet");
+    in_copy("make ssh_clean").expect(0).prints(elsewhere).never_prints("deleted");
+    in_copy("make clean").expect(0).prints(elsewhere);
+    in_copy("make ssh_down").expect(0).prints("nothing was stopped");
+    in_copy("make ssh_show").expect(2).prints("no cluster yet");
     for selection in [String::new(), format!("-i {INVENTORY}")] {
         let output = in_copy(&format!("target/debug/paxosctl {selection} stop --all --yes"));
-        output.expect(2).says("copied from another checkout");
+        output.expect(2).prints("copied from another checkout");
     }
     user.ctl("status --wait healthy").expect(0);
-    user.ctl("call GET greeting").expect(0).says("hello");
+    user.ctl("call GET greeting").expect(0).prints("hello");
 
     let machine = user.machine();
     // `CARGO=false` simulates sources that do not compile.
     let output = user.run(&format!("{exported}; make ssh_down CARGO=false"));
-    output.expect(0).never_says("with signals");
+    output.expect(0).never_prints("with signals");
     assert_eq!(pids(&machine), "");
 }
 
@@ -139,19 +143,19 @@ mod long_runs {
 
     #[test]
     #[ignore = "long run"]
-    fn cluster_of_root_gets_its_monitor_later_and_survives_a_reboot() {
+    fn root_cluster_gets_its_monitor_later_and_survives_a_reboot() {
         if Command::new("prometheus").arg("--version").output().is_err() {
             return crate::skipped("prometheus is not installed (Debian: prometheus)");
         }
         let Some(mut root) = Newcomer::new(0) else { return };
-        root.create().expect(0).says("it needs Prometheus");
+        root.create().expect(0).prints("it needs Prometheus");
         root.ctl("call SET greeting hello").expect(0);
         // The running sshd would keep its mounts, which hide Prometheus.
         root.run("make ssh_down").expect(0);
         root.has_prometheus = true;
-        root.run("make ssh_up").expect(0).never_says("it needs Prometheus");
-        root.ctl("logs -n monitor").expect(0).says("prometheus");
-        root.run("make ssh_up").expect(0).says("No changes");
+        root.run("make ssh_up").expect(0).never_prints("it needs Prometheus");
+        root.ctl("logs -n monitor").expect(0).prints("prometheus");
+        root.run("make ssh_up").expect(0).prints("No changes");
 
         let run = format!("run --clients 0 --duration 5m --base-port {}", root.port + 100);
         let beside_run = root.run(&format!(
@@ -159,17 +163,17 @@ mod long_runs {
              until grep 'another terminal' said; do kill -0 $!; sleep 0.1; done
              paxosctl call GET greeting || true; kill $!; wait"
         ));
-        beside_run.says("hello\n").says("paxosctl -i ");
+        beside_run.prints("hello\n").prints("paxosctl -i ");
 
         // Children exit with their parents, so some may be gone before `kill` reaches them.
         let machine = root.machine();
         root.run(&format!("echo 1 > {machine}/sshd.pid; kill -9 {}", pids(&machine)));
-        root.ctl("check").expect(5).says("`make ssh_up` to start");
+        root.ctl("check").expect(5).prints("`make ssh_up` to start");
         root.run("make ssh_up").expect(0);
-        root.run("make ssh_down").expect(0).never_says("with signals");
+        root.run("make ssh_down").expect(0).never_prints("with signals");
         assert_eq!(pids(&machine), "");
         root.run("make ssh_up").expect(0);
-        root.ctl("call GET greeting").expect(0).says("hello");
+        root.ctl("call GET greeting").expect(0).prints("hello");
 
         fs::remove_dir_all(root.path(".run")).unwrap();
         root.run("make clean").expect(0);

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::lab_site::CommandOutput;
+use crate::lab_harness::CommandOutput;
 use crate::make_target::{checkout, documented, documented_xtask, free_base_port, make};
 use crate::skipped;
 use e2e::binaries::{binary_dir, node_binary, paxosctl_binary, static_binary_dir};
@@ -50,16 +50,16 @@ fn a_run_shows_live_lines_and_ends_with_a_verdict() {
     let (port, _leftovers) = own_port();
     // A verdict needs 100 operations, and one client on a busy machine may complete only 40 in a second.
     let made = documented("make run", &["DURATION=6s", &port]).expect(0);
-    let made = made.says("starting 3 servers").says("with 3 servers, 1 clients");
+    let made = made.prints("starting 3 servers").prints("with 3 servers, 1 clients");
     let ran = made.stdout.lines().find_map(|line| line.strip_prefix("ran ")?.split(' ').next());
     assert!(ran.is_some_and(|ran| ran.parse::<f64>().unwrap() >= 6.0), "{}", made.stdout);
     assert!(made.stdout.contains("s  leader n"), "one line per second:\n{}", made.stdout);
-    made.says("check   passed");
+    made.prints("check   passed");
 
     let made =
         documented("make run SERVERS=5 CLIENTS=8 CONFIG=highest-id", &["DURATION=3s", &port]);
-    let made = made.expect(0).says("with 5 servers, 8 clients, config highest-id");
-    made.says("check   passed");
+    let made = made.expect(0).prints("with 5 servers, 8 clients, config highest-id");
+    made.prints("check   passed");
 }
 
 #[test]
@@ -69,16 +69,16 @@ fn bad_servers_and_taken_ports_get_one_clear_line() {
         let made = make(&["run", &format!("SERVERS={servers}"), &port]).expect(2);
         let expected =
             format!("error[USAGE]: SERVERS is `{servers}`, but must be a number from 1 to 9");
-        assert_eq!(made.complaints(), [expected]);
+        assert_eq!(made.error_lines(), [expected]);
     }
     let made = make(&["run", "SERVERS=2", "CLIENTS=16", "DURATION=3s", &port]).expect(0);
-    made.says("warning: a cluster of 2 servers tolerates no more failures than a cluster of 1");
+    made.prints("warning: a cluster of 2 servers tolerates no more failures than a cluster of 1");
 
     let base: u16 = port.trim_start_matches("BASE_PORT=").parse().unwrap();
     let held = base + 11;
     let _holder = TcpListener::bind(("127.0.0.1", held)).unwrap();
     let made = make(&["run", "DURATION=1s", &port]).expect(2);
-    let [complaint] = made.complaints()[..] else { panic!("{}", made.stderr) };
+    let [complaint] = made.error_lines()[..] else { panic!("{}", made.stderr) };
     assert!(complaint.contains(&format!("127.0.0.1:{held} is used by")), "{complaint}");
 }
 
@@ -91,11 +91,11 @@ fn bench_and_greedy_show_their_numbers() {
     let short =
         ["--duration=300ms", "--rounds=1", "--only=1 client", "--config", LONG_TIMEOUTS_PRESET];
     let made = documented_xtask("cargo xtask bench", &[&short[..], &place].concat());
-    made.expect(0).says("1 client").says("operations/s");
+    made.expect(0).prints("1 client").prints("operations/s");
     std::fs::remove_dir_all(dir).unwrap();
     let short = ["--duration=500ms", "--only=no greedy clients"];
     let made = documented_xtask("cargo xtask greedy", &[&short[..], &place].concat()).expect(0);
-    made.says("no greedy clients").says("heartbeat late ms");
+    made.prints("no greedy clients").prints("heartbeat late ms");
 }
 
 /// Runs the lab commands from the guides, with a name and directories that no other lab uses.
@@ -112,15 +112,15 @@ fn lab_commands_create_and_remove_a_cluster() {
     let place = ["--name", &name, "--dir", labs.to_str().unwrap()];
     let _lab = Down { labs: labs.clone(), name: name.clone() };
 
-    documented_xtask("cargo xtask lab up", &place).expect(0).says(&format!("created lab {name}"));
+    documented_xtask("cargo xtask lab up", &place).expect(0).prints(&format!("created lab {name}"));
     let up = "make ssh_up HOSTS=.lab/lab/inventory.toml";
-    documented(up, &[&inventory]).expect(0).says("audit ");
-    documented(up, &[&inventory]).expect(0).says("No changes");
+    documented(up, &[&inventory]).expect(0).prints("audit ");
+    documented(up, &[&inventory]).expect(0).prints("No changes");
     let show = "make ssh_show HOSTS=.lab/lab/inventory.toml";
     let shown = eventually("a healthy cluster", || {
         Some(documented(show, &[&inventory])).filter(|shown| shown.code == 0)
     });
-    let shown = shown.says("healthy").says("can lose 1 more");
+    let shown = shown.prints("healthy").prints("can lose 1 more");
     for host in ["n1", "n2", "n3"] {
         assert!(shown.stdout.contains(host), "{}", shown.stdout);
     }
@@ -128,7 +128,7 @@ fn lab_commands_create_and_remove_a_cluster() {
     watch(inventory.trim_start_matches("HOSTS="), &directory.path().join("monitor"));
 
     let down = "make ssh_down HOSTS=.lab/lab/inventory.toml";
-    in_terminal(&inventory, "n").expect(2).says("[y/N]").says("nothing was changed");
+    in_terminal(&inventory, "n").expect(2).prints("[y/N]").prints("nothing was changed");
     documented(down, &[&inventory]).expect(0);
     let dir = labs.clone();
     let lab = Lab::up(&LabSettings { name: name.clone(), dir, hosts: 3, systemd: false }).unwrap();
@@ -139,8 +139,10 @@ fn lab_commands_create_and_remove_a_cluster() {
         );
     }
     // The cluster is stopped, so this command must report that it is unavailable, and must fail.
-    documented(show, &[&inventory]).expect(2).says("unavailable");
-    documented_xtask("cargo xtask lab down", &place).expect(0).says(&format!("removed lab {name}"));
+    documented(show, &[&inventory]).expect(2).prints("unavailable");
+    documented_xtask("cargo xtask lab down", &place)
+        .expect(0)
+        .prints(&format!("removed lab {name}"));
     assert!(!Lab::list().unwrap().iter().any(|lab| lab.name == name));
     assert!(!labs.join(&name).exists());
 }
@@ -165,8 +167,8 @@ fn watch(inventory: &str, directory: &std::path::Path) {
         command.args([format!("--prometheus-port={port}"), format!("--grafana-port={}", port + 1)]);
         CommandOutput::of(command.output().unwrap()).expect(0)
     };
-    monitor("up").says("prometheus   ready").never_says("cannot scrape the metrics");
-    monitor("down").says("stopped prometheus");
+    monitor("up").prints("prometheus   ready").never_prints("cannot scrape the metrics");
+    monitor("down").prints("stopped prometheus");
 }
 
 /// Dropping this value removes the lab, even if the test fails.
@@ -188,14 +190,14 @@ mod long_runs {
     /// writes.
     #[test]
     #[ignore = "long run"]
-    fn a_soak_says_whether_the_leader_stayed() {
+    fn soak_test_reports_whether_the_leader_changed() {
         let (port, _leftovers) = own_port();
         let made = make(&["run", "STEADY=1", "DURATION=3s", "CLIENTS=16", &port]);
         // A soak test passes only if the leader never changes. On a machine that is busy with other
         // tests it may change, and then the run must report an error.
         let stayed = made.stdout.contains("changes after the first election: 0\n");
         let made = made.expect(if stayed { 0 } else { 2 });
-        assert_eq!(made.complaints().is_empty(), stayed, "{}", made.stderr);
-        made.says("with 3 servers, 16 clients").says("check   passed");
+        assert_eq!(made.error_lines().is_empty(), stayed, "{}", made.stderr);
+        made.prints("with 3 servers, 16 clients").prints("check   passed");
     }
 }

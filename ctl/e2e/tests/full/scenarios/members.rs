@@ -4,15 +4,15 @@
 //! The tests check that clients get only retryable errors, that no write is lost, and that a
 //! removed node never votes again. They print the longest gap between acknowledged writes.
 
-mod broken_off;
+mod interrupted;
 
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::lab_site::{CommandOutput, HEALTHY, Site};
+use crate::lab_harness::{CommandOutput, HEALTHY, Site};
 use crate::show;
-use e2e::local_cluster::{SOON, light_load};
+use e2e::local_cluster::{TIMEOUT, light_load};
 use proof::check::{Limits, Verdict};
 use proof::load::{Finished, Load, Spec as LoadSpec};
 use redis_client::Target;
@@ -63,9 +63,9 @@ impl Cluster {
 
     /// Checks that several commands succeed and print `words`, which describe a difference between
     /// the inventory and the membership.
-    fn every_look_says(&self, words: &str) {
+    fn expect_all_commands_report(&self, words: &str) {
         for verb in [&["up", "--dry-run"][..], &["up"], &HEALTHY, &["status", "-o", "wide"]] {
-            self.ctl(verb).expect(0).says(words);
+            self.ctl(verb).expect(0).prints(words);
         }
     }
 
@@ -94,14 +94,14 @@ impl Cluster {
     }
 }
 
-async fn writes_go_on(load: &Load) {
+async fn await_more_writes(load: &Load) {
     let before = load.stats().total().writes_ok;
     until("more acknowledged writes", async || load.stats().total().writes_ok > before + 100).await;
 }
 
 /// Checks that no write is lost or has an unknown outcome. The only errors allowed are `TRYAGAIN`
 /// and those in `also`.
-async fn prove(mut finished: Finished, target: &Target, also: &[&str]) {
+async fn verify_writes(mut finished: Finished, target: &Target, also: &[&str]) {
     let total = finished.stats.total();
     show(&format!(
         "{} writes acknowledged; errors {:?}; unknown outcome {}",
@@ -110,7 +110,7 @@ async fn prove(mut finished: Finished, target: &Target, also: &[&str]) {
     assert_eq!(total.unknown, 0, "{:?}", total.error_codes);
     let allowed = |word: &str| word == "TRYAGAIN" || also.contains(&word);
     assert!(total.error_codes.keys().all(|word| allowed(word)), "{:?}", total.error_codes);
-    let verification = finished.verify(target, SOON, Limits::default()).await;
+    let verification = finished.verify(target, TIMEOUT, Limits::default()).await;
     assert_eq!(verification.verdict, Verdict::Holds, "{:#?}", verification.audit.findings);
 }
 
@@ -119,7 +119,7 @@ async fn prove(mut finished: Finished, target: &Target, also: &[&str]) {
 async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
     let Some(cluster) = Cluster::new("grow", 5, 1) else { return };
     let load = cluster.load(16, &["n1"]);
-    writes_go_on(&load).await;
+    await_more_writes(&load).await;
     let stats = load.stats().clone();
     stats.reset_gap();
     let pause = |what: &str| {
@@ -133,19 +133,19 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
         let name = format!("n{id}");
         cluster.write_host(&name, id, &name, "");
         let output = cluster.ctl(&["member", "add", &name, "--yes"]).expect(0);
-        output.says(&format!("redundancy: {id} of {id} voters caught up")).says("audit ");
-        writes_go_on(&load).await;
+        output.prints(&format!("redundancy: {id} of {id} voters caught up")).prints("audit ");
+        await_more_writes(&load).await;
         pause(&format!("add {name}"));
     }
     assert_eq!(cluster.voters(), ["n1", "n2", "n3", "n4", "n5"]);
-    cluster.ctl(&["member", "lead", "n5"]).expect(0).says("transferred leadership to n5");
-    writes_go_on(&load).await;
+    cluster.ctl(&["member", "lead", "n5"]).expect(0).prints("transferred leadership to n5");
+    await_more_writes(&load).await;
     pause("member lead n5");
     for (name, left) in [("n5", 4), ("n4", 3)] {
         let output = cluster.ctl(&["member", "remove", name, "--yes"]).expect(0);
-        let output = output.says(&format!("redundancy: {left} of {left} voters caught up"));
-        output.says("will never be reused").says("commented out the [[host]]");
-        writes_go_on(&load).await;
+        let output = output.prints(&format!("redundancy: {left} of {left} voters caught up"));
+        output.prints("will never be reused").prints("commented out the [[host]]");
+        await_more_writes(&load).await;
         pause(&format!("remove {name}"));
         let left = cluster.site.lab.output(name, "cat /var/lib/paxos/tombstone").unwrap();
         assert!(left.contains("removed by configuration"), "{left}");
@@ -153,10 +153,10 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
     }
     assert_eq!(cluster.voters(), ["n1", "n2", "n3"]);
     cluster.ctl(&["up"]).expect(0);
-    cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).says("No changes");
-    cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
-    writes_go_on(&load).await;
-    prove(load.stop().await, &cluster.target(&["n1", "n2", "n3"]), &[]).await;
+    cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).prints("No changes");
+    cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 more");
+    await_more_writes(&load).await;
+    verify_writes(load.stop().await, &cluster.target(&["n1", "n2", "n3"]), &[]).await;
 }
 
 /// A host's data is wiped. The host can rejoin only with a new id, and the cluster must reject a
@@ -166,7 +166,7 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
 async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     let Some(cluster) = Cluster::new("wiped", 3, 3) else { return };
     let load = cluster.load(8, &["n1", "n3"]);
-    writes_go_on(&load).await;
+    await_more_writes(&load).await;
     let lab = &cluster.site.lab;
     // The next step kills n2, so make another node the leader. Killing a leader leaves its pending
     // writes with an unknown outcome, which this test does not allow.
@@ -174,30 +174,30 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     // Keep a copy of n2's data, including its promises, for later in this test.
     cluster.site.kill_node("n2");
     lab.output("n2", "cp -a /var/lib/paxos /opt/found && rm -rf /var/lib/paxos").unwrap();
-    writes_go_on(&load).await;
+    await_more_writes(&load).await;
 
     // `up` must not restart n2 with its old id, and its error must suggest the fix.
     let output = cluster.ctl(&["up"]).expect(7);
-    output.says("error[GUARD] n2").says(" member rebuild n2`");
+    output.prints("error[GUARD] n2").prints(" member rebuild n2`");
     let output = cluster.ctl(&["member", "add", "n2", "--yes"]).expect(7);
-    output.says("could vote twice").says(" member rebuild n2`");
+    output.prints("could vote twice").prints(" member rebuild n2`");
     assert!(!lab.run("n2", "test -e /var/lib/paxos/identity").unwrap().status.success());
 
     // Give the host the new name n6 and the new id 6 in the inventory. Then one command replaces
     // the member.
     let text = cluster.text().replace("name = \"n2\"\nid = 2\n", "name = \"n6\"\nid = 6\n");
     fs::write(&cluster.inventory, text).unwrap();
-    cluster.ctl(&["member", "add", "n6", "--yes"]).expect(7).says("member replace n2 n6");
+    cluster.ctl(&["member", "add", "n6", "--yes"]).expect(7).prints("member replace n2 n6");
     let output = cluster.ctl(&["member", "replace", "n2", "n6", "--dry-run"]).expect(0);
-    output.says("change the voters from n1, n2, n3 to n1, n3, n6").says("dry run");
+    output.prints("change the voters from n1, n2, n3 to n1, n3, n6").prints("dry run");
     let output = cluster.ctl(&["member", "replace", "n2", "n6", "--yes"]).expect(0);
-    let output = output.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
-    output.says("was not changed: it has no host with the name n2 and id 2");
+    let output = output.prints("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
+    output.prints("was not changed: it has no host with the name n2 and id 2");
     assert_eq!(cluster.voters(), ["n1", "n6", "n3"]);
     assert_eq!(cluster.members()["configuration"]["removed"], serde_json::json!([2]));
-    writes_go_on(&load).await;
+    await_more_writes(&load).await;
     // Repeating the command does nothing.
-    cluster.ctl(&["member", "replace", "n2", "n6", "--yes"]).expect(0).says("No changes");
+    cluster.ctl(&["member", "replace", "n2", "n6", "--yes"]).expect(0).prints("No changes");
 
     // Start a node with the old data of n2, on other ports. The cluster must not accept this node
     // as a member.
@@ -216,7 +216,7 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
         (runs.status.success() || gone.status.success()).then_some(())
     });
     for _ in 0..3 {
-        writes_go_on(&load).await;
+        await_more_writes(&load).await;
         let status = lab.run("n2", &format!("{ask} get /status")).unwrap();
         if let Ok(status) = serde_json::from_slice::<serde_json::Value>(&status.stdout) {
             assert_ne!(status["role"], "leader", "{status}");
@@ -230,7 +230,7 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
         }
     }
     assert_eq!(cluster.voters(), ["n1", "n6", "n3"]);
-    prove(load.stop().await, &cluster.target(&["n1", "n3"]), &[]).await;
+    verify_writes(load.stop().await, &cluster.target(&["n1", "n3"]), &[]).await;
 }
 
 /// PITFALLS 113: all other members were replaced while n3 was stopped, so n3 knows none of the
@@ -238,9 +238,9 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
 async fn pitfall_113_member_returns_after_all_others_were_replaced() {
-    let Some(cluster) = replaced_while_one_slept("slept") else { return };
-    cluster.ctl(&["up", "--allow=undo-stop"]).expect(0).says("was given the address of");
-    cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
+    let Some(cluster) = replaced_while_n3_was_stopped("slept") else { return };
+    cluster.ctl(&["up", "--allow=undo-stop"]).expect(0).prints("was given the address of");
+    cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 more");
     assert_eq!(cluster.ctl(&["call", "GET", "k"]).expect(0).stdout, "v\n");
 }
 
@@ -249,10 +249,10 @@ async fn pitfall_113_member_returns_after_all_others_were_replaced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
 async fn pitfall_113_two_members_that_do_not_know_each_other_form_a_quorum() {
-    let Some(cluster) = replaced_while_one_slept("outsiders") else { return };
-    cluster.site.lab.switch_off("n4").unwrap();
+    let Some(cluster) = replaced_while_n3_was_stopped("outsiders") else { return };
+    cluster.site.lab.power_off("n4").unwrap();
     let output = cluster.ctl(&["up", "--skip-unreachable", "--allow=undo-stop"]);
-    output.says("was given the address of n5");
+    output.prints("was given the address of n5");
     let read = eventually("a reply", || {
         let output = cluster.ctl(&["call", "GET", "k"]);
         (output.code == 0).then_some(output.stdout)
@@ -261,14 +261,14 @@ async fn pitfall_113_two_members_that_do_not_know_each_other_form_a_quorum() {
 }
 
 /// Creates a cluster where n4 and n5 have replaced n1 and n2 while n3 was stopped.
-fn replaced_while_one_slept(lab: &str) -> Option<Cluster> {
+fn replaced_while_n3_was_stopped(lab: &str) -> Option<Cluster> {
     let cluster = Cluster::new(lab, 5, 3)?;
     cluster.ctl(&["call", "SET", "k", "v"]).expect(0);
     cluster.ctl(&["stop", "-n", "n3", "--yes"]).expect(0);
     for (old, new, id) in [("n1", "n4", 4), ("n2", "n5", 5)] {
         cluster.write_host(new, id, new, "");
         let output = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
-        output.says("2 of 3 voters caught up").says("n3 is down");
+        output.prints("2 of 3 voters caught up").prints("n3 is down");
     }
     assert_eq!(cluster.voters(), ["n3", "n4", "n5"]);
     // n3 knows only n1, n2 and itself. Check that the removed nodes n1 and n2 have stopped, so that
@@ -287,26 +287,29 @@ fn pitfall_25_unsafe_change_is_rejected_with_a_suggested_fix() {
     let Some(cluster) = Cluster::new("shared", 4, 3) else { return };
     // The inventory does not contain n4, so the error shows the lines to add.
     let output = cluster.ctl(&["member", "add", "n4", "--yes"]).expect(2);
-    output.says("error[USAGE] n4").says("[[host]]").says("id = 4");
-    cluster.ctl(&["member", "remove", "n9", "--yes"]).expect(2).says("n3 (id 3)");
-    cluster.ctl(&["member", "remove", "n3"]).expect(2).says("--yes");
+    output.prints("error[USAGE] n4").prints("[[host]]").prints("id = 4");
+    cluster.ctl(&["member", "remove", "n9", "--yes"]).expect(2).prints("n3 (id 3)");
+    cluster.ctl(&["member", "remove", "n3"]).expect(2).prints("--yes");
 
     // n4 is in the inventory, but is not a member yet. `up` must not start it, and every command
     // must explain how to add it.
     cluster.write_host("n4", 4, "n4", "role = \"learner\"\n");
-    cluster.every_look_says("member add n4");
+    cluster.expect_all_commands_report("member add n4");
     assert!(cluster.site.lab.processes("n4", "paxos-node").unwrap().is_empty());
-    cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(10).says("member add n4");
-    cluster.ctl(&["status", "-o", "wide"]).expect(0).says("not a member").says("voter");
-    cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
+    cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(10).prints("member add n4");
+    cluster.ctl(&["status", "-o", "wide"]).expect(0).prints("not a member").prints("voter");
+    cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 more");
 
     // Change a cluster setting. Repeating the command does nothing.
     cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0);
-    cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0).says("No changes");
+    cluster
+        .ctl(&["member", "settings", "--lease-ms", "80", "--yes"])
+        .expect(0)
+        .prints("No changes");
     let version = e2e::binaries::store_version();
     let settings =
         format!("settings: leases of 80 ms, clock drift of 20 %, store version {version}");
-    cluster.ctl(&["status", "-o", "wide"]).expect(0).says(&settings);
+    cluster.ctl(&["status", "-o", "wide"]).expect(0).prints(&settings);
 
     // While one voter is down, no other voter may be removed, but a learner may be added. First
     // transfer leadership to n2 and back, so that the audit log contains a transfer to n1.
@@ -314,64 +317,67 @@ fn pitfall_25_unsafe_change_is_rejected_with_a_suggested_fix() {
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
     cluster.site.kill_node("n3");
     let output = cluster.ctl(&["member", "remove", "n1", "--yes"]).expect(7);
-    output.says("n3 is down; removing n1 leaves 1 caught-up voter of 2, but a quorum needs 2");
-    cluster.ctl(&["member", "add", "n4", "--yes"]).expect(0).says("n3 is down");
+    output.prints("n3 is down; removing n1 leaves 1 caught-up voter of 2, but a quorum needs 2");
+    cluster.ctl(&["member", "add", "n4", "--yes"]).expect(0).prints("n3 is down");
     cluster
         .ctl(&["member", "lead", "n4"])
         .expect(2)
-        .says("is a learner and cannot become the leader");
-    cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(2).says("role = \"voter\"");
+        .prints("is a learner and cannot become the leader");
+    cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(2).prints("role = \"voter\"");
     let text = cluster.text().replace("role = \"learner\"", "role = \"voter\"");
     fs::write(&cluster.inventory, text).unwrap();
-    cluster.ctl(&["status", "-o", "wide"]).expect(12).says("member promote n4");
-    cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(0).says("3 of 4 voters caught up");
+    cluster.ctl(&["status", "-o", "wide"]).expect(12).prints("member promote n4");
+    cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(0).prints("3 of 4 voters caught up");
 
     // A dead voter may be removed. Its host is still reachable, but the node must not start again.
     let with_n3 = cluster.text();
     let output = cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0);
-    output.says("redundancy: 3 of 3 voters caught up").says("id 3 will never be reused");
+    output.prints("redundancy: 3 of 3 voters caught up").prints("id 3 will never be reused");
     // Another operator still has n3 in the inventory.
     fs::write(&cluster.inventory, &with_n3).unwrap();
     let tombstone = cluster.site.lab.output("n3", "cat /var/lib/paxos/tombstone").unwrap();
     assert!(tombstone.contains("removed by configuration"), "{tombstone}");
-    cluster.every_look_says("n3 (id 3) was removed");
+    cluster.expect_all_commands_report("n3 (id 3) was removed");
     assert!(cluster.site.lab.processes("n3", "paxos-node").unwrap().is_empty());
     // While all nodes are stopped, no node can tell `up` that n3 was removed. `up` must still not
     // start n3 (PITFALLS 91).
     cluster.ctl(&["stop", "--all", "--yes"]).expect(0);
-    cluster.ctl(&["up"]).expect(0).says("n3 (id 3) was removed");
+    cluster.ctl(&["up"]).expect(0).prints("n3 (id 3) was removed");
     assert!(cluster.site.lab.processes("n3", "paxos-node").unwrap().is_empty());
     cluster
         .ctl(&["up", "--dry-run", "--detailed-exitcode"])
         .expect(10)
-        .says("n3 (id 3) was removed");
-    cluster.ctl(&["status", "-o", "wide"]).expect(0).says("removed");
-    cluster.ctl(&["member", "add", "n3", "--yes"]).expect(2).says("be reused");
-    cluster.ctl(&["member", "remove", "n3", "--dry-run"]).expect(0).says("No changes");
-    cluster.ctl(&["member", "remove", "3", "--yes"]).expect(0).says("delete its [[host]] now");
+        .prints("n3 (id 3) was removed");
+    cluster.ctl(&["status", "-o", "wide"]).expect(0).prints("removed");
+    cluster.ctl(&["member", "add", "n3", "--yes"]).expect(2).prints("be reused");
+    cluster.ctl(&["member", "remove", "n3", "--dry-run"]).expect(0).prints("No changes");
+    cluster.ctl(&["member", "remove", "3", "--yes"]).expect(0).prints("delete its [[host]] now");
     assert_eq!(cluster.text(), with_n3);
-    cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).says("commented out the [[host]]");
+    cluster
+        .ctl(&["member", "remove", "n3", "--yes"])
+        .expect(0)
+        .prints("commented out the [[host]]");
     let audit = cluster.ctl(&["debug", "audit"]).expect(0);
-    audit.says("member add n4").says("member remove n3").says("member lead n1");
+    audit.prints("member add n4").prints("member remove n3").prints("member lead n1");
 }
 
 /// A learner that is down would still trust the removed member's key when it restarts.
 #[test]
 #[ignore = "needs root"]
-fn removal_warns_if_a_learner_has_missed_it() {
+fn removal_warns_if_a_learner_missed_it() {
     let Some(cluster) = Cluster::new("missed", 3, 2) else { return };
     cluster.write_host("n3", 3, "n3", "role = \"learner\"\n");
     cluster.ctl(&["member", "add", "n3", "--yes"]).expect(0);
     cluster.ctl(&["stop", "-n", "n3", "--yes"]).expect(0);
     let warning = "a member that missed the removal";
-    cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0).says(warning);
-    cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).never_says(warning);
+    cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0).prints(warning);
+    cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).never_prints(warning);
 }
 
 /// After a crash, the learner would trust the removed member's key again.
 #[test]
 #[ignore = "needs root"]
-fn removal_warns_if_it_is_not_on_the_disk_of_a_learner() {
+fn removal_warns_if_a_learner_has_not_persisted_it() {
     let Some(cluster) = Cluster::with_behaviour("unsynced", 3, 2, "chaos = true\n") else { return };
     cluster.write_host("n3", 3, "n3", "role = \"learner\"\n");
     cluster.ctl(&["member", "add", "n3", "--yes"]).expect(0);
@@ -383,7 +389,7 @@ fn removal_warns_if_it_is_not_on_the_disk_of_a_learner() {
     let output = cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0);
     // On a slow machine, the fsync may finish before the command does.
     if admin("member list").replace(' ', "").contains(r#""change_under_way":true"#) {
-        output.says("a member that missed the removal");
+        output.prints("a member that missed the removal");
     }
 }
 
@@ -400,19 +406,19 @@ mod long_runs {
         // No client uses n3, because its host is switched off later. Its clients' pending writes
         // would have an unknown outcome, which this test does not allow.
         let load = Load::start(LoadSpec::new(cluster.target(&["n1", "n2", "n4", "n5", "n6"]), 16));
-        writes_go_on(&load).await;
+        await_more_writes(&load).await;
         let stats = load.stats().clone();
         for (old, new, id) in [("n1", "n4", 4), ("n2", "n5", 5), ("n3", "n6", 6)] {
             if old == "n3" {
                 cluster.ctl(&["member", "lead", "n5"]).expect(0);
-                writes_go_on(&load).await;
-                cluster.site.lab.switch_off("n3").unwrap();
+                await_more_writes(&load).await;
+                cluster.site.lab.power_off("n3").unwrap();
             }
             cluster.write_host(new, id, new, "");
             stats.reset_gap();
             let output = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
-            output.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
-            writes_go_on(&load).await;
+            output.prints("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
+            await_more_writes(&load).await;
             show(&format!(
                 "replace {old} by {new}: longest time without an acknowledged write {:?}",
                 stats.longest_gap()
@@ -425,12 +431,12 @@ mod long_runs {
         }
         assert_eq!(cluster.voters(), ["n4", "n5", "n6"]);
         cluster.ctl(&["up"]).expect(0);
-        cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).says("No changes");
-        cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
+        cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).prints("No changes");
+        cluster.ctl(&HEALTHY).expect(0).prints("can lose 1 more");
         // Allow `CONNECT` errors, because clients also try hosts whose node is not running. Allow
         // `CLUSTERDOWN`, because a node cannot serve before it is added or after it is removed. Both errors
         // mean that the command was not executed.
         let target = cluster.target(&["n4", "n5", "n6"]);
-        prove(load.stop().await, &target, &["CONNECT", "CLUSTERDOWN"]).await;
+        verify_writes(load.stop().await, &target, &["CONNECT", "CLUSTERDOWN"]).await;
     }
 }

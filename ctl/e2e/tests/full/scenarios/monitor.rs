@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::hostile_hosts::fake_node;
 use crate::gateway::process::Gateway;
 use crate::inventory::paxosctl;
-use crate::lab_site::{CommandOutput, HEALTHY, Site};
+use crate::lab_harness::{CommandOutput, HEALTHY, Site};
 use crate::make_target::free_base_port;
 use crate::skipped;
 use e2e::binaries::paxosctl_binary;
@@ -32,7 +32,7 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
         return skipped("prometheus is not installed (Debian: prometheus)");
     }
     let Some(site) = Site::new("mon", 3) else { return };
-    let watched = Watched::start(&site);
+    let watched = MonitoredCluster::start(&site);
     let inventory = hosts::load(&watched.inventory).unwrap();
     let clients = Vec::from_iter(inventory.hosts.iter().map(hosts::Host::client_endpoint));
     let gateway = Gateway::start(&clients.join(" "));
@@ -71,7 +71,7 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
         let alerts = w.query("ALERTS{alertname=\"PaxosNodeDown\",early=\"\"}");
         alerts.len() == 1 && alerts[0]["metric"]["node"] == leader.as_str()
     });
-    overview_names_the_dead_node(&watched, &leader);
+    overview_shows_the_dead_node(&watched, &leader);
 
     let queries = panels::queries();
     assert!(queries.len() > 60, "only {} queries", queries.len());
@@ -81,11 +81,12 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
         eventually(&what, || Some(()).filter(|()| !watched.query(&query).is_empty()));
     }
 
-    let dark = format!("warning: Prometheus cannot scrape the metrics of {leader}");
-    let output = watched.monitor("up").expect(0).says("prometheus is already running").says(&dark);
+    let warning = format!("warning: Prometheus cannot scrape the metrics of {leader}");
+    let output =
+        watched.monitor("up").expect(0).prints("prometheus is already running").prints(&warning);
     let (link, _) = output.stderr.split_once(" shows the firing alerts").unwrap();
     let (address, path) = address_and_path(link);
-    assert_eq!(exchange(address, path).0, 200, "{link}");
+    assert_eq!(http_get(address, path).0, 200, "{link}");
     let mut browser = TcpStream::connect(("127.0.0.1", watched.prometheus_port)).unwrap();
     let request = "GET /api/v1/query?query=up HTTP/1.0\r\nOrigin: https://example.com\r\n\r\n";
     std::io::Write::write_all(&mut browser, request.as_bytes()).unwrap();
@@ -96,11 +97,11 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
     );
     drop(load.stop().await);
     status_page_and_overview_show_the_same_stats(&watched, &leader);
-    watched.monitor("down").expect(0).says("stopped prometheus");
+    watched.monitor("down").expect(0).prints("stopped prometheus");
     assert!(TcpStream::connect(("127.0.0.1", watched.prometheus_port)).is_err());
 }
 
-fn overview_names_the_dead_node(watched: &Watched<'_>, dead: &str) {
+fn overview_shows_the_dead_node(watched: &MonitoredCluster<'_>, dead: &str) {
     let table = eventually("the table shows the new leader", || {
         let table = watched.table_of_nodes();
         table.values().any(|row| row["Role"] == "leader").then_some(table)
@@ -125,11 +126,11 @@ fn overview_names_the_dead_node(watched: &Watched<'_>, dead: &str) {
         .replace("${__data.fields.alertname}", "PaxosNodeDown");
     let (page, anchor) = link.split_once('#').unwrap();
     let (address, path) = address_and_path(page);
-    assert!(exchange(address, path).1.contains(&format!("id=\"{anchor}\"")), "{link}");
+    assert!(http_get(address, path).1.contains(&format!("id=\"{anchor}\"")), "{link}");
 }
 
 /// The clients have stopped, and `dead` missed their last writes.
-fn status_page_and_overview_show_the_same_stats(watched: &Watched<'_>, dead: &str) {
+fn status_page_and_overview_show_the_same_stats(watched: &MonitoredCluster<'_>, dead: &str) {
     let alive = if dead == "n1" { "n2" } else { "n1" };
     let in_overview = |title: &str| {
         let result = watched.result_of(&panel(title)["targets"][0]);
@@ -141,7 +142,7 @@ fn status_page_and_overview_show_the_same_stats(watched: &Watched<'_>, dead: &st
         let row = status["rows"].as_array()?.iter().find(|row| row["node"] == dead)?;
         let slot = status["chosen_slot"].as_str()?.parse().ok()?;
         let stats = [status["leader_changes"].as_u64()?, slot, row["lag_slots"].as_u64()?];
-        let page = exchange(&format!("{}:7381", watched.site.address(alive)), "/cluster").1;
+        let page = http_get(&format!("{}:7381", watched.site.address(alive)), "/cluster").1;
         let page: Value = serde_json::from_str(&page).unwrap();
         let on_page = [0, 1, 2].map(|graph| page["graphs"][graph]["values"][0].as_u64());
         let queried = ["Leader changes", "Chosen slots", "Replication lag"].map(in_overview);
@@ -186,7 +187,7 @@ fn without_a_quorum_a_node_is_not_ready_and_stays_healthy() {
     let Some(site) = Site::new("ready", 3) else { return };
     let inventory = site.open_inventory();
     site.ctl(&inventory, &["up", "--yes"]).expect(0);
-    let page = |host: &str, path: &str| exchange(&format!("{}:7381", site.address(host)), path);
+    let page = |host: &str, path: &str| http_get(&format!("{}:7381", site.address(host)), path);
     for host in ["n1", "n2", "n3"] {
         eventually("every node is ready", || page(host, "/readyz").0.eq(&200).then_some(()));
         assert_eq!(page(host, "/status").0, 200, "a lab's inventory allows this machine to scrape");
@@ -214,18 +215,19 @@ fn without_a_quorum_a_node_is_not_ready_and_stays_healthy() {
 }
 
 /// A lab with a cluster, and a Prometheus that monitors it.
-struct Watched<'a> {
+struct MonitoredCluster<'a> {
     site: &'a Site,
     cluster: String,
     inventory: PathBuf,
     prometheus_port: u16,
 }
 
-impl Watched<'_> {
-    fn start(site: &Site) -> Watched<'_> {
+impl MonitoredCluster<'_> {
+    fn start(site: &Site) -> MonitoredCluster<'_> {
         let cluster = site.lab.name().to_owned();
         let inventory = site.open_inventory();
-        let watched = Watched { site, cluster, inventory, prometheus_port: free_base_port() };
+        let watched =
+            MonitoredCluster { site, cluster, inventory, prometheus_port: free_base_port() };
         // Set a short scrape interval. The lab's inventory already allows this machine to scrape
         // the metrics.
         let mut text = std::fs::read_to_string(&watched.inventory).unwrap();
@@ -239,7 +241,7 @@ impl Watched<'_> {
         let rules = site.path(".monitor/prometheus/rules");
         std::fs::create_dir_all(&rules).unwrap();
         std::fs::write(rules.join("early.yml"), early).unwrap();
-        let output = watched.monitor("up").expect(0).says("prometheus   ready");
+        let output = watched.monitor("up").expect(0).prints("prometheus   ready");
         assert!(!output.stderr.contains("cannot scrape the metrics"), "{}", output.stderr);
         watched
     }
@@ -270,7 +272,7 @@ impl Watched<'_> {
         self.site.ctl(&self.inventory, &["monitor", what, &port])
     }
 
-    fn wait_for(&self, what: &str, done: impl Fn(&Watched<'_>) -> bool) {
+    fn wait_for(&self, what: &str, done: impl Fn(&MonitoredCluster<'_>) -> bool) {
         eventually(what, || done(self).then_some(()));
     }
 
@@ -326,7 +328,7 @@ impl Watched<'_> {
     fn query(&self, expression: &str) -> Vec<Value> {
         let address = format!("127.0.0.1:{}", self.prometheus_port);
         let path = format!("/api/v1/query?query={}", encoded(expression));
-        let (code, body) = exchange(&address, &path);
+        let (code, body) = http_get(&address, &path);
         if code == 503 {
             // Prometheus aborted the query at its time limit. Return no result, so that the test
             // retries.
@@ -338,14 +340,14 @@ impl Watched<'_> {
     }
 }
 
-impl Drop for Watched<'_> {
+impl Drop for MonitoredCluster<'_> {
     fn drop(&mut self) {
         let _ = self.monitor("down");
     }
 }
 
 /// Sends a GET request. Returns the status code and the body.
-pub(super) fn exchange(address: &str, path: &str) -> (u16, String) {
+pub(super) fn http_get(address: &str, path: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
@@ -381,7 +383,10 @@ fn port_in_use_is_reported_with_its_process() {
     command.args(["-i", inventory, "monitor", "up", "--prometheus-port", &port.to_string()]);
     let output = CommandOutput::of(command.current_dir(dir.path()).output().unwrap()).expect(2);
     let expect = format!("error[USAGE]: cannot start prometheus: 127.0.0.1:{port} is used by ");
-    output.says(&expect).says(&format!("(pid {})", std::process::id())).says("--prometheus-port");
+    output
+        .prints(&expect)
+        .prints(&format!("(pid {})", std::process::id()))
+        .prints("--prometheus-port");
     assert!(!dir.path().join(".monitor/prometheus.log").exists(), "nothing was started");
 }
 
@@ -389,7 +394,7 @@ fn port_in_use_is_reported_with_its_process() {
 /// `alertname`. A hostile node must not control any of them.
 #[test]
 #[ignore = "needs root"]
-fn hostile_node_chooses_no_text_and_no_label_of_an_alert() {
+fn hostile_node_cannot_control_alert_text_or_labels() {
     if Command::new("prometheus").arg("--version").output().is_err() {
         return skipped("prometheus is not installed (Debian: prometheus)");
     }
@@ -409,7 +414,7 @@ fn hostile_node_chooses_no_text_and_no_label_of_an_alert() {
     monitor("up").expect(0);
     let path = format!("/api/v1/series?match[]={}", encoded("{node=\"n1\"}"));
     let series = eventually("the node is scraped", || {
-        let (_, series) = exchange(&format!("127.0.0.1:{port}"), &path);
+        let (_, series) = http_get(&format!("127.0.0.1:{port}"), &path);
         series.contains("partition").then_some(series)
     });
     monitor("down").expect(0);
@@ -418,7 +423,7 @@ fn hostile_node_chooses_no_text_and_no_label_of_an_alert() {
 
 #[test]
 #[ignore = "needs root"]
-fn several_monitor_up_at_once_start_one_prometheus() {
+fn concurrent_monitor_up_commands_start_one_prometheus() {
     if Command::new("prometheus").arg("--version").output().is_err() {
         return skipped("prometheus is not installed (Debian: prometheus)");
     }
@@ -431,7 +436,7 @@ fn several_monitor_up_at_once_start_one_prometheus() {
     let all = std::thread::scope(|scope| {
         [(); 4].map(|()| scope.spawn(|| monitor("up"))).map(|run| run.join().unwrap())
     });
-    monitor("down").expect(0).says("stopped prometheus");
+    monitor("down").expect(0).prints("stopped prometheus");
     let starters = all.iter().filter(|output| output.stderr.contains("prometheus   ready")).count();
     assert!(starters == 1 && all.iter().all(|output| output.code == 0), "{all:#?}");
 }

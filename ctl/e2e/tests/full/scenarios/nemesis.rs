@@ -23,10 +23,10 @@
 
 mod behind_gateway;
 mod chaos;
+mod checks;
 mod faults;
 mod fleet;
 mod guardian;
-mod judge;
 mod members;
 mod network;
 mod upgrade;
@@ -36,15 +36,15 @@ use std::ops::Range;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::lab_site::Site;
+use crate::lab_harness::Site;
 use crate::{show, skipped};
+use checks::FALSIFICATIONS;
 use ctl::local::LocalGateway;
 use ctl::verification::agreement::{ballots_led, compare_states};
 use ctl::verification::faults::{Deck, Fault};
 use e2e::local_cluster::number_from_env;
 use fleet::Fleet;
 use guardian::Guardian;
-use judge::LIES;
 use proof::check::{Limits, Verdict, linearizable};
 use proof::delivery::{Actors, Record};
 use proof::history::{History, Operation, Outcome};
@@ -99,10 +99,10 @@ fn history_is_linearizable_under_all_faults() {
     let clients =
         Clients::start(&runtime, &routes, seed).with_disconnecting_clients(&runtime, seed);
     let actors = Actors::start(&runtime, &routes, seed);
-    writes_come(&fleet, &clients, "before the first fault");
+    await_writes(&fleet, &clients, "before the first fault");
 
     let (acted, leader_changes_ns) =
-        torment(&mut fleet, &clients, &gateway, &routes, Duration::from_secs(seconds));
+        inject_faults(&mut fleet, &clients, &gateway, &routes, Duration::from_secs(seconds));
     let missing = clients.shared.missing();
 
     let (shared, mut history) = runtime.block_on(clients.stop());
@@ -116,7 +116,7 @@ fn history_is_linearizable_under_all_faults() {
         fleet.all.keys().map(|id| (*id, fleet.output(*id))).collect();
     let led = ballots_led(&outputs).unwrap_or_else(|found| panic!("{found}"));
 
-    let succeeded = judge::succeeded(&history);
+    let succeeded = checks::succeeded(&history);
     let is_unknown = |one: &&Operation| one.outcome == Outcome::Unknown;
     show(&format!(
         "succeeded: {succeeded:?}; unknown {}; reads at any node {}; states equal at {compared} \
@@ -137,7 +137,7 @@ fn history_is_linearizable_under_all_faults() {
     let count = history.operations.len();
     show(&format!("{count} operations, judged within {:?}: {verdict}", began.elapsed()));
     if verdict != Verdict::Holds {
-        keep(&history, seed);
+        save_history(&history, seed);
     }
     assert_eq!(verdict, Verdict::Holds, "{repeat}");
     assert_eq!(delivery, Verdict::Holds, "{repeat}");
@@ -150,14 +150,14 @@ fn history_is_linearizable_under_all_faults() {
     let followed = shared.follower_reads();
     assert!(followed >= OK_MIN as u64, "unknown: only {followed} reads at any node succeeded");
     assert!(led > 3, "unknown: only {led} ballots had a leader");
-    lies_are_found(&history);
-    meddling_is_found(&fleet, &shared, &target, history);
+    falsified_histories_are_rejected(&history);
+    unrecorded_delete_is_detected(&fleet, &shared, &target, history);
 }
 
 /// Injects faults in random order for at least `lasts`, and until every kind of fault has had an
 /// effect. Returns those faults, and the time ranges in which the leader changed. Panics if a fault
 /// has no effect, or if the cluster does not recover from it.
-fn torment(
+fn inject_faults(
     fleet: &mut Fleet,
     clients: &Clients,
     gateway: &LocalGateway,
@@ -171,7 +171,7 @@ fn torment(
     let mut first_faults = behind_gateway::FIRST_FAULTS.into_iter();
     // When the current run of faults that clients may notice started. It lasts until the cluster
     // has recovered.
-    let mut worse_since_ns = None;
+    let mut noticeable_since_ns = None;
     while acted.len() < Fault::ALL.len() || began.elapsed() < lasts {
         let first = first_faults.next();
         if first.is_some() {
@@ -182,16 +182,16 @@ fn torment(
         let reroutes_before = gateway.reroute_count();
         let (from_ns, previous) = (clients.shared.now_ns(), fleet.leader());
         let (faults, evidence) = match first {
-            Some(fault) => (vec![fault], behind_gateway::strike(fleet, fault, gateway, routes)),
+            Some(fault) => (vec![fault], behind_gateway::inject(fleet, fault, gateway, routes)),
             None => {
                 let fault = deck.draw(&mut fleet.rng);
-                fleet.strike(fault)
+                fleet.inject(fault)
             }
         };
         let is_single = has_recovered && behind_gateway::is_single(&faults);
         let meanwhile = clients.shared.writes_ok() - before;
         let healed = Instant::now();
-        writes_come(fleet, clients, &format!("after {faults:?}"));
+        await_writes(fleet, clients, &format!("after {faults:?}"));
         if previous.zip(fleet.leader()).is_some_and(|(previous, leader)| previous.id != leader.id) {
             leader_changes_ns.push(from_ns..clients.shared.now_ns());
         }
@@ -219,13 +219,13 @@ fn torment(
         let pause = Duration::from_millis(fleet.rng.random_range(0..700));
         std::thread::sleep(pause);
         if !is_single {
-            worse_since_ns.get_or_insert(from_ns);
-        } else if let Some(since_ns) = worse_since_ns.take() {
+            noticeable_since_ns.get_or_insert(from_ns);
+        } else if let Some(since_ns) = noticeable_since_ns.take() {
             routes.excuse(since_ns..from_ns);
         }
     }
     fleet.eventually("full replication", || replicated(fleet));
-    if let Some(since_ns) = worse_since_ns {
+    if let Some(since_ns) = noticeable_since_ns {
         routes.excuse(since_ns..routes.now_ns());
     }
     (acted, leader_changes_ns)
@@ -233,7 +233,7 @@ fn torment(
 
 /// `missing` is the result of [`Shared::missing`] after the last fault.
 fn clients_had_an_effect(shared: &Shared, history: &History, missing: &[String]) {
-    let succeeded = judge::succeeded(history);
+    let succeeded = checks::succeeded(history);
     for kind in KINDS {
         let count = succeeded.get(kind).copied().unwrap_or(0);
         assert!(count >= OK_MIN, "unknown: only {count} {kind} succeeded, {OK_MIN} are needed");
@@ -270,7 +270,7 @@ async fn read_back(shared: &Shared, target: &Target, history: &mut History) {
     assert_eq!(unreadable, 0, "some keys cannot be read");
 }
 
-fn writes_come(fleet: &Fleet, clients: &Clients, when: &str) {
+fn await_writes(fleet: &Fleet, clients: &Clients, when: &str) {
     let before = clients.shared.writes_ok();
     let come =
         within(RECOVERY, || (clients.shared.writes_ok() >= before + WRITES_AFTER).then_some(()));
@@ -311,8 +311,8 @@ fn equal_states(fleet: &Fleet) -> usize {
 
 /// Checks that the checker rejects falsified versions of the history. A checker that accepted them
 /// would also miss real bugs.
-fn lies_are_found(history: &History) {
-    for lie in &LIES {
+fn falsified_histories_are_rejected(history: &History) {
+    for lie in &FALSIFICATIONS {
         match lie.verdict(history, LIMITS) {
             Ok(Verdict::Violated(found)) => show(&format!("  {}: {found}", lie.what)),
             other => panic!("{}: {other:?}", lie.what),
@@ -322,8 +322,13 @@ fn lies_are_found(history: &History) {
 
 /// Deletes a key without recording the deletion in the history, and then reads the key. The checker
 /// must reject this read, because the history does not explain why the key has no value.
-fn meddling_is_found(fleet: &Fleet, shared: &Shared, target: &Target, history: History) {
-    let object = judge::one_that_is_there(&history);
+fn unrecorded_delete_is_detected(
+    fleet: &Fleet,
+    shared: &Shared,
+    target: &Target,
+    history: History,
+) {
+    let object = checks::history_of_an_existing_key(&history);
     let key = object.operations[0].key.clone();
     // Use a long timeout. No more faults are injected, so every reply will arrive.
     let long_timeout_target = Target { timeout: fleet::SOON, ..target.clone() };
@@ -349,7 +354,7 @@ fn meddling_is_found(fleet: &Fleet, shared: &Shared, target: &Target, history: H
 }
 
 /// Saves the history of a failed run for later analysis.
-fn keep(history: &History, seed: u64) {
+fn save_history(history: &History, seed: u64) {
     let Some(directory) = std::env::var_os("NEMESIS_DIR") else { return };
     let path = std::path::Path::new(&directory).join(format!("history-{seed}.txt"));
     let lines: String = history.operations.iter().map(|one| format!("{one:?}\n")).collect();

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::lab_site::{CommandOutput, HEALTHY, Site};
+use crate::lab_harness::{CommandOutput, HEALTHY, Site};
 use crate::skipped;
 use test_support::wait::blocking::eventually;
 
@@ -39,9 +39,9 @@ fn cluster_works_on_unusual_hosts() {
     }
     site.ctl(inventory, &["exec", "--", "echo \"it's $(umask)\""])
         .expect(0)
-        .says("n1: it's 0022")
-        .says("n2: it's 0022")
-        .says("n3: it's 0022");
+        .prints("n1: it's 0022")
+        .prints("n2: it's 0022")
+        .prints("n3: it's 0022");
 
     // Some directories are unusable, and the inventory has two names for one machine. `check` must
     // report all of this, and `up` must fail before its first step.
@@ -49,34 +49,34 @@ fn cluster_works_on_unusual_hosts() {
     on("n3", "mkdir -p /var/lib/paxos; mount -t tmpfs -o size=512m,mode=755 disk /var/lib/paxos");
     on("n3", "mkdir -m 700 /var/lib/paxos/lost+found; mount -o remount,ro /var/lib/paxos");
     on("n2", &format!("ip address add {}/24 dev eth0", offset_address(&site, "n2", 31)));
-    let twice = renamed(&site, "twice.toml", &[("n1", "n2", 31)]);
+    let twice = inventory_with_addresses(&site, "twice.toml", &[("n1", "n2", 31)]);
     let output = site.ctl(&twice, &["check"]).expect(4);
     let output =
-        output.says("/opt is mounted with the option `noexec`").says("with the option `ro`");
-    output.says("refer to the same machine");
-    site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n2").says("`noexec`");
+        output.prints("/opt is mounted with the option `noexec`").prints("with the option `ro`");
+    output.prints("refer to the same machine");
+    site.ctl(inventory, &["up"]).expect(4).prints("error[REMOTE] n2").prints("`noexec`");
     on("n2", "mount -o remount,bind,exec /opt");
-    site.ctl(&twice, &["up"]).expect(7).says("refer to the same machine");
-    site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n3").says("`ro`");
+    site.ctl(&twice, &["up"]).expect(7).prints("refer to the same machine");
+    site.ctl(inventory, &["up"]).expect(4).prints("error[REMOTE] n3").prints("`ro`");
     on("n3", "mount -o remount,rw /var/lib/paxos");
     let in_memory = "data_dir /var/lib/paxos is in memory";
-    site.ctl(inventory, &["check", "-n", "n3"]).expect(4).says(in_memory);
+    site.ctl(inventory, &["check", "-n", "n3"]).expect(4).prints(in_memory);
     site.ctl(inventory, &["check", "-n", "n3", "--allow=volatile-storage"])
         .expect(0)
-        .says(in_memory);
-    site.ctl(inventory, &["up", "--yes"]).expect(2).says(in_memory);
+        .prints(in_memory);
+    site.ctl(inventory, &["up", "--yes"]).expect(2).prints(in_memory);
     for (host, expect) in [("n1", ""), ("n2", ""), ("n3", "lost+found\n")] {
         assert_eq!(on(host, "ls -A /opt; ls -A /var/lib/paxos 2>/dev/null || true"), expect);
     }
 
     site.ctl(inventory, &["up", "--allow=volatile-storage"]).expect(0);
     site.ctl(inventory, &["call", "SET", "k", "kept"]).expect(0);
-    site.ctl(inventory, &["logs", "--lines", "3"]).expect(0).says("n1");
+    site.ctl(inventory, &["logs", "--lines", "3"]).expect(0).prints("n1");
 
     // So far, this cluster's clients need no password. Adding a user does not change that.
     let output = site.ctl(inventory, &["user", "add", "app"]).expect(0);
-    let password = output.says("this cluster is open").stdout.trim().to_owned();
-    site.ctl(inventory, &["status"]).expect(0).says("clients=open");
+    let password = output.prints("this cluster is open").stdout.trim().to_owned();
+    site.ctl(inventory, &["status"]).expect(0).prints("clients=open");
 
     // All hosts get new addresses while the cluster is down, and clients must now authenticate.
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
@@ -85,17 +85,17 @@ fn cluster_works_on_unusual_hosts() {
         let address = offset_address(&site, host, offset);
         on(host, &format!("ip address flush dev eth0; ip address add {address}/24 dev eth0"));
     }
-    let moved_inventory = renamed(&site, "moved.toml", &new);
+    let moved_inventory = inventory_with_addresses(&site, "moved.toml", &new);
     let closed = fs::read_to_string(&moved_inventory).unwrap().replace("\"open\"", "\"auth\"");
     fs::write(&moved_inventory, closed).unwrap();
     let output = site.ctl(&moved_inventory, &["up", "--dry-run"]).expect(0);
-    output.says(&format!(
+    output.prints(&format!(
         "{}:7380 -> {}:7380",
         site.address("n1"),
         offset_address(&site, "n1", 41)
     ));
     site.ctl(&moved_inventory, &["up", "--allow=lockout"]).expect(0);
-    site.ctl(&moved_inventory, &["up"]).expect(0).says("No changes");
+    site.ctl(&moved_inventory, &["up"]).expect(0).prints("No changes");
     let status = site.ctl(&moved_inventory, &HEALTHY).expect(0);
     assert!(!status.stdout.contains("clients=open"), "{}", status.stdout);
     let mut get = site.command(&moved_inventory, &["call", "--user", "app", "GET", "k"]);
@@ -131,7 +131,7 @@ fn hosts_move_to_ipv6(site: &Site, inventory: &Path, password: &str) {
     // direction.
     for text in [&ipv6, &ipv4] {
         fs::write(inventory, text).unwrap();
-        site.ctl(inventory, &["up", "-n", "n1", "--yes"]).expect(0).says("The quorum is kept");
+        site.ctl(inventory, &["up", "-n", "n1", "--yes"]).expect(0).prints("The quorum is kept");
     }
     // Now block IPv4 between the nodes.
     for host in hosts {
@@ -146,10 +146,12 @@ fn hosts_move_to_ipv6(site: &Site, inventory: &Path, password: &str) {
         let plan = site.ctl(inventory, &["up", "--dry-run"]).expect(0).stdout;
         plan.contains("- n1,n2,n3  stop the node").then_some(())
     });
-    site.ctl(inventory, &["up", "--yes"]).expect(0).says(&format!("[fd77:{lab}::3]:7380"));
+    site.ctl(inventory, &["up", "--yes"]).expect(0).prints(&format!("[fd77:{lab}::3]:7380"));
     site.ctl(inventory, &HEALTHY).expect(0);
     let mut get = site.command(inventory, &["call", "--user", "app", "GET", "k"]);
-    CommandOutput::of(get.env("PAXOS_PASSWORD", password).output().unwrap()).expect(0).says("kept");
+    CommandOutput::of(get.env("PAXOS_PASSWORD", password).output().unwrap())
+        .expect(0)
+        .prints("kept");
 }
 
 /// Returns an unused address in the network of the lab: the address of `host` plus `offset`.
@@ -161,7 +163,7 @@ fn offset_address(site: &Site, host: &str, offset: u8) -> String {
 /// Writes a copy of the inventory in which some hosts have new addresses. The change (`host`,
 /// `target`, `offset`) gives `host` an unused address next to `target`: the result of
 /// [`offset_address`]. At this address, ssh then expects the host key of `target`.
-fn renamed(site: &Site, name: &str, changes: &[(&str, &str, u8)]) -> PathBuf {
+fn inventory_with_addresses(site: &Site, name: &str, changes: &[(&str, &str, u8)]) -> PathBuf {
     let mut text = fs::read_to_string(site.open_inventory()).unwrap();
     let known_hosts = site.lab.known_hosts();
     for (host, target, offset) in changes {

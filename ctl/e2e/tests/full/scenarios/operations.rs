@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::lab_site::{CommandOutput, HEALTHY, Releases, Site, read_until};
+use crate::lab_harness::{CommandOutput, HEALTHY, Releases, Site, read_until};
 use e2e::binaries::paxosctl_binary;
 use e2e::local_cluster::LONG_TIMEOUTS_PRESET;
 use test_support::wait::blocking::eventually;
@@ -43,7 +43,7 @@ fn pitfall_89_failed_step_is_reported_with_its_host() {
         let output = site.ctl(inventory, &["up", "--settle", "120s"]).expect(9);
         assert!(output.stderr.contains("n3"), "{}", output.stderr);
         assert!(output.stderr.contains("7380"), "the node's message is missing: {}", output.stderr);
-        output.says("the completed steps stay in effect").says("the same command");
+        output.prints("the completed steps stay in effect").prints("the same command");
         site.lab.output("n3", "kill $(pidof python3)").unwrap();
     } else {
         crate::skipped("a port in use, because python3 is not installed");
@@ -68,10 +68,10 @@ fn pitfall_92_lock_names_its_holder_and_expires() {
     }
     // This run had already taken the lock on n1, and must have released it.
     assert!(!site.is_locked("n1"));
-    site.ctl(inventory, &["debug", "lock", "show"]).expect(0).says("ann@desk").says("held");
-    site.ctl(inventory, &["debug", "lock", "release"]).expect(2).says("--yes");
+    site.ctl(inventory, &["debug", "lock", "show"]).expect(0).prints("ann@desk").prints("held");
+    site.ctl(inventory, &["debug", "lock", "release"]).expect(2).prints("--yes");
     site.ctl(inventory, &["debug", "lock", "release", "--yes"]).expect(0);
-    site.ctl(inventory, &["debug", "audit"]).expect(0).says("lock release (of ann@desk");
+    site.ctl(inventory, &["debug", "audit"]).expect(0).prints("lock release (of ann@desk");
 
     // A lock file left by a command that has exited does not block other operators.
     drop(site.hold_lock("n3"));
@@ -91,9 +91,9 @@ fn pitfall_92_lock_of_a_silent_operator_expires() {
     kill_process(Pid::from_child(&up), Signal::STOP).unwrap();
     let other = site.ctl(inventory, &["up", "--lock-wait", "5m"]);
     kill_process(Pid::from_child(&up), Signal::CONT).unwrap();
-    other.expect(0).says("waiting for the operator lock");
+    other.expect(0).prints("waiting for the operator lock");
     assert_ne!(CommandOutput::of(up.wait_with_output().unwrap()).code, 0);
-    site.ctl(inventory, &["up"]).expect(0).says("No changes");
+    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
 }
 
 /// Two runs start at the same time, but must not overlap. One does the work. The other fails or
@@ -112,7 +112,7 @@ fn pitfall_95_two_runs_never_overlap() {
     let codes = [both[0].code, both[1].code];
     assert!(codes.contains(&0), "{both:?}");
     assert!(codes.iter().all(|code| [0, 7, 8].contains(code)), "{both:?}");
-    site.ctl(inventory, &["up"]).expect(0).says("No changes");
+    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
     for host in site.lab.host_names() {
         assert_eq!(site.lab.processes(&host, "paxos-node").unwrap().len(), 1, "on {host}");
     }
@@ -126,10 +126,10 @@ fn ctrl_c_finishes_the_current_step_and_releases_the_lock() {
     let Some(site) = Site::new("ctrlc", 3) else { return };
     let inventory = &site.open_inventory();
     let output = site.ctrl_c_at(inventory, &["up"], "select releases and settings").expect(9);
-    let output = output.says("stopping after the current step").says("error[PARTLY]");
-    output.says("run the same command again");
-    site.ctl(inventory, &["debug", "lock", "show"]).expect(0).says("free");
-    site.ctl(inventory, &["debug", "audit"]).expect(0).says("Partly");
+    let output = output.prints("stopping after the current step").prints("error[PARTLY]");
+    output.prints("run the same command again");
+    site.ctl(inventory, &["debug", "lock", "show"]).expect(0).prints("free");
+    site.ctl(inventory, &["debug", "audit"]).expect(0).prints("Partly");
     site.ctl(inventory, &["up"]).expect(0);
 }
 
@@ -218,23 +218,23 @@ fn pitfall_97_command_that_would_lose_quorum_or_data_is_rejected() {
     site.ctl(inventory, &["call", "SET", "k", "v"]).expect(0);
 
     let output = site.ctl(inventory, &["stop", "-n", "n1,n2", "--yes"]).expect(7);
-    output.says("leaves 1 caught-up voter of 3, but a quorum needs 2");
-    site.ctl(inventory, &["destroy", "--yes"]).expect(2).says(&format!("--yes-destroy {name}"));
+    output.prints("leaves 1 caught-up voter of 3, but a quorum needs 2");
+    site.ctl(inventory, &["destroy", "--yes"]).expect(2).prints(&format!("--yes-destroy {name}"));
     site.ctl(inventory, &["destroy", "--yes-destroy", "other"]).expect(2);
     site.ctl(inventory, &["destroy", "-n", "n1", "--yes-destroy", &name]).expect(7);
-    site.ctl(inventory, &["stop", "-n", "n9", "--yes"]).expect(2).says("n9");
+    site.ctl(inventory, &["stop", "-n", "n9", "--yes"]).expect(2).prints("n9");
     // A label may select all hosts without the operator realizing it.
     let labelled = site.lab.dir().join("labelled.toml");
     let text = fs::read_to_string(inventory).unwrap();
     fs::write(&labelled, text.replace("[[host]]", "[[host]]\nlabels.rack = \"r1\"")).unwrap();
     let output = site.ctl(&labelled, &["stop", "-l", "rack=r1", "--yes"]).expect(7);
-    output.says("leaves 0 caught-up voters of 3").says("--accept-quorum-loss");
+    output.prints("leaves 0 caught-up voters of 3").prints("--accept-quorum-loss");
 
     // One of three nodes may be stopped. Stopping a second one is rejected, because the quorum
     // needs two.
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
     let output = site.ctl(inventory, &["stop", "-n", "n2", "--yes"]).expect(7);
-    output.says("n1 is down; stopping n2 leaves 1 caught-up voter of 3, but a quorum needs 2");
+    output.prints("n1 is down; stopping n2 leaves 1 caught-up voter of 3, but a quorum needs 2");
     // The plan is recomputed under the operator lock, so the quorum check must be part of planning,
     // and not just run before the confirmation prompt.
     site.ctl(inventory, &["stop", "-n", "n2", "--dry-run"]).expect(7);
@@ -245,12 +245,12 @@ fn pitfall_97_command_that_would_lose_quorum_or_data_is_rejected() {
         fs::read_to_string(LONG_TIMEOUTS_PRESET).unwrap() + "hold_ms = 4000\n",
     )
     .unwrap();
-    site.ctl(inventory, &["up", "-n", "n2"]).expect(7).says(" stop --all` first");
+    site.ctl(inventory, &["up", "-n", "n2"]).expect(7).prints(" stop --all` first");
 
     // n1 has lost its data, and with it its promises. `up` must refuse to reformat the disk.
     site.lab.output("n1", "rm -rf /var/lib/paxos").unwrap();
     let output = site.ctl(inventory, &["up"]).expect(7);
-    output.says("error[GUARD] n1").says("member rebuild n1");
+    output.prints("error[GUARD] n1").prints("member rebuild n1");
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
 }
 
@@ -272,7 +272,7 @@ fn voter_that_cannot_send_does_not_count_towards_the_quorum() {
         .then_some(())
     });
     let output = site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(7);
-    output.says("n2 has no contact with the leader; stopping n3 leaves 1 caught-up voter of 3");
+    output.prints("n2 has no contact with the leader; stopping n3 leaves 1 caught-up voter of 3");
 
     site.lab.output("n2", "nft delete table ip mute").unwrap();
     site.ctl(inventory, &HEALTHY).expect(0);
@@ -288,26 +288,29 @@ fn unreadable_host_blocks_only_commands_that_select_it() {
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
     // `paxosctl` cannot read the facts of n2, because one of its files is a directory.
-    let spoil = "cd /opt/paxos && rm members.toml && mkdir members.toml";
-    site.lab.output("n2", spoil).unwrap();
-    site.ctl(inventory, &["start", "-n", "n3"]).expect(0).says("Plan: start 1 node");
-    site.ctl(inventory, &["start"]).expect(4).says("error[REMOTE] n2").says("--skip-unreachable");
+    let corrupt = "cd /opt/paxos && rm members.toml && mkdir members.toml";
+    site.lab.output("n2", corrupt).unwrap();
+    site.ctl(inventory, &["start", "-n", "n3"]).expect(0).prints("Plan: start 1 node");
+    site.ctl(inventory, &["start"])
+        .expect(4)
+        .prints("error[REMOTE] n2")
+        .prints("--skip-unreachable");
     site.kill_node("n3");
     let output = site.ctl(inventory, &["start", "--skip-unreachable"]).expect(9);
-    output.says("Plan: start 1 node").says("done, except on n2");
+    output.prints("Plan: start 1 node").prints("done, except on n2");
 
     site.kill_node("n3");
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(9)
-        .says("n3  start the node")
-        .says("error[REMOTE] n2");
-    site.ctl(inventory, &["up", "-n", "n3"]).expect(0).says("n3  start the node");
+        .prints("n3  start the node")
+        .prints("error[REMOTE] n2");
+    site.ctl(inventory, &["up", "-n", "n3"]).expect(0).prints("n3  start the node");
     let output = site.ctl(inventory, &["up", "--dry-run"]).expect(9);
-    output.says("No changes").never_says("The hosts match the inventory");
+    output.prints("No changes").never_prints("The hosts match the inventory");
     site.kill_node("n3");
-    site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n2").says("--skip-unreachable");
+    site.ctl(inventory, &["up"]).expect(4).prints("error[REMOTE] n2").prints("--skip-unreachable");
     let output = site.ctl(inventory, &["up", "--skip-unreachable"]).expect(9);
-    output.says("n3  start the node").says("done, except on n2");
+    output.prints("n3  start the node").prints("done, except on n2");
 }
 
 /// PITFALLS 96: `up` must compare the running process with the release, not just the files. If a
@@ -324,9 +327,9 @@ fn a_new_release_replaces_the_running_one_node_by_node() {
     site.ctl(inventory, &HEALTHY).expect(0);
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(0)
-        .says("3 nodes to restart, 1 leadership transfer. The quorum is kept");
+        .prints("3 nodes to restart, 1 leadership transfer. The quorum is kept");
     site.ctl(inventory, &["up"]).expect(0);
-    site.ctl(inventory, &["up"]).expect(0).says("No changes");
+    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
     interrupted_rollback_is_the_next_step(site, inventory);
     plan_warns_of_a_restart_that_would_lose_the_quorum(site, inventory);
@@ -344,7 +347,7 @@ fn a_new_release_replaces_the_running_one_node_by_node() {
     // Install a binary that handles `--version` but fails to start. The first node must roll back
     // to its previous release, the other nodes must not be changed, and the cluster must keep
     // serving clients.
-    if release.build_one_that_does_not_run().is_none() {
+    if release.build_broken_release().is_none() {
         return;
     }
     let output = site.ctl(inventory, &["up"]).expect(9);
@@ -363,20 +366,20 @@ fn interrupted_rollback_is_the_next_step(site: &Site, inventory: &Path) {
     let output =
         site.ctrl_c_at(inventory, &["rollback", "--yes", "--settle=10m"], " started ").expect(9);
     assert_eq!(output.suggested(), ["rollback"], "{output:?}");
-    let output = site.ctl(inventory, &HEALTHY).expect(0).says("`rollback` started but has not");
+    let output = site.ctl(inventory, &HEALTHY).expect(0).prints("`rollback` started but has not");
     // On a busy machine, hints about slow disks may follow.
     assert_eq!(output.suggested()[0], "rollback", "{output:?}");
     site.ctl(inventory, &["rollback", "--yes"]).expect(0);
-    site.ctl(inventory, &HEALTHY).expect(0).never_says("hint: a `rollback`");
+    site.ctl(inventory, &HEALTHY).expect(0).never_prints("hint: a `rollback`");
 }
 
 fn plan_warns_of_a_restart_that_would_lose_the_quorum(site: &Site, inventory: &Path) {
     site.kill_node("n2");
     let output = site.ctl(inventory, &["restart", "-n", "n1", "--yes"]).expect(7);
-    let output = output.says("This is not currently possible: n2 is down; stopping n1 leaves 1");
-    output.says("cannot stop nodes without losing the quorum").never_says("The quorum is kept");
+    let output = output.prints("This is not currently possible: n2 is down; stopping n1 leaves 1");
+    output.prints("cannot stop nodes without losing the quorum").never_prints("The quorum is kept");
     // This plan starts n2 before it restarts the others.
-    site.ctl(inventory, &["restart", "--dry-run"]).expect(0).says("The quorum is kept");
+    site.ctl(inventory, &["restart", "--dry-run"]).expect(0).prints("The quorum is kept");
 }
 
 /// If a host is dead, `status` must still finish quickly, and report that one node is not
@@ -389,7 +392,7 @@ fn status_finishes_despite_a_dead_host() {
     site.ctl(inventory, &["up"]).expect(0);
     // `up` left an ssh process in the background that holds the connection to n3. That process must
     // not keep the output of `status` open after `status` exits.
-    site.cut("n3");
+    site.partition("n3");
     let (mut ours, theirs) = UnixStream::pair().unwrap();
     let [stdout, stderr] = [theirs.try_clone().unwrap(), theirs].map(OwnedFd::from);
     site.command(inventory, &["status"]).stdout(stdout).stderr(stderr).status().unwrap();
@@ -406,7 +409,7 @@ fn status_finishes_despite_a_dead_host() {
     assert!(is_partial(&output), "{output}");
     site.heal("n3");
 
-    site.lab.switch_off("n3").unwrap();
+    site.lab.power_off("n3").unwrap();
     let began = Instant::now();
     let output = site.ctl(inventory, &["status"]);
     let took = began.elapsed();
@@ -416,10 +419,10 @@ fn status_finishes_despite_a_dead_host() {
     eventually("the other nodes serve requests", || {
         (site.ctl(inventory, &["status"]).code == 12).then_some(())
     });
-    site.ctl(inventory, &["up"]).expect(3).says("error[SSH] n3");
+    site.ctl(inventory, &["up"]).expect(3).prints("error[SSH] n3");
     // After n3 is switched on, its host may start the node before `up` does. `up` must succeed in
     // both cases.
-    site.lab.switch_on("n3").unwrap();
+    site.lab.power_on("n3").unwrap();
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
 }
@@ -433,18 +436,18 @@ fn outdated_saved_plan_is_rejected() {
     let inventory = &site.open_inventory();
     let path = site.path("plan.json");
     let file = path.to_str().unwrap();
-    site.ctl(inventory, &["up", "--out", file]).expect(2).says("--dry-run");
+    site.ctl(inventory, &["up", "--out", file]).expect(2).prints("--dry-run");
     site.ctl(inventory, &["up", "--dry-run", "--out", file]).expect(0);
     site.ctl(inventory, &["up", "--plan", file]).expect(0);
     // `up` has changed the hosts, so the saved plan no longer matches their state.
     let output = site.ctl(inventory, &["up", "--plan", file]).expect(7);
-    output.says("host n1, host n2, host n3").says("nothing was done");
+    output.prints("host n1, host n2, host n3").prints("nothing was done");
 
     site.kill_node("n2");
-    site.lab.switch_off("n3").unwrap();
-    site.ctl(inventory, &["up"]).expect(3).says("--skip-unreachable");
+    site.lab.power_off("n3").unwrap();
+    site.ctl(inventory, &["up"]).expect(3).prints("--skip-unreachable");
     let output = site.ctl(inventory, &["up", "--skip-unreachable"]).expect(9);
-    output.says("error[PARTLY]").says("error[SSH] n3");
+    output.prints("error[PARTLY]").prints("error[SSH] n3");
     eventually("two of three nodes serve requests", || {
         (site.ctl(inventory, &["status"]).code == 12).then_some(())
     });
@@ -458,9 +461,10 @@ fn an_inventory_cannot_run_code() {
     let directory = tempfile::tempdir().unwrap();
     let inventory = directory.path().join("sly.toml");
     let mark = directory.path().join("mark");
-    let sly = format!("-oProxyCommand=touch {}", mark.display());
+    let malicious = format!("-oProxyCommand=touch {}", mark.display());
     let text = format!(
-        "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\naddress = \"{sly}\"\n"
+        "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\naddress = \
+         \"{malicious}\"\n"
     );
     fs::write(&inventory, text).unwrap();
     for verb in ["check", "up --dry-run", "up", "status -o wide", "check --trust"] {

@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::lab_site::{CommandOutput, Site};
+use crate::lab_harness::{CommandOutput, Site};
 use test_support::wait::blocking::eventually;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
@@ -76,7 +76,7 @@ impl Team {
             text.replace("id = 1\n", &format!("id = 1\n{ssh}\n"))
         });
         let output = self.ctl("ann", &behind_jump_hosts, &["monitor", "page"]).expect(0);
-        read_through_tunnel(&output.says("ProxyCommand"));
+        read_through_tunnel(&output.prints("ProxyCommand"));
 
         let page = format!("{n1}:7381");
         let line = printed(installed, "scrape_from = ");
@@ -85,10 +85,10 @@ impl Team {
         self.copy("ann.toml", |text| text.replace("[security]", &format!("[security]\n{line}")));
         self.ann(&["up"])
             .expect(0)
-            .says("~ security.scrape_from: [] -> [\"10.")
-            .says("0 nodes to restart")
-            .never_says("status page");
-        self.ann(&["monitor", "page"]).says(&format!("status page: http://{page}/\n"));
+            .prints("~ security.scrape_from: [] -> [\"10.")
+            .prints("0 nodes to restart")
+            .never_prints("status page");
+        self.ann(&["monitor", "page"]).prints(&format!("status page: http://{page}/\n"));
         assert!(get_cluster(&page).unwrap().starts_with("HTTP/1.1 200"));
     }
 
@@ -98,9 +98,9 @@ impl Team {
         let page = || get_cluster(&format!("{}:7381", self.site.address("n1"))).unwrap();
         bob(&["up", "--yes"])
             .expect(2)
-            .says("this plan undoes what ann@")
-            .says("probably outdated")
-            .says("--allow undo-others");
+            .prints("this plan undoes what ann@")
+            .prints("probably outdated")
+            .prints("--allow undo-others");
         let plan = bob(&["up", "--dry-run", "-o", "json"]).expect(0).json();
         for changes in [&plan["changes"][0], &plan["plan"]["undone"][0]] {
             assert!(changes["changes"][0].as_str().unwrap().contains("scrape_from"), "{plan}");

@@ -9,10 +9,10 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::lab_site::{CommandOutput, HEALTHY, Site};
+use crate::lab_harness::{CommandOutput, HEALTHY, Site};
 use crate::make_target::{checkout, free_base_port, shown};
 use crate::skipped;
-use e2e::binaries::{node_that_can_break_rules, static_binary_dir};
+use e2e::binaries::{node_with_test_hooks, static_binary_dir};
 use emulation::Emulation;
 
 /// Copies the binaries under test to `programs/ARCH` in `directory`. Returns the other
@@ -127,10 +127,10 @@ fn each_package_works_in_an_empty_environment() {
 
 #[test]
 #[ignore = "needs the release build"]
-fn development_builds_are_not_packed() {
+fn development_builds_are_not_packaged() {
     let dynamic = Path::new("/bin/true");
     for (name, binary, defect) in [
-        ("paxos-node", &*node_that_can_break_rules(), "is a debug build with test hooks"),
+        ("paxos-node", &*node_with_test_hooks(), "is a debug build with test hooks"),
         ("paxos-node", dynamic, "is not statically linked"),
         ("paxos-host", dynamic, "is not statically linked"),
         ("paxosctl", dynamic, "is not statically linked"),
@@ -138,7 +138,7 @@ fn development_builds_are_not_packed() {
         let directory = tempfile::tempdir().unwrap();
         copy_binaries(directory.path());
         fs::copy(binary, directory.path().join("programs").join(ARCH).join(name)).unwrap();
-        pack(directory.path()).expect(2).says(&format!("{name} {defect}"));
+        pack(directory.path()).expect(2).prints(&format!("{name} {defect}"));
         assert!(!directory.path().join("dist").exists());
     }
 }
@@ -159,10 +159,10 @@ fn shipped_crate_without_a_notice_is_an_error() {
     notices.arg(ARCH).current_dir(&directory);
     CommandOutput::of(notices.output().unwrap())
         .expect(1)
-        .says("crate bare")
-        .says("no licence notice");
+        .prints("crate bare")
+        .prints("no licence notice");
     write("bare/COPYING", "Copyright Ann");
-    CommandOutput::of(notices.output().unwrap()).expect(0).says("Copyright Ann");
+    CommandOutput::of(notices.output().unwrap()).expect(0).prints("Copyright Ann");
 }
 
 /// With `cargo xtask test-dist`, the host that joins has the other architecture.
@@ -205,11 +205,11 @@ fn release_has_one_name_on_all_hosts_through_join_upgrade_and_rollback() {
     fs::write(&inventory, three_hosts).unwrap();
     if other.is_some() {
         let output = site.ctl(&inventory, &["member", "add", "n3", "--yes"]);
-        output.says("built without binaries for it").says("make dist");
+        output.prints("built without binaries for it").prints("make dist");
     }
-    ctl(&["member", "add", "n3", "--yes"]).says("is now a voter");
+    ctl(&["member", "add", "n3", "--yes"]).prints("is now a voter");
     hosts_run([&first, &first, &first]);
-    ctl(&["up"]).says("No changes");
+    ctl(&["up"]).prints("No changes");
 
     sh(&format!("echo second | tee -a {at}/programs/*/paxos-*"));
     let second = pack();
@@ -218,5 +218,5 @@ fn release_has_one_name_on_all_hosts_through_join_upgrade_and_rollback() {
     hosts_run([&first, &first, &second]);
     ctl(&["rollback", "--yes"]);
     hosts_run([&first, &first, &first]);
-    ctl(&["call", "-n", "n3", "GET", "greeting"]).says("hello");
+    ctl(&["call", "-n", "n3", "GET", "greeting"]).prints("hello");
 }

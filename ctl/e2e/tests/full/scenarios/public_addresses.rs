@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::ssh_logins::with_home;
-use crate::lab_site::{CommandOutput, HEALTHY, Site};
+use crate::lab_harness::{CommandOutput, HEALTHY, Site};
 use crate::make_target::free_base_port;
 use crate::migration::servers::{INSTALLED, Redis};
 use crate::skipped;
@@ -25,10 +25,10 @@ fn commands_reach_nodes_at_their_public_addresses() {
     let Some(site) = Site::new("public", 3) else { return };
     let cloud = Cloud::new(site);
     let n1 = cloud.site.address("n1");
-    cloud.ctl("up").expect(0).says(&format!("status page: http://{n1}:7381/\n"));
+    cloud.ctl("up").expect(0).prints(&format!("status page: http://{n1}:7381/\n"));
     cloud.ctl(&(HEALTHY.join(" ") + " --no-ssh")).expect(0);
-    let output = cloud.ctl("check").never_says("cannot be reached");
-    output.says(
+    let output = cloud.ctl("check").never_prints("cannot be reached");
+    output.prints(
         "n1, n2, n3 (reach): the client port 6379 is reachable from this machine at `address`, but \
          not",
     );
@@ -36,19 +36,19 @@ fn commands_reach_nodes_at_their_public_addresses() {
     // Only the leader serves clients. The others redirect them to its private address.
     cloud.ctl("member lead n1").expect(0);
     cloud.ctl("call -n n2 SET city Gouda").expect(0);
-    cloud.ctl("call -n n3 GET city").expect(0).says("Gouda");
+    cloud.ctl("call -n n3 GET city").expect(0).prints("Gouda");
     cloud.ctl("bench --yes --clients 1 --keys 10 --duration 200ms").expect(0);
     // Like any other client, `import` expects the public address in the certificate of its source.
     let ca = cloud.inventory.with_file_name("ca.pem");
     let import = format!("import --replace rediss://{n1}/0 --redis-ca {}", ca.display());
-    cloud.ctl(&import).expect(2).says("are the same");
+    cloud.ctl(&import).expect(2).prints("are the same");
     if let Some(redis) = Redis::start(INSTALLED, "") {
         redis.call("SET town Edam");
-        cloud.ctl(&format!("import --replace {}", redis.url)).expect(0).says("compared 1 key");
+        cloud.ctl(&format!("import --replace {}", redis.url)).expect(0).prints("compared 1 key");
     }
 
     cloud.private_prometheus_keeps_the_private_addresses();
-    cloud.own_prometheus_reads_all_nodes();
+    cloud.local_prometheus_scrapes_all_nodes();
 }
 
 /// Returns an address in the lab network, so that no packet leaves this machine.
@@ -97,14 +97,14 @@ impl Cloud {
 
     fn private_prometheus_keeps_the_private_addresses(&self) {
         self.ctl("monitor render --private").expect(0);
-        self.ctl("up").expect(0).says("No changes");
+        self.ctl("up").expect(0).prints("No changes");
         let mut grep = Command::new("grep");
         grep.args(["-rh", ":7381"]).arg(self.site.path("home/.monitor"));
         let targets = CommandOutput::of(grep.output().unwrap());
-        targets.says(&format!("{}:7381", in_lab(&self.site, 101)));
+        targets.prints(&format!("{}:7381", in_lab(&self.site, 101)));
     }
 
-    fn own_prometheus_reads_all_nodes(&self) {
+    fn local_prometheus_scrapes_all_nodes(&self) {
         if Command::new("prometheus").arg("--version").output().is_err() {
             return skipped("prometheus is not installed (Debian: prometheus)");
         }

@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::lab_site::{HEALTHY, Site};
+use crate::lab_harness::{HEALTHY, Site};
 
 fn as_account(site: &Site, account: &str, script: &str) {
     let switch = format!("setpriv --reuid {account} --regid {account} --clear-groups");
@@ -35,7 +35,7 @@ fn run_all(site: &Site, inventory: &Path) {
     ];
     for command in commands {
         let words: Vec<&str> = command.split(' ').collect();
-        site.ctl(inventory, &words).never_says("of root only");
+        site.ctl(inventory, &words).never_prints("of root only");
     }
     let bundle = fs::read(site.path("bundle.tar")).unwrap_or_default();
     assert!(!String::from_utf8_lossy(&bundle).contains("of root only"));
@@ -57,7 +57,9 @@ fn node_account_gains_no_privileges_when_the_operator_logs_in_as_root() {
     let inventory = &site.open_inventory();
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     on(VICTIM);
-    site.ctl(inventory, &["logs", "-f", "--timeout", "30s"]).expect(0).says("nothing is installed");
+    site.ctl(inventory, &["logs", "-f", "--timeout", "30s"])
+        .expect(0)
+        .prints("nothing is installed");
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
     assert_eq!(
@@ -66,15 +68,16 @@ fn node_account_gains_no_privileges_when_the_operator_logs_in_as_root() {
         "the node must not run as root"
     );
     as_account(&site, "paxos", "test -z \"$(find /opt/paxos -writable)\"");
-    site.ctl(inventory, &["exec", "id -un; pwd"]).says("n1: root\nn1: /root\n");
-    site.ctl(inventory, &["exec", "--as-node", "id -un; pwd"]).says("n1: paxos\nn1: /opt/paxos\n");
+    site.ctl(inventory, &["exec", "id -un; pwd"]).prints("n1: root\nn1: /root\n");
+    site.ctl(inventory, &["exec", "--as-node", "id -un; pwd"])
+        .prints("n1: paxos\nn1: /opt/paxos\n");
 
     // An administrator restored the data from an archive without preserving its owner.
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     on("chown -R root /var/lib/paxos");
     let fix = "chown -hR paxos: /var/lib/paxos";
     for command in ["start", "restart", "up"] {
-        assert_ne!(site.ctl(inventory, &[command, "--yes"]).says(fix).code, 0);
+        assert_ne!(site.ctl(inventory, &[command, "--yes"]).prints(fix).code, 0);
     }
     on(fix);
     site.ctl(inventory, &["start"]).expect(0);
@@ -131,7 +134,7 @@ fn second_bootstrap_does_not_follow_the_accounts_symlinks() {
     on("rm /var/lib/paxos/backup-x");
     // With an access control list, the group permission bits can apply to any account.
     on("chmod g+w /var/lib");
-    bootstrap().expect(4).says("chmod go-w /var/lib");
+    bootstrap().expect(4).prints("chmod go-w /var/lib");
     assert_eq!(on("ls -A /opt"), "", "a rejected command changes nothing");
     on("chmod g-w /var/lib");
     bootstrap().expect(0);
@@ -141,7 +144,7 @@ fn second_bootstrap_does_not_follow_the_accounts_symlinks() {
     // A `bootstrap` for the wrong account must leave the node alone.
     let files = "find /opt/paxos -printf '%p %u %m\\n'; cat /mnt/cron/paxos";
     let before = on(files);
-    site.ctl(&inventory_of(&site, "ops"), &["bootstrap"]).expect(4).says("an account other than");
+    site.ctl(&inventory_of(&site, "ops"), &["bootstrap"]).expect(4).prints("an account other than");
     assert_eq!(on(files), before);
 
     // The account replaces its files with symlinks to files that root owns.
@@ -182,5 +185,5 @@ fn systemd_does_not_follow_the_accounts_symlinks() {
 
     // The node's directory remains, but the unit does not.
     site.ctl(inventory, &["destroy", "--yes-destroy", site.lab.name()]).expect(0);
-    site.ctl(inventory, &["up"]).expect(0).says("with systemd");
+    site.ctl(inventory, &["up"]).expect(0).prints("with systemd");
 }

@@ -15,7 +15,9 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::lab_site::{Breaks, CUT_FIRST, CommandOutput, EVERY_OTHER_STEP, KILL_FIRST};
+use crate::lab_harness::{
+    CommandOutput, DROP_SSH_FIRST, EVERY_OTHER_STEP, Interruptions, KILL_FIRST,
+};
 use crate::show;
 use mixed_hosts::{HostKind, MIXES, MixedHosts};
 use test_support::wait::blocking::eventually;
@@ -50,7 +52,7 @@ mod long_runs {
     #[ignore = "long run"]
     fn interrupted_install_upgrade_and_restart_are_finished() {
         install_upgrade_and_restart(&MIXES[0], KILL_FIRST);
-        install_upgrade_and_restart(&MIXES[1], CUT_FIRST);
+        install_upgrade_and_restart(&MIXES[1], DROP_SSH_FIRST);
         install_upgrade_and_restart(&MIXES[2], KILL_FIRST);
     }
 
@@ -58,7 +60,7 @@ mod long_runs {
     #[ignore = "long run"]
     fn replacement_is_finished() {
         replace_a_member(&MIXES[0], KILL_FIRST);
-        replace_a_member(&MIXES[1], CUT_FIRST);
+        replace_a_member(&MIXES[1], DROP_SSH_FIRST);
         replace_a_member(&MIXES[2], KILL_FIRST);
     }
 
@@ -66,13 +68,13 @@ mod long_runs {
     #[ignore = "long run"]
     fn restore_and_recover_are_finished() {
         restore_and_recover(&MIXES[0], KILL_FIRST);
-        restore_and_recover(&MIXES[1], CUT_FIRST);
+        restore_and_recover(&MIXES[1], DROP_SSH_FIRST);
         restore_and_recover(&MIXES[2], KILL_FIRST);
     }
 }
 
-fn install_upgrade_and_restart(kinds: &[HostKind], breaks: Breaks) {
-    let Some(net) = Net::new("broken", &kinds[..3], breaks) else { return };
+fn install_upgrade_and_restart(kinds: &[HostKind], breaks: Interruptions) {
+    let Some(net) = SafetyNet::new("broken", &kinds[..3], breaks) else { return };
     net.first_up();
     net.hosts.check_kinds();
     let old = net.hosts.release_of("n1");
@@ -86,8 +88,8 @@ fn install_upgrade_and_restart(kinds: &[HostKind], breaks: Breaks) {
 /// After each interruption, the cluster must have three running voters. The new node must be unable
 /// to start until it is a member, because it would not learn of removals. Its disk must be
 /// formatted only once.
-fn replace_a_member(kinds: &[HostKind], breaks: Breaks) {
-    let Some(net) = Net::new("swap", kinds, breaks) else { return };
+fn replace_a_member(kinds: &[HostKind], breaks: Interruptions) {
+    let Some(net) = SafetyNet::new("swap", kinds, breaks) else { return };
     let hosts = &net.hosts;
     hosts.ctl(&["up"]).expect(0);
     hosts.add_to_inventory("n4");
@@ -99,8 +101,8 @@ fn replace_a_member(kinds: &[HostKind], breaks: Breaks) {
     let replace = ["member", "replace", "n1", "n4", "--yes"];
     let replaced = ["n2", "n3", "n4"];
     let mut identities = BTreeSet::new();
-    net.break_each_step(&replace, 8, || {
-        net.writes_go_on();
+    net.interrupt_each_step(&replace, 8, || {
+        net.check_writes();
         eventually("all voters are running", || {
             let voters = net.members(&["voter"]);
             assert!(voters == FIRST_HOSTS || voters == replaced, "{voters:?}");
@@ -113,31 +115,31 @@ fn replace_a_member(kinds: &[HostKind], breaks: Breaks) {
             });
         }
         identities.extend(net.identity("n4"));
-        net.status_names("member replace", |_| net.members(&["voter"]) == replaced);
+        net.status_suggests("member replace", |_| net.members(&["voter"]) == replaced);
     });
     assert_eq!(identities.len(), 1, "the disk was formatted once");
     // n1 was removed from the inventory, so the hosts need a new copy of it.
-    hosts.ctl(&replace).expect(0).says("the voters do not change");
-    hosts.ctl(&replace).expect(0).says("No changes");
+    hosts.ctl(&replace).expect(0).prints("the voters do not change");
+    hosts.ctl(&replace).expect(0).prints("No changes");
     assert_eq!(net.members(&["voter"]), replaced);
     assert_eq!(hosts.site().running_release("n1"), None);
-    hosts.until_healthy().says("can lose 1 more");
+    hosts.until_healthy().prints("can lose 1 more");
     hosts.check_kinds();
-    hosts.ctl(&["debug", "audit"]).expect(0).says("member replace n1 n4");
+    hosts.ctl(&["debug", "audit"]).expect(0).prints("member replace n1 n4");
 }
 
-fn restore_and_recover(kinds: &[HostKind], breaks: Breaks) {
-    let Some(net) = Net::new("again", &kinds[..3], breaks) else { return };
+fn restore_and_recover(kinds: &[HostKind], breaks: Interruptions) {
+    let Some(net) = SafetyNet::new("again", &kinds[..3], breaks) else { return };
     let hosts = &net.hosts;
     hosts.ctl(&["up"]).expect(0);
-    net.writes_go_on();
+    net.check_writes();
     hosts.ctl(&["backup", "saved.paxos"]).expect(0);
     hosts.ctl(&["stop", "--all", "--yes"]).expect(0);
     net.start_new_cluster(&["restore", "saved.paxos", "--set-aside", "--yes"]);
 
     // Only the disk of n3 remains. It has all writes, because n3 is the leader.
     hosts.ctl(&["member", "lead", "n3"]).expect(0);
-    net.writes_go_on();
+    net.check_writes();
     hosts.ctl(&["stop", "-n", "n1,n2", "--yes", "--accept-quorum-loss"]).expect(0);
     for host in ["n1", "n2"] {
         hosts.on(host, "find /var/lib/paxos /opt/paxos -mindepth 1 -delete");
@@ -155,24 +157,29 @@ fn restore_and_recover(kinds: &[HostKind], breaks: Breaks) {
     ]);
 }
 
-struct Net {
+struct SafetyNet {
     hosts: MixedHosts,
-    breaks: Breaks,
+    breaks: Interruptions,
     /// The number of acknowledged writes. Each one added a number to the set `written`.
     writes: Cell<usize>,
 }
 
-impl Net {
-    fn new(purpose: &str, kinds: &[HostKind], breaks: Breaks) -> Option<Net> {
-        Some(Net { hosts: MixedHosts::new(purpose, kinds)?, breaks, writes: Cell::new(0) })
+impl SafetyNet {
+    fn new(purpose: &str, kinds: &[HostKind], breaks: Interruptions) -> Option<SafetyNet> {
+        Some(SafetyNet { hosts: MixedHosts::new(purpose, kinds)?, breaks, writes: Cell::new(0) })
     }
 
     /// Interrupts the command at each step, and calls `check` after each interruption. Returns the
     /// output of the last, uninterrupted run. The command must have at least `steps_min` steps.
-    fn break_off(&self, args: &[&str], steps_min: usize, mut check: impl FnMut()) -> CommandOutput {
+    fn run_with_interruptions(
+        &self,
+        args: &[&str],
+        steps_min: usize,
+        mut check: impl FnMut(),
+    ) -> CommandOutput {
         let (site, inventory) = (self.hosts.site(), &self.hosts.releases.inventory);
         let mut count = 0;
-        let output = site.break_at_each_step(inventory, args, self.breaks, |how, step| {
+        let output = site.interrupt_at_each_step(inventory, args, self.breaks, |how, step| {
             show(&format!("{}: {how:?} at `{step}`", args[0]));
             count += 1;
             check();
@@ -182,12 +189,12 @@ impl Net {
         output
     }
 
-    fn break_each_step(&self, args: &[&str], steps_min: usize, check: impl FnMut()) {
-        self.break_off(args, steps_min, check).expect(0);
+    fn interrupt_each_step(&self, args: &[&str], steps_min: usize, check: impl FnMut()) {
+        self.run_with_interruptions(args, steps_min, check).expect(0);
     }
 
     /// Writes once more, and checks that all acknowledged writes are present.
-    fn writes_go_on(&self) {
+    fn check_writes(&self) {
         let next = (self.writes.get() + 1).to_string();
         eventually("a write is acknowledged", || {
             (self.hosts.ctl(&["call", "SADD", "written", &next]).code == 0).then_some(())
@@ -203,7 +210,7 @@ impl Net {
     /// `command`, or until `needs_no_step` returns true. The wait gives the hosts time to finish
     /// their last request.
     #[track_caller]
-    fn status_names(&self, command: &str, needs_no_step: impl Fn(&CommandOutput) -> bool) {
+    fn status_suggests(&self, command: &str, needs_no_step: impl Fn(&CommandOutput) -> bool) {
         let mut last = String::new();
         eventually(&format!("`status` suggests `{command}`"), || {
             let output = self.hosts.ctl(&["status"]);
@@ -235,18 +242,18 @@ impl Net {
 
     fn first_up(&self) {
         let mut identities = BTreeSet::new();
-        self.break_each_step(&["up", "--yes"], 8, || {
+        self.interrupt_each_step(&["up", "--yes"], 8, || {
             identities.extend(FIRST_HOSTS.iter().filter_map(|host| self.identity(host)));
-            self.status_names("up", |output| output.code == 0);
+            self.status_suggests("up", |output| output.code == 0);
         });
         assert_eq!(identities.len(), 3, "each disk was formatted once");
         self.up_has_nothing_to_do();
-        self.writes_go_on();
+        self.check_writes();
     }
 
     /// Also checks that the interrupted runs left no temporary files.
     fn up_has_nothing_to_do(&self) {
-        self.hosts.ctl(&["up"]).expect(0).says("No changes");
+        self.hosts.ctl(&["up"]).expect(0).prints("No changes");
         for host in FIRST_HOSTS {
             let left = self.hosts.on(host, "find /opt/paxos -name 'replaced-part.*'");
             assert_eq!(left, "", "on {host}");
@@ -255,10 +262,10 @@ impl Net {
 
     fn change_release(&self, command: &[&str], wanted: &str) {
         let releases = || BTreeSet::from(FIRST_HOSTS.map(|host| self.hosts.release_of(host)));
-        let output = self.break_off(command, 4, || {
+        let output = self.run_with_interruptions(command, 4, || {
             self.hosts.until_healthy();
-            self.writes_go_on();
-            self.status_names(command[0], |output| {
+            self.check_writes();
+            self.status_suggests(command[0], |output| {
                 next_step(output).is_none() && releases().len() == 1
             });
         });
@@ -271,13 +278,13 @@ impl Net {
         }
         self.hosts.until_healthy();
         assert_eq!(releases(), BTreeSet::from([wanted.to_owned()]));
-        self.writes_go_on();
+        self.check_writes();
     }
 
     fn restart(&self) {
-        self.break_each_step(&["restart", "--yes"], 4, || {
+        self.interrupt_each_step(&["restart", "--yes"], 4, || {
             self.hosts.until_healthy();
-            self.writes_go_on();
+            self.check_writes();
         });
     }
 
@@ -286,8 +293,8 @@ impl Net {
     fn start_new_cluster(&self, command: &[&str]) {
         let identities = || FIRST_HOSTS.map(|host| self.identity(host));
         let before = identities();
-        let output = self.break_off(command, 8, || {
-            self.status_names("restore --set-aside", |output| {
+        let output = self.run_with_interruptions(command, 8, || {
+            self.status_suggests("restore --set-aside", |output| {
                 output.code == 0 || identities() == before
             });
         });
@@ -295,9 +302,9 @@ impl Net {
         // data.
         assert!([0, 7].contains(&output.code), "{output:?}");
         self.hosts.until_healthy();
-        self.writes_go_on();
+        self.check_writes();
         // Only the copies of the inventory may be missing.
-        self.hosts.ctl(&["up"]).expect(0).never_says(" started ");
+        self.hosts.ctl(&["up"]).expect(0).never_prints(" started ");
         assert!(identities().iter().all(|identity| !before.contains(identity)));
     }
 }

@@ -13,8 +13,8 @@ use ctl::local::{ChildProcess, spawn_child};
 use serde_json::Value;
 use test_support::wait::blocking::{eventually, until};
 
-use super::monitor::exchange;
-use crate::lab_site::{CommandOutput, Site};
+use super::monitor::http_get;
+use crate::lab_harness::{CommandOutput, Site};
 use crate::make_target::{checkout, free_base_port};
 use crate::skipped;
 use e2e::binaries::paxosctl_binary;
@@ -25,17 +25,17 @@ const VARIABLES: &str = ".config/paxos/backup.env";
 
 #[test]
 #[ignore = "needs root"]
-fn hosts_send_backups_that_bring_the_data_back() {
+fn hosts_send_backups_that_can_be_restored() {
     let Some(site) = Site::new("sent", 3) else { return };
     // Hosts without systemd share this directory with the real machine.
     let repository = tempfile::tempdir_in("/dev/shm").unwrap();
     let path = repository.path().display();
     let Some(operator) = Operator::new(&site, &format!("RESTIC_REPOSITORY={path}")) else { return };
-    operator.switches_backups_on(&format!("restic init && chmod -R a+rwX {path}"));
+    operator.enables_backups(&format!("restic init && chmod -R a+rwX {path}"));
     operator.loses_one_host();
     operator.loses_all_hosts();
     operator.gets_an_alert();
-    operator.switches_backups_off();
+    operator.disables_backups();
 }
 
 /// An operator with a running cluster. The site's directory serves as the home directory.
@@ -76,7 +76,7 @@ impl<'a> Operator<'a> {
 
     #[track_caller]
     fn sh(&self, line: &str) -> CommandOutput {
-        CommandOutput::of(self.shell(line).output().unwrap()).never_says(PASSWORD)
+        CommandOutput::of(self.shell(line).output().unwrap()).never_prints(PASSWORD)
     }
 
     fn write_table(&self, table: &str) {
@@ -95,36 +95,39 @@ impl<'a> Operator<'a> {
         HOSTS.map(|host| self.site.lab.processes(host, "paxos-node").unwrap())
     }
 
-    fn switches_backups_on(&self, create_repository: &str) {
-        let (table, nodes) = (block_of_guide("[backup]"), self.nodes());
+    fn enables_backups(&self, create_repository: &str) {
+        let (table, nodes) = (guide_code_block("[backup]"), self.nodes());
         self.write_table(&table.replace("\"restic\"", "\"rustic\""));
-        self.sh("! paxosctl check").expect(0).says("cannot run rustic");
-        self.sh("paxosctl status").says("no host is sending backups");
+        self.sh("! paxosctl check").expect(0).prints("cannot run rustic");
+        self.sh("paxosctl status").prints("no host is sending backups");
 
         self.write_table(&table.replace("\"1h\"", "\"6s\""));
-        self.sh("! paxosctl up").expect(0).says("Is there a repository").says("Only n1");
-        self.sh("paxosctl status").expect(12).says("no backup yet").says("Is there a repository");
+        self.sh("! paxosctl up").expect(0).prints("Is there a repository").prints("Only n1");
+        self.sh("paxosctl status")
+            .expect(12)
+            .prints("no backup yet")
+            .prints("Is there a repository");
         assert!(!self.site.disk("n2").join("opt/paxos/backup.json").exists());
 
         self.sh(&format!("set -a; . ~/{VARIABLES}; {create_repository}")).expect(0);
-        self.sh("paxosctl up").expect(0).says("-n1.paxos");
-        self.sh("HOME=$HOME/colleague paxosctl up").expect(0).says("No changes");
+        self.sh("paxosctl up").expect(0).prints("-n1.paxos");
+        self.sh("HOME=$HOME/colleague paxosctl up").expect(0).prints("No changes");
         assert_eq!(self.nodes(), nodes, "a node was restarted");
         let secrets = self.site.lab.output("n2", "stat -c '%U:%G %a' /opt/paxos/backup-env*");
         assert_eq!(secrets.unwrap().trim(), "root:paxos 640");
     }
 
     fn loses_one_host(&self) {
-        self.site.lab.switch_off("n1").unwrap();
+        self.site.lab.power_off("n1").unwrap();
         until("the cluster serves requests", || self.sh("paxosctl call SET city Gouda").code == 0);
         // The first of these backups may have started before the write.
         for ending in ["-n2.paxos", "-n3.paxos", "-n2.paxos"] {
             until("the next voter sends a backup", || {
-                let (_, page) = exchange(&format!("{}:7381", self.site.address("n2")), "/status");
+                let (_, page) = http_get(&format!("{}:7381", self.site.address("n2")), "/status");
                 page.contains(ending)
             });
         }
-        self.site.lab.switch_on("n1").unwrap();
+        self.site.lab.power_on("n1").unwrap();
     }
 
     fn loses_all_hosts(&self) {
@@ -140,24 +143,29 @@ impl<'a> Operator<'a> {
                 format!("! grep -r '{PASSWORD}' /opt/paxos && rm -rf /opt/paxos /var/lib/paxos");
             self.site.lab.output(host, &wipe).unwrap();
         }
-        self.write_table(&block_of_guide("[backup]"));
+        self.write_table(&guide_code_block("[backup]"));
         // The hosts are like new ones now. Without `destroy`, the record would still exist.
-        self.sh("paxosctl up --dry-run").expect(0).never_says("empty-cluster");
+        self.sh("paxosctl up --dry-run").expect(0).never_prints("empty-cluster");
         fs::write(&record, recorded).unwrap();
-        self.sh("paxosctl up --yes").expect(2).says("--allow empty-cluster").says(" restore FILE`");
-        let script = block_of_guide("restic restore").replace("shop-1a2b3c4d", tag);
+        self.sh("paxosctl up --yes")
+            .expect(2)
+            .prints("--allow empty-cluster")
+            .prints(" restore FILE`");
+        let script = guide_code_block("restic restore").replace("shop-1a2b3c4d", tag);
         let lines: Vec<&str> = script.lines().filter_map(|line| line.split(" #").next()).collect();
         let [fetch @ .., open, restore] = &lines[..] else { panic!("{script}") };
-        self.sh(&fetch.join("\n")).expect(0).says(tag);
+        self.sh(&fetch.join("\n")).expect(0).prints(tag);
         self.reads_the_backup(open);
-        self.sh(&format!("{restore} --yes")).expect(0).says("set up backups");
-        self.sh("paxosctl call GET city").expect(0).says("Gouda");
+        self.sh(&format!("{restore} --yes")).expect(0).prints("set up backups");
+        self.sh("paxosctl call GET city").expect(0).prints("Gouda");
     }
 
     fn reads_the_backup(&self, open: &str) {
         let port = free_base_port();
-        self.sh("head -c 99 fetched/* > cut; paxosctl run --from cut").expect(2).says("incomplete");
-        self.sh(&format!("{open} --clients 1")).expect(2).says("cannot be used with");
+        self.sh("head -c 99 fetched/* > cut; paxosctl run --from cut")
+            .expect(2)
+            .prints("incomplete");
+        self.sh(&format!("{open} --clients 1")).expect(2).prints("cannot be used with");
         let _run = quietly(self.shell(&format!("exec {open} --base-port {port}")));
         let replies = eventually("the backup is loaded", || {
             let mut stream = TcpStream::connect(("127.0.0.1", port + 3)).ok()?;
@@ -179,18 +187,20 @@ impl<'a> Operator<'a> {
         )));
         until("the Alertmanager listens", || TcpStream::connect(&address).is_ok());
         self.sh(&format!("paxosctl monitor render --alertmanager http://{address}/am")).expect(0);
-        self.sh(&format!("paxosctl monitor up --prometheus-port {port}")).expect(0).says(&address);
+        self.sh(&format!("paxosctl monitor up --prometheus-port {port}"))
+            .expect(0)
+            .prints(&address);
 
         self.write_script("sleep 999 & echo $RESTIC_PASSWORD of $(id -un), $(cat /proc/self/oom_score_adj); exit 7");
         let reason = "exit status: 7: $RESTIC_PASSWORD of paxos, 1000";
-        self.sh("! paxosctl up").expect(0).says(reason);
+        self.sh("! paxosctl up").expect(0).prints(reason);
         until("the command's children exit", || {
             self.site.lab.processes("n1", "sleep").unwrap().iter().all(|pid| {
                 !fs::read_to_string(format!("/proc/{pid}/cmdline"))
                     .is_ok_and(|line| line.contains("999"))
             })
         });
-        self.sh("paxosctl debug bundle b.tar; tar xOf b.tar").expect(0).says(reason);
+        self.sh("paxosctl debug bundle b.tar; tar xOf b.tar").expect(0).prints(reason);
 
         self.site.crash_node("n1");
         until("the failure is known after a restart", || {
@@ -198,21 +208,21 @@ impl<'a> Operator<'a> {
         });
         let page = format!("{}:7381", self.site.address("n2"));
         until("the status page shows the reason", || {
-            exchange(&page, "/cluster").1.contains(reason)
+            http_get(&page, "/cluster").1.contains(reason)
         });
         until("the alert arrives", || {
-            let (_, alerts) = exchange(&address, "/am/api/v2/alerts");
+            let (_, alerts) = http_get(&address, "/am/api/v2/alerts");
             alerts.contains("the last backup of n1 has failed: command_failed")
         });
     }
 
-    fn switches_backups_off(&self) {
+    fn disables_backups(&self) {
         let has_job = |host| !self.site.lab.processes(host, "paxos-backup").unwrap().is_empty();
         until("each host runs a backup job", || HOSTS.into_iter().all(has_job));
         self.site.kill_node("n3");
         until("the backup job exits with its agent", || !has_job("n3"));
         self.write_table("");
-        self.sh("paxosctl up --yes").expect(2).says("disables backups");
+        self.sh("paxosctl up --yes").expect(2).prints("disables backups");
         self.sh("paxosctl up --allow no-backups").expect(0);
         until("all backup jobs exit", || !HOSTS.into_iter().any(has_job));
         assert_eq!(self.backups(), Value::Null);
@@ -227,7 +237,7 @@ impl Drop for Operator<'_> {
 }
 
 /// Returns the code block in the operations guide that contains `mark`.
-fn block_of_guide(mark: &str) -> String {
+fn guide_code_block(mark: &str) -> String {
     let guide = fs::read_to_string(checkout().join("deploy/operations/backups.md")).unwrap();
     let block = guide.split("```").skip(1).step_by(2).find(|block| block.contains(mark));
     block.expect(mark).split_once('\n').unwrap().1.to_owned()

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::lab_site::{HEALTHY, Site};
+use crate::lab_harness::{HEALTHY, Site};
 use rustix::process::{Pid, Signal, kill_process};
 use test_support::wait::blocking::eventually;
 
@@ -18,13 +18,13 @@ fn power_failure(site: &Site, inventory: &Path) -> (Duration, Duration) {
     site.ctl(inventory, &["call", "SET", "k", "before"]).expect(0);
     std::thread::scope(|scope| {
         for host in HOSTS {
-            scope.spawn(move || site.lab.switch_off(host).unwrap());
+            scope.spawn(move || site.lab.power_off(host).unwrap());
         }
     });
     let began = Instant::now();
     std::thread::scope(|scope| {
         for host in HOSTS {
-            scope.spawn(move || site.lab.switch_on(host).unwrap());
+            scope.spawn(move || site.lab.power_on(host).unwrap());
         }
     });
     eventually("the cluster serves again", || {
@@ -88,9 +88,9 @@ fn local_repository_gets_a_cause_and_a_remedy(site: &Site, inventory: &Path, uni
     let table = format!("[backup]\nevery = '744h'\nsend = ['sh', '-c', '{send}']\n");
     let with_backups = &site.lab.dir().join("backups.toml");
     fs::write(with_backups, fs::read_to_string(inventory).unwrap() + &table).unwrap();
-    let output = site.ctl(with_backups, &["up", "-n", "n1"]).says("Read-only file system");
-    output.says(&format!("`systemctl edit {unit}`")).says("ReadWritePaths=");
-    site.ctl(inventory, &["logs", "-n", "n1"]).says("Read-only file system");
+    let output = site.ctl(with_backups, &["up", "-n", "n1"]).prints("Read-only file system");
+    output.prints(&format!("`systemctl edit {unit}`")).prints("ReadWritePaths=");
+    site.ctl(inventory, &["logs", "-n", "n1"]).prints("Read-only file system");
 
     let edit = format!(
         "cd /etc/systemd/system; mkdir {unit}.d; printf '[Service]\\nReadWritePaths=/var/lib/repository' \
@@ -99,7 +99,7 @@ fn local_repository_gets_a_cause_and_a_remedy(site: &Site, inventory: &Path, uni
     site.lab.output("n1", &edit).unwrap();
     site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
     site.ctl(inventory, &["start", "-n", "n1"]).expect(0);
-    site.ctl(with_backups, &["up", "-n", "n1"]).expect(0).says("-n1.paxos");
+    site.ctl(with_backups, &["up", "-n", "n1"]).expect(0).prints("-n1.paxos");
     site.lab.output("n1", &format!("rm -r /etc/systemd/system/{unit}.d")).unwrap();
     site.ctl(inventory, &["up", "--allow=no-backups"]).expect(0);
 }
@@ -112,11 +112,11 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     let text = fs::read_to_string(site.open_inventory()).unwrap();
     let limits = "[defaults.limits]\nmemory_max = \"700M\"\nnofile = 12345\n\n[[host]]";
     fs::write(inventory, text.replacen("[[host]]", limits, 1)).unwrap();
-    site.ctl(inventory, &["check", "-v"]).says("systemd starts the node at boot");
+    site.ctl(inventory, &["check", "-v"]).prints("systemd starts the node at boot");
     site.ctl(inventory, &["up"])
         .expect(0)
-        .says("start the node at boot and after a crash, with systemd");
-    site.ctl(inventory, &["up"]).expect(0).says("No changes");
+        .prints("start the node at boot and after a crash, with systemd");
+    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
 
     let pid = node(&site, "n1").unwrap();
     let limits = fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();
@@ -157,11 +157,11 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     site.lab.output("n2", "rm /opt/paxos/paxos-host").unwrap();
     site.lab.output("n3", "echo '[' > /opt/paxos/access.toml").unwrap();
     for verb in ["status", "check"] {
-        let output = site.ctl(inventory, &[verb]).says("(unit or crontab) on n1 was modified");
-        output.says("agent on n2 was modified").says("access.toml on n3 was modified");
+        let output = site.ctl(inventory, &[verb]).prints("(unit or crontab) on n1 was modified");
+        output.prints("agent on n2 was modified").prints("access.toml on n3 was modified");
     }
     site.ctl(inventory, &["up"]).expect(0);
-    site.ctl(inventory, &["up"]).expect(0).says("No changes");
+    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
     assert_eq!(pids(), before);
     site.lab.kill_processes("n1", "paxos-node").unwrap();
     eventually("the node is restarted", || node(&site, "n1").filter(|new| Some(*new) != before[0]));
@@ -169,20 +169,20 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     // Delete n2's binary and settings while its node is running, but keep its data. `up` must
     // reinstall the node.
     site.lab.output("n2", "rm -rf /opt/paxos").unwrap();
-    site.ctl(inventory, &["up"]).expect(0).says("n2  stop the node").says("n2  start the node");
-    site.ctl(inventory, &["up"]).expect(0).says("No changes");
+    site.ctl(inventory, &["up"]).expect(0).prints("n2  stop the node").prints("n2  start the node");
+    site.ctl(inventory, &["up"]).expect(0).prints("No changes");
     site.ctl(inventory, &HEALTHY).expect(0);
 
     // A node that an operator stopped must stay stopped, even after its host reboots.
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
-    site.lab.switch_off("n3").unwrap();
-    site.lab.switch_on("n3").unwrap();
+    site.lab.power_off("n3").unwrap();
+    site.lab.power_on("n3").unwrap();
     eventually("the host has started its services", || {
         let state = site.lab.run("n3", "systemctl is-system-running").unwrap();
         (state.stdout == b"running\n").then_some(())
     });
     assert_eq!(node(&site, "n3"), None);
-    site.ctl(inventory, &["up", "--allow=undo-stop"]).expect(0).says("n3  start the node");
+    site.ctl(inventory, &["up", "--allow=undo-stop"]).expect(0).prints("n3  start the node");
 
     lost_cluster_needs_a_restore(&site, inventory);
     let name = site.lab.name();
@@ -200,8 +200,8 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     fs::write(inventory, text).unwrap();
     site.ctl(inventory, &["up"])
         .expect(2)
-        .says("ops is not allowed to start services")
-        .says("enable-linger ops");
+        .prints("ops is not allowed to start services")
+        .prints("enable-linger ops");
     for host in HOSTS {
         site.lab.output(host, "loginctl enable-linger ops").unwrap();
     }
@@ -217,7 +217,7 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     assert_eq!(boot(), "user");
 
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
-    site.ctl(inventory, &["up"]).expect(0).says("start the node");
+    site.ctl(inventory, &["up"]).expect(0).prints("start the node");
     site.ctl(inventory, &HEALTHY).expect(0);
 }
 
@@ -226,7 +226,7 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
 fn cron_starts_the_nodes_where_there_is_no_systemd() {
     let Some(site) = Site::new("cron", 3) else { return };
     let inventory = &site.open_inventory();
-    site.ctl(inventory, &["check", "-v"]).says("cron starts the node at boot");
+    site.ctl(inventory, &["check", "-v"]).prints("cron starts the node at boot");
     site.ctl(inventory, &["up"]).expect(0);
     show("cron", power_failure(&site, inventory));
     node_returns_after_sigterm(&site);
@@ -237,22 +237,22 @@ fn cron_starts_the_nodes_where_there_is_no_systemd() {
     site.ctl(inventory, &HEALTHY).expect(0);
     site.lab.output("n2", "truncate -s 40 /opt/paxos/state.json").unwrap();
     for verb in ["status", "check"] {
-        site.ctl(inventory, &[verb]).says("state.json on n2 was modified");
+        site.ctl(inventory, &[verb]).prints("state.json on n2 was modified");
     }
-    site.ctl(inventory, &["status", "--no-ssh"]).says("the files of n2 are corrupt");
+    site.ctl(inventory, &["status", "--no-ssh"]).prints("the files of n2 are corrupt");
     site.ctl(inventory, &["up", "--yes"]).expect(0);
-    site.ctl(inventory, &["status", "--no-ssh"]).never_says("are corrupt");
+    site.ctl(inventory, &["status", "--no-ssh"]).never_prints("are corrupt");
 
     // This host has no systemd, so it cannot enforce a memory limit. The plan must be rejected.
     let limited = &site.lab.dir().join("limited.toml");
     let text = fs::read_to_string(inventory).unwrap();
     let limits = "[defaults.limits]\nmemory_max = \"700M\"\n\n[[host]]";
     fs::write(limited, text.replacen("[[host]]", limits, 1)).unwrap();
-    site.ctl(limited, &["up", "--dry-run"]).expect(2).says("memory_max requires a systemd");
+    site.ctl(limited, &["up", "--dry-run"]).expect(2).prints("memory_max requires a systemd");
 
     lost_cluster_needs_a_restore(&site, inventory);
     let name = site.lab.name();
     site.ctl(inventory, &["destroy", "--yes-destroy", name]).expect(0);
     assert_eq!(site.lab.output("n1", "cat /mnt/cron/paxos").unwrap(), "");
-    site.ctl(inventory, &["up", "--dry-run"]).expect(0).never_says("--allow");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).never_prints("--allow");
 }

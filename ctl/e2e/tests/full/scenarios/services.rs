@@ -16,8 +16,8 @@ use serde_json::Value;
 use test_support::wait::blocking::until;
 
 use self::system::{AS_NOBODY, System};
-use super::monitor::exchange;
-use crate::lab_site::{CommandOutput, Site, read_until};
+use super::monitor::http_get;
+use crate::lab_harness::{CommandOutput, Site, read_until};
 use crate::skipped;
 
 #[test]
@@ -52,21 +52,21 @@ fn whole_system_runs(system: &System) {
     system
         .ctl("check -n monitor,far")
         .expect(0)
-        .says("grafana is not installed on the host")
-        .says("alerts are not sent anywhere");
+        .prints("grafana is not installed on the host")
+        .prints("alerts are not sent anywhere");
     install_grafana(system, "n5");
 
     system.ctl("up --yes").expect(0);
     system
         .ctl("up --yes")
         .expect(0)
-        .says("No changes. ")
-        .says("No changes for near, far, monitor.");
+        .prints("No changes. ")
+        .prints("No changes for near, far, monitor.");
     system.await_status(&["scrapes all 5 targets", "runs prometheus, grafana, alertmanager"]);
-    system.ctl("status").never_says("is missing").never_says("a different release");
+    system.ctl("status").never_prints("is missing").never_prints("a different release");
     let grafana = system.open_tunnel("grafana");
-    assert_eq!(exchange(&grafana.address, &grafana.path).0, 200);
-    let health = exchange(&grafana.address, "/api/datasources/uid/paxos-prometheus/health");
+    assert_eq!(http_get(&grafana.address, &grafana.path).0, 200);
+    let health = http_get(&grafana.address, "/api/datasources/uid/paxos-prometheus/health");
     assert_eq!(health.0, 200, "{}", health.1);
     drop(grafana);
     system.sh("n5", &format!("rm {GRAFANA_PLUGIN}"));
@@ -74,13 +74,13 @@ fn whole_system_runs(system: &System) {
 
     system.with_queue(["n1", "n4"], || {
         let release = system.releases.build("second");
-        system.ctl("up --yes").expect(0).says("without closing connections");
+        system.ctl("up --yes").expect(0).prints("without closing connections");
         assert_eq!(site.running_release("n5"), Some(release));
         system.write_inventory(&[1, 2, 3, 5], &services);
-        system.ctl("member replace n3 n5 --yes").expect(0).says("send the scrape targets");
+        system.ctl("member replace n3 n5 --yes").expect(0).prints("send the scrape targets");
     });
     system.await_status(&["scrapes all 5 targets", "did not load its Prometheus plugin"]);
-    system.ctl("status").never_says("is missing");
+    system.ctl("status").never_prints("is missing");
 
     until("the draining process has exited", || site.running_release("n4").is_some());
     site.crash_node("n4");
@@ -89,10 +89,10 @@ fn whole_system_runs(system: &System) {
     failures_reach_alertmanager(system);
 
     for host in site.lab.host_names() {
-        site.lab.switch_off(&host).unwrap();
+        site.lab.power_off(&host).unwrap();
     }
     for host in ["n4", "n5", "n1", "n2"] {
-        site.lab.switch_on(host).unwrap();
+        site.lab.power_on(host).unwrap();
     }
     system.await_status(&["monitor: ready", "scrapes all 5 targets"]);
     system.connect("n1");
@@ -123,9 +123,9 @@ fn services_are_unprivileged(system: &System) {
     system
         .ctl("exec -n near,monitor --as-node -- id -un")
         .expect(0)
-        .says("paxos-gateway")
-        .says("paxos-monitor");
-    system.ctl("exec -n near --as-node -- cat /var/lib/paxos/identity").expect(4).says("denied");
+        .prints("paxos-gateway")
+        .prints("paxos-monitor");
+    system.ctl("exec -n near --as-node -- cat /var/lib/paxos/identity").expect(4).prints("denied");
     let files = format!("{0}/process-* {0}/trace", system.gateway_data_dir());
     let usable = format!("{AS_NOBODY} sh -c 'test -r $0 -o -w $0' $file");
     assert_eq!(
@@ -138,17 +138,17 @@ fn services_are_unprivileged(system: &System) {
 }
 
 fn failures_reach_alertmanager(system: &System) {
-    system.site().lab.switch_off("n4").unwrap();
-    system.ctl("status").expect(0).says("unreachable");
+    system.site().lab.power_off("n4").unwrap();
+    system.ctl("status").expect(0).prints("unreachable");
     // The agent would restart a killed node before the alert fires, so switch off the host.
-    system.site().lab.switch_off("n2").unwrap();
+    system.site().lab.power_off("n2").unwrap();
     let tunnel = system.open_tunnel("alertmanager");
     for (name, label, value) in
         [("PaxosGatewayDown", "gateway", "far"), ("PaxosNodeDown", "node", "n2")]
     {
         until(name, || {
             let alerts: Vec<Value> =
-                serde_json::from_str(&exchange(&tunnel.address, "/api/v2/alerts").1).unwrap();
+                serde_json::from_str(&http_get(&tunnel.address, "/api/v2/alerts").1).unwrap();
             alerts
                 .iter()
                 .any(|it| it["labels"]["alertname"] == name && it["labels"][label] == value)
@@ -165,18 +165,18 @@ fn gateway_supports_the_rollback_and_commands_of_a_node() {
     let gateway = system.gateway("gw", "n2");
     system.write_inventory(&[1], &format!("{gateway}data_dir = '/var/lib/shop'\n"));
     system.sh("n2", "install -d -o paxos-gateway /var/lib/shop && touch /var/lib/shop/orders");
-    system.ctl("up").expect(9).says("done, except on gw");
+    system.ctl("up").expect(9).prints("done, except on gw");
     // An agent must not be left waiting for a port that another process holds.
     system.write_inventory(&[1], &gateway.replace("7382", "22"));
-    system.ctl("up -n gw").expect(7).says("port 22 is used");
+    system.ctl("up -n gw").expect(7).prints("port 22 is used");
     assert_eq!(system.sh("n2", "ls /opt"), "");
     system.write_inventory(&[1], &gateway);
     system.ctl("up --dry-run --detailed-exitcode").expect(10);
     assert_eq!(system.ctl("up -o json").expect(0).json()["changed"], true);
     let first = site.running_release("n2");
 
-    if system.releases.build_one_that_does_not_run().is_some() {
-        system.ctl("up -n gw").expect(9).says("the gateway does not work with its new release");
+    if system.releases.build_broken_release().is_some() {
+        system.ctl("up -n gw").expect(9).prints("the gateway does not work with its new release");
         assert_eq!(site.running_release("n2"), first);
     }
     let second = system.releases.build("second");
@@ -186,24 +186,25 @@ fn gateway_supports_the_rollback_and_commands_of_a_node() {
     until("the status shows the draining process", || {
         system.ctl("status").stdout.contains("draining")
     });
-    let output = system.ctl("restart --yes").expect(0).says("not restarted because it has clients");
-    output.says("still to do: ").says("-n gw --allow disconnect");
+    let output =
+        system.ctl("restart --yes").expect(0).prints("not restarted because it has clients");
+    output.prints("still to do: ").prints("-n gw --allow disconnect");
     system.ctl("restart -n gw --yes").expect(0);
     assert!(client.exists::<_, bool>("k").is_err());
     assert_eq!(site.running_release("n2"), Some(second));
     system.ctl("rollback -n gw --yes").expect(0);
     until("only the first release runs", || site.running_release("n2") == first);
 
-    system.ctl("stop -n gw").expect(2).says("--yes");
+    system.ctl("stop -n gw").expect(2).prints("--yes");
     system.ctl("stop -n gw --yes").expect(0);
-    system.ctl("up --yes").expect(9).says("--allow undo-rollback");
-    system.ctl("up --yes --allow undo-rollback").expect(0).says("an operator stopped it");
-    system.ctl("status").expect(12).says("start -n gw");
+    system.ctl("up --yes").expect(9).prints("--allow undo-rollback");
+    system.ctl("up --yes --allow undo-rollback").expect(0).prints("an operator stopped it");
+    system.ctl("status").expect(12).prints("start -n gw");
     system.ctl("start").expect(0);
     restart_waits_for_the_lock(&system);
-    system.ctl("logs -n gw").expect(0).says("serving HTTP endpoints");
-    let output = system.ctl("logs -n gw --since 9h --lines 1").expect(0).never_says("log_gap");
-    output.says("gw has no lines from before").says("gw has more lines since that time");
+    system.ctl("logs -n gw").expect(0).prints("serving HTTP endpoints");
+    let output = system.ctl("logs -n gw --since 9h --lines 1").expect(0).never_prints("log_gap");
+    output.prints("gw has no lines from before").prints("gw has more lines since that time");
 
     system.write_inventory(&[1], "");
     system.ctl(&format!("destroy --gateway {} --yes", site.address("n2"))).expect(0);
@@ -212,7 +213,7 @@ fn gateway_supports_the_rollback_and_commands_of_a_node() {
         system.sh("n2", "cat /mnt/cron/*; ls /var/lib/paxos* /var/lib/shop/* || true"),
         "/var/lib/shop/orders\n"
     );
-    system.ctl("call GET k").expect(0).says("v");
+    system.ctl("call GET k").expect(0).prints("v");
 }
 
 fn restart_waits_for_the_lock(system: &System) {
@@ -246,9 +247,9 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     // A modified copy of the inventory must not take the gateway away from the cluster that it
     // serves.
     system.write_inventory(&[2], &gateway);
-    system.ctl("stop -n gw --yes").expect(7).says("--allow other-cluster");
+    system.ctl("stop -n gw --yes").expect(7).prints("--allow other-cluster");
     system.site().kill_node("n3");
-    system.ctl("destroy -n gw --yes").expect(7).says("--allow other-cluster");
+    system.ctl("destroy -n gw --yes").expect(7).prints("--allow other-cluster");
     system.site().kill_node("n1");
     system.ctl("restore old.paxos --yes").expect(0);
     assert_eq!(system.connect("n3").get::<_, String>("k").unwrap(), "kept");
@@ -256,10 +257,10 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     let mut draining_connection = system.connect("n3");
     let gateway = gateway.replace("60s", "59s");
     system.write_inventory(&[2], &format!("{gateway}socket = true\n"));
-    system.ctl("up -n gw --yes").expect(0).says("redis.sock");
+    system.ctl("up -n gw --yes").expect(0).prints("redis.sock");
     assert!(system.socket_responds("n3"));
     system.write_inventory(&[2], &gateway);
-    system.ctl("up -n gw --yes").expect(0).says("without closing connections");
+    system.ctl("up -n gw --yes").expect(0).prints("without closing connections");
     until("the socket is closed", || !system.socket_responds("n3"));
 
     system.head = system.head.replace("first.", "second.");
@@ -270,7 +271,7 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
         system.ctl("status").stdout.contains("gw is missing the current members or CA")
     });
     system.ctl("up --no-restart").expect(0);
-    system.ctl("status").never_says("is missing");
+    system.ctl("status").never_prints("is missing");
     system.site().crash_node("n2");
     system.connect("n3");
     assert_eq!(draining_connection.get::<_, String>("k").unwrap(), "kept");

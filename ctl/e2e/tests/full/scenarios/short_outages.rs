@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use redis_client::Connection;
 use redis_client::resp::Reply;
 
-use crate::lab_site::{HEALTHY, Site, TABLE};
-use e2e::local_cluster::{SOON, show_times, within};
+use crate::lab_harness::{HEALTHY, Site, TABLE};
+use e2e::local_cluster::{TIMEOUT, assert_within, show_times};
 
 /// How many milliseconds the link is down, and how many times in a row. It is up for 300 ms in
 /// between.
@@ -28,7 +28,7 @@ async fn clients_of_a_follower_get_no_error_while_its_link_flaps() {
         let leader = site.status(&inventory)["leader"]["name"].clone();
         let host = if leader == "n1" { "n2" } else { "n1" };
         let address = format!("{}:6379", site.address(host));
-        let mut client = Connection::open(&address, SOON).await.unwrap();
+        let mut client = Connection::open(&address, TIMEOUT).await.unwrap();
         let faults = tokio::task::spawn_blocking({
             let site = Arc::clone(&site);
             move || flap(&site, host, down_ms, repeats)
@@ -49,7 +49,7 @@ async fn clients_of_a_follower_get_no_error_while_its_link_flaps() {
     let log_file = site.lab.output("n1", "cat /var/lib/paxos/trace/*").unwrap();
     assert!(log_file.contains("reconnecting is faster"), "no connection was replaced");
     let (median, _) = show_times("from link recovery to the next reply", waits);
-    within("median wait", median, Duration::from_millis(300));
+    assert_within("median wait", median, Duration::from_millis(300));
 }
 
 /// Drops the packets between a host and its peers. Returns the times at which the link came back.

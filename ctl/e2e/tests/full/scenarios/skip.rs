@@ -5,7 +5,7 @@ use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
 
-use crate::lab_site::{HEALTHY, Site};
+use crate::lab_harness::{HEALTHY, Site};
 use crate::skipped;
 use bench::groups::Group;
 
@@ -14,7 +14,7 @@ const MEMORY_BYTES: u64 = 64 << 20;
 
 /// Moves the agent and the node into the cgroup. The node has already computed its limits, so it
 /// accepts more data than it can hold.
-fn take_memory_away(site: &Site, host: &str, group: &Group) {
+fn limit_memory(site: &Site, host: &str, group: &Group) {
     for binary in ["paxos-host", "paxos-node"] {
         for pid in site.lab.processes(host, binary).unwrap() {
             // A `paxos-host` process from the last command may be exiting right now.
@@ -25,7 +25,7 @@ fn take_memory_away(site: &Site, host: &str, group: &Group) {
 
 #[test]
 #[ignore = "needs root"]
-fn request_that_exhausts_the_memory_is_named_and_left_out() {
+fn request_that_exhausts_memory_is_reported_and_skipped() {
     let groups = HOSTS.iter().map(|host| Group::new(&format!("skip-{host}"), MEMORY_BYTES));
     let groups: Vec<Group> = match groups.collect() {
         Ok(groups) => groups,
@@ -36,10 +36,10 @@ fn request_that_exhausts_the_memory_is_named_and_left_out() {
     let ctl = |args: &[&str]| site.ctl(&inventory, args);
     ctl(&["up"]).expect(0);
     ctl(&["call", "SET", "first", "1"]).expect(0);
-    ctl(&["skip", "--yes"]).expect(7).says("no request to skip");
+    ctl(&["skip", "--yes"]).expect(7).prints("no request to skip");
 
     for (host, group) in HOSTS.iter().zip(&groups) {
-        take_memory_away(&site, host, group);
+        limit_memory(&site, host, group);
     }
     // After its first call, the script goes into the log without a dry run.
     let eval =
@@ -52,8 +52,8 @@ fn request_that_exhausts_the_memory_is_named_and_left_out() {
     let status = ctl(&["status"]);
     println!("{}", status.stdout);
     assert_eq!(status.suggested()[0], "skip");
-    ctl(&["skip", "--dry-run"]).expect(0).says(cause).says("nothing was changed");
-    ctl(&["skip"]).expect(2).says("--yes");
+    ctl(&["skip", "--dry-run"]).expect(0).prints(cause).prints("nothing was changed");
+    ctl(&["skip"]).expect(2).prints("--yes");
 
     // This run stops n1 and n2 before their disks show that a member is missing from the inventory.
     let (text, partial) = (fs::read_to_string(&inventory).unwrap(), site.lab.dir().join("2.toml"));
@@ -64,7 +64,7 @@ fn request_that_exhausts_the_memory_is_named_and_left_out() {
     test_support::wait::blocking::until("a repeated crash of n1 or n2", || {
         HOSTS[..2].iter().any(blames)
     });
-    site.ctl(&partial, &["skip", "--yes"]).expect(9).says("unknown whether n3 executed");
+    site.ctl(&partial, &["skip", "--yes"]).expect(9).prints("unknown whether n3 executed");
     assert!(ctl(&["status"]).suggested().iter().all(|command| !command.starts_with("start")));
     assert_eq!(ctl(&["backup"]).expect(5).suggested(), ["skip"]);
     assert_eq!(ctl(&["recover"]).expect(7).suggested(), ["skip"]);
@@ -72,15 +72,15 @@ fn request_that_exhausts_the_memory_is_named_and_left_out() {
     // One node cannot write its skip list, so the run fails with only the other nodes set to skip
     // the request.
     site.lab.output("n3", "mkdir /var/lib/paxos/skipped.part").unwrap();
-    ctl(&["skip", "--yes"]).expect(9).says("cannot write");
+    ctl(&["skip", "--yes"]).expect(9).prints("cannot write");
     assert_eq!(ctl(&["start"]).expect(7).suggested(), ["skip"]);
     site.lab.output("n3", "rmdir /var/lib/paxos/skipped.part").unwrap();
     ctl(&["skip", "--yes"]).expect(0);
 
-    ctl(&HEALTHY).expect(0).never_says("a request");
+    ctl(&HEALTHY).expect(0).never_prints("a request");
     ctl(&["call", "SET", "after", "1"]).expect(0);
     for call in [&["call", "EXISTS", "first", "before", "after"][..], &["call", "DBSIZE"]] {
         assert!(ctl(call).expect(0).stdout.split_whitespace().any(|word| word == "3"), "{call:?}");
     }
-    ctl(&["backup"]).expect(0).says("3 keys");
+    ctl(&["backup"]).expect(0).prints("3 keys");
 }

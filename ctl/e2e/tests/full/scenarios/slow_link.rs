@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::lab_site::{SMALL_FILES, Site};
+use crate::lab_harness::{SMALL_FILES, Site};
 use crate::{show, skipped};
 use e2e::local_cluster::{assert_no_lost_writes, writes_per_second};
 use proof::load::{Load, Spec as LoadSpec};
@@ -20,7 +20,7 @@ use test_support::wait::blocking::eventually;
 use test_support::wait::{until, wait_timeout};
 use tokio::task::JoinHandle;
 
-const LINE_BYTES_PER_S: u64 = 2_000_000;
+const LINK_BYTES_PER_S: u64 = 2_000_000;
 const VALUE_BYTES: usize = 8 << 10;
 /// Number of keys. Their values take 40 MiB in total.
 const KEYS: usize = 5 << 10;
@@ -30,7 +30,7 @@ const CLIENTS: usize = 4;
 const CUT: Duration = Duration::from_secs(2);
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 /// A node keeps an old snapshot for a peer until the peer has made no progress for this long.
-const STREAM_LASTS: Duration = Duration::from_secs(10);
+const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
@@ -53,7 +53,7 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     let load = Load::start(LoadSpec::new(target.clone(), CLIENTS));
     let without = writes_per_second(&load, Duration::from_secs(5)).await;
 
-    let queue = format!("tbf rate {}bit burst 64kb latency 200ms", LINE_BYTES_PER_S * 8);
+    let queue = format!("tbf rate {}bit burst 64kb latency 200ms", LINK_BYTES_PER_S * 8);
     if !change_queues(&site, far, "replace", &queue) {
         return skipped("tc cannot throttle a link (Debian: iproute2; kernel module: sch_tbf)");
     }
@@ -64,7 +64,7 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     let before_cut = incoming();
 
     let (cut_at, cut_writes) = (Instant::now(), load.stats().total().writes_ok);
-    site.cut(far);
+    site.partition(far);
     until("the other nodes accept writes during the partition", async || {
         load.stats().total().writes_ok > cut_writes
     })
@@ -80,7 +80,7 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
         }
     }
     site.heal(far);
-    let is_brief = cut_at.elapsed() < STREAM_LASTS;
+    let is_brief = cut_at.elapsed() < STREAM_TIMEOUT;
     // The follower keeps the part of the snapshot that it received before the interruption, so the
     // file must keep growing from its current size until the snapshot is complete.
     until("the transfer resumes", async || {
@@ -94,22 +94,23 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
 
     // Write more than the link can carry, until `status` reports that writers are throttled.
     let heavy = overwrite(&target);
-    let (told, status) = slowed(&site, &inventory, far).await;
+    let (hint, status) = await_throttling(&site, &inventory, far).await;
     heavy.abort();
     until("the snapshot", async || installed_bytes(&site, far) >= SNAPSHOT_BYTES_MIN).await;
     let took = began.elapsed();
-    until("the end of the throttling", async || told_of(&site.status(&inventory)).is_none()).await;
+    until("the end of the throttling", async || throttle_hint(&site.status(&inventory)).is_none())
+        .await;
     show(&format!(
         "a snapshot of {} MiB over {} MB/s with a partition of {CUT:?}: installed after {:.0} s; \
-         {meanwhile:.0} writes/s meanwhile, {without:.0} without ({:.2}); then: {told}; the \
+         {meanwhile:.0} writes/s meanwhile, {without:.0} without ({:.2}); then: {hint}; the \
          leader: {status}",
         installed_bytes(&site, far) >> 20,
-        LINE_BYTES_PER_S / 1_000_000,
+        LINK_BYTES_PER_S / 1_000_000,
         took.as_secs_f64(),
         meanwhile / without,
     ));
     assert!(meanwhile * 3.0 > without, "the snapshot slows down the writes too much");
-    assert!(took.as_secs() >= SNAPSHOT_BYTES_MIN / LINE_BYTES_PER_S, "the link was not throttled");
+    assert!(took.as_secs() >= SNAPSHOT_BYTES_MIN / LINK_BYTES_PER_S, "the link was not throttled");
 
     assert!(change_queues(&site, far, "delete", ""));
     until("a healthy cluster", async || site.ctl(&inventory, &["status"]).code == 0).await;
@@ -181,28 +182,28 @@ fn overwrite(target: &Target) -> JoinHandle<()> {
 
 /// Waits until the leader throttles writers because `host` lags. Returns the messages from
 /// `paxosctl status` and from the leader's `/status` endpoint.
-async fn slowed(site: &Site, inventory: &Path, host: &str) -> (String, String) {
+async fn await_throttling(site: &Site, inventory: &Path, host: &str) -> (String, String) {
     let mut seen = None;
     until("a message about throttled writers", async || {
         let status = site.status(inventory);
-        let Some(told) = told_of(&status) else { return false };
+        let Some(hint) = throttle_hint(&status) else { return false };
         let Some(leader) = leader(&status) else { return false };
         let ask = "/opt/paxos/paxos-host node get /status";
         let page: Value = serde_json::from_str(&site.lab.output(&leader, ask).unwrap()).unwrap();
         let Some(words) = page["writers_slowed"].as_str() else { return false };
-        seen = Some((told, words.to_owned()));
+        seen = Some((hint, words.to_owned()));
         true
     })
     .await;
-    let (told, words) = seen.expect("just seen");
-    for words in [&told, &words] {
+    let (hint, words) = seen.expect("just seen");
+    for words in [&hint, &words] {
         let begin = format!("writes are throttled to wait for {host}, which is ");
         assert!(words.starts_with(&begin) && words.contains(" slots"), "{words}");
     }
-    (told, words)
+    (hint, words)
 }
 
-fn told_of(status: &Value) -> Option<String> {
+fn throttle_hint(status: &Value) -> Option<String> {
     let hints = status["hints"].as_array()?.iter().filter_map(Value::as_str);
     hints.map(str::to_owned).find(|hint| hint.contains("writes are throttled"))
 }

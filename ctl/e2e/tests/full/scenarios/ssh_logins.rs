@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::lab_site::{CommandOutput, HEALTHY, Site, read_until};
+use crate::lab_harness::{CommandOutput, HEALTHY, Site, read_until};
 use e2e::binaries::paxosctl_binary;
 use test_support::wait::blocking::eventually;
 
@@ -83,16 +83,19 @@ fn pitfall_93_changed_host_key_is_rejected_by_every_command() {
         );
     }
     site.ctl(inventory, &["status", "-o", "wide"])
-        .says("key differs from the recorded one")
-        .says("unreachable");
-    site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
+        .prints("key differs from the recorded one")
+        .prints("unreachable");
+    site.ctl(inventory, &["check", "--trust", "--yes"])
+        .expect(3)
+        .prints("CHANGED")
+        .prints("--replace");
     site.ctl(inventory, &["check", "--trust", "--yes", "--replace"]).expect(0);
     let saved = fs::read(&known_hosts).unwrap();
     assert!(saved.starts_with(comment) && !saved.contains(&0xfc), "{}", saved.escape_ascii());
 
     // A newer version of ssh recorded a key of a type that this version does not know.
     fs::write(&known_hosts, [comment, subject.as_bytes(), b" ssh-future AAAA\n"].concat()).unwrap();
-    site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED");
+    site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).prints("CHANGED");
     site.ctl(inventory, &["check", "--trust", "--yes", "--replace"]).expect(0);
     assert_eq!(fs::read(&known_hosts).unwrap(), saved);
 
@@ -102,9 +105,12 @@ fn pitfall_93_changed_host_key_is_rejected_by_every_command() {
     let mut make = Command::new("ssh-keygen");
     make.args(["-q", "-t", "ecdsa", "-N", "", "-f"]).arg(&host_key);
     assert!(make.status().unwrap().success());
-    site.lab.switch_off("n1").unwrap();
-    site.lab.switch_on("n1").unwrap();
-    site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
+    site.lab.power_off("n1").unwrap();
+    site.lab.power_on("n1").unwrap();
+    site.ctl(inventory, &["check", "--trust", "--yes"])
+        .expect(3)
+        .prints("CHANGED")
+        .prints("--replace");
 
     // The old key is only in a file that the ssh configuration refers to.
     let (home, named) = (site.path("home"), site.path("named file"));
@@ -122,8 +128,8 @@ fn pitfall_93_changed_host_key_is_rejected_by_every_command() {
     let text = fs::read_to_string(inventory).unwrap();
     let text = text.replace("[defaults.ssh]", "[defaults.ssh]\nhost_keys = \"accept-new\"");
     fs::write(&accepting, text).unwrap();
-    at_home(&accepting, &["exec", "true"]).expect(3).says("key differs from the recorded one");
-    trust(&["check", "--trust", "--yes"]).expect(3).says("CHANGED");
+    at_home(&accepting, &["exec", "true"]).expect(3).prints("key differs from the recorded one");
+    trust(&["check", "--trust", "--yes"]).expect(3).prints("CHANGED");
     assert!(!known_hosts.exists());
     trust(&["check", "--trust", "--yes", "--replace"]).expect(0);
     assert_eq!(fs::read(&named).unwrap(), comment, "ssh would accept the old key");
@@ -133,7 +139,7 @@ fn pitfall_93_changed_host_key_is_rejected_by_every_command() {
     fs::rename(&known_hosts, &own_file).unwrap();
     let mut hash = Command::new("ssh-keygen");
     assert!(hash.args(["-q", "-H", "-f"]).arg(&own_file).output().unwrap().status.success());
-    trust(&["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
+    trust(&["check", "--trust", "--yes"]).expect(3).prints("CHANGED").prints("--replace");
     trust(&["check", "--trust", "--yes", "--replace"]).expect(0);
     assert_eq!(fs::read(&own_file).unwrap(), comment, "ssh would accept the old key");
     site.ctl(inventory, &["check"]).expect(0);
@@ -141,7 +147,7 @@ fn pitfall_93_changed_host_key_is_rejected_by_every_command() {
     // The ssh configuration pins a different key than the one in the default file.
     fs::rename(&known_hosts, &own_file).unwrap();
     fs::write(&named, &saved).unwrap();
-    at_home(inventory, &["exec", "true"]).expect(3).says("key differs from the recorded one");
+    at_home(inventory, &["exec", "true"]).expect(3).prints("key differs from the recorded one");
     fs::rename(&own_file, &known_hosts).unwrap();
 
     // A new key alongside the recorded one does not count as a change, even though ssh prefers the
@@ -153,12 +159,12 @@ fn pitfall_93_changed_host_key_is_rejected_by_every_command() {
     let config = host_key.with_file_name("sshd_config");
     let text = fs::read_to_string(&config).unwrap();
     fs::write(&config, format!("HostKey /mnt/etc/second_key\n{text}")).unwrap();
-    site.lab.switch_off("n1").unwrap();
-    site.lab.switch_on("n1").unwrap();
+    site.lab.power_off("n1").unwrap();
+    site.lab.power_on("n1").unwrap();
     site.ctl(inventory, &["check", "--trust", "--yes"])
         .expect(0)
-        .says("already trusted")
-        .says("ecdsa");
+        .prints("already trusted")
+        .prints("ecdsa");
 
     // Only the operator's own file has the key of this type, listed after a key that the host does
     // not have. Only the correct key is copied to the inventory's file.
@@ -181,7 +187,7 @@ fn pitfall_93_changed_host_key_is_rejected_by_every_command() {
     // `paxosctl` cannot read the keys that ssh gets from a command.
     fs::write(home.join(".ssh/config"), "KnownHostsCommand /bin/true").unwrap();
     fs::rename(&known_hosts, &named).unwrap();
-    with_config(&["check", "--trust", "--yes"]).expect(2).says("KnownHostsCommand");
+    with_config(&["check", "--trust", "--yes"]).expect(2).prints("KnownHostsCommand");
     fs::rename(&named, &known_hosts).unwrap();
 }
 
@@ -202,8 +208,8 @@ fn commands_work_through_a_jump_host() {
     fs::copy(site.lab.identity_file(), site.path("id_ed25519")).unwrap();
 
     site.ctl(inventory, &["up", "--dry-run"]).expect(3);
-    unchecked_hosts_get_nothing(&site, inventory);
-    jump_host_chooses_no_key_of_another_host(&site, inventory);
+    unverified_hosts_get_no_sharing_or_forwarding(&site, inventory);
+    jump_host_cannot_choose_another_hosts_key(&site, inventory);
     let output = site.ctl(inventory, &["check", "--trust", "--yes"]).expect(0);
     for host in ["n1", "n2"] {
         assert!(output.stdout.contains(&site.address(host)), "{}", output.stdout);
@@ -215,7 +221,7 @@ fn commands_work_through_a_jump_host() {
     assert!(site.lab.processes("n1", "paxos-node").unwrap().is_empty());
 }
 
-fn jump_host_chooses_no_key_of_another_host(site: &Site, inventory: &Path) {
+fn jump_host_cannot_choose_another_hosts_key(site: &Site, inventory: &Path) {
     let [accepting, keys, of_jump, config] =
         ["accepting.toml", "keys", "of_jump", "ssh_config"].map(|name| site.path(name));
     let text = fs::read_to_string(inventory).unwrap();
@@ -232,7 +238,7 @@ fn jump_host_chooses_no_key_of_another_host(site: &Site, inventory: &Path) {
     // The key of the jump host has changed.
     let changed = format!("{jump} {host_key}\n");
     fs::write(&keys, &changed).unwrap();
-    site.ctl(&accepting, &["exec", "true"]).expect(3).says("key differs from the recorded one");
+    site.ctl(&accepting, &["exec", "true"]).expect(3).prints("key differs from the recorded one");
     assert_eq!(fs::read_to_string(&keys).unwrap(), changed);
 
     // The key of the host has changed, and the file of the jump host trusts the new one for all names.
@@ -241,13 +247,15 @@ fn jump_host_chooses_no_key_of_another_host(site: &Site, inventory: &Path) {
     fs::write(&config, format!("Host {jump}\nUserKnownHostsFile {of_jump:?}")).unwrap();
     with_ssh_config(&config, &accepting, &["exec", "true"])
         .expect(3)
-        .says("key differs from the recorded one");
-    with_ssh_config(&config, &accepting, &["check", "--trust", "--yes"]).expect(3).says("CHANGED");
+        .prints("key differs from the recorded one");
+    with_ssh_config(&config, &accepting, &["check", "--trust", "--yes"])
+        .expect(3)
+        .prints("CHANGED");
 }
 
 /// The user's own ssh configuration shares connections and forwards a socket. Neither may apply
 /// when `check --trust` logs in to hosts whose keys are not verified yet.
-fn unchecked_hosts_get_nothing(site: &Site, inventory: &Path) {
+fn unverified_hosts_get_no_sharing_or_forwarding(site: &Site, inventory: &Path) {
     let (config, shared) = (site.path("ssh_config"), site.path("shared"));
     let (jump, host) = (site.address("n1"), site.address("n2"));
     let text = format!(
@@ -256,7 +264,7 @@ fn unchecked_hosts_get_nothing(site: &Site, inventory: &Path) {
         shared.display()
     );
     fs::write(&config, text).unwrap();
-    with_ssh_config(&config, inventory, &["check", "--trust", "--dry-run"]).expect(0).says(&jump);
+    with_ssh_config(&config, inventory, &["check", "--trust", "--dry-run"]).expect(0).prints(&jump);
     assert!(!shared.exists(), "plain ssh would use the connection to the unverified jump host");
     site.lab.output("n2", "test ! -e /tmp/forwarded").unwrap();
 }
@@ -291,18 +299,18 @@ fn ctrl_c_does_not_close_the_connection(site: &Site, inventory: &Path) {
     eventually("`up` takes the lock", || is_locked().then_some(()));
     kill_process_group(Pid::from_child(&up), Signal::INT).unwrap();
     let output = CommandOutput::of(up.wait_with_output().unwrap());
-    output.says("stopping after the current step").never_says("connection was lost");
+    output.prints("stopping after the current step").never_prints("connection was lost");
     assert!(!is_locked());
 }
 
 /// The operator has logged in to the host before, and reaches it through a `ProxyCommand`.
 #[test]
 #[ignore = "needs root"]
-fn usual_ssh_setup_of_an_operator_works() {
+fn typical_operator_ssh_setup_works() {
     let Some(site) = Site::new("usual", 1) else { return };
     let inventory = &site.open_inventory();
-    keys_of_the_operator_reach_a_colleague(&site, inventory);
-    proxy_command_has_the_terminal_and_its_memory(&site, inventory);
+    operators_host_keys_are_shared_with_a_colleague(&site, inventory);
+    proxy_command_has_a_terminal_and_enough_memory(&site, inventory);
 
     let binaries = site.path("only-ssh");
     fs::create_dir(&binaries).unwrap();
@@ -311,18 +319,18 @@ fn usual_ssh_setup_of_an_operator_works() {
     CommandOutput::of(exec.env("PATH", binaries).output().unwrap()).expect(0);
 }
 
-fn keys_of_the_operator_reach_a_colleague(site: &Site, inventory: &Path) {
+fn operators_host_keys_are_shared_with_a_colleague(site: &Site, inventory: &Path) {
     let (home, shared) = (site.path("home"), site.lab.known_hosts());
     fs::create_dir_all(home.join(".ssh")).unwrap();
     fs::rename(&shared, home.join(".ssh/known_hosts")).unwrap();
     let operator = |args: &[&str]| with_home(&home, &site.command(inventory, args));
-    operator(&["check", "--trust", "--dry-run"]).expect(0).says("trusted on this machine");
+    operator(&["check", "--trust", "--dry-run"]).expect(0).prints("trusted on this machine");
     assert!(!shared.exists());
-    operator(&["check", "--trust"]).expect(0).says("saved the keys of 1 of 1 hosts");
+    operator(&["check", "--trust"]).expect(0).prints("saved the keys of 1 of 1 hosts");
     site.ctl(inventory, &["exec", "true"]).expect(0);
 }
 
-fn proxy_command_has_the_terminal_and_its_memory(site: &Site, inventory: &Path) {
+fn proxy_command_has_a_terminal_and_enough_memory(site: &Site, inventory: &Path) {
     let [proxy, config] = ["proxy.sh", "ssh_config"].map(|name| site.path(name));
     let script = "set -e; printf 'code? ' >/dev/tty; read -r code </dev/tty; [ \"$code\" = 1234 ]\n\
                   dd if=/dev/zero of=/dev/null bs=200M count=1\n\

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::lab_site::{CommandOutput, HEALTHY, START_AGENT, Site};
-use e2e::local_cluster::within;
+use crate::lab_harness::{CommandOutput, HEALTHY, START_AGENT, Site};
+use e2e::local_cluster::assert_within;
 use serde_json::Value;
 use test_support::wait::blocking::eventually;
 
@@ -95,7 +95,7 @@ impl Cluster {
     }
 }
 
-const FOLLOWER_COPY: &str = "data directory is stale";
+const STALE_DISK: &str = "data directory is stale";
 
 #[test]
 #[ignore = "needs root"]
@@ -107,15 +107,15 @@ fn status_is_correct_and_suggests_the_next_step() {
         "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=600m,mode=755 none /var/lib/paxos",
     );
     cluster.ctl(&["up", "--allow=volatile-storage"]).expect(0);
-    cluster.ctl(&HEALTHY).expect(0).says("3/3 up").says("can lose 1 more");
+    cluster.ctl(&HEALTHY).expect(0).prints("3/3 up").prints("can lose 1 more");
 
     builds_differ_in_the_version(&cluster);
-    what_cannot_be_read_is_not_called_dead(&cluster);
-    a_dead_host_and_a_dead_node_need_different_help(&cluster);
+    unreadable_nodes_are_not_reported_as_down(&cluster);
+    dead_host_and_dead_node_get_different_hints(&cluster);
     read_only_disk_needs_more_than_a_start(&cluster);
-    disks_are_judged_by_the_last_minute(&cluster);
-    plans_beside_another_operators_restart_do_no_harm(&cluster);
-    an_older_copy_of_a_disk_is_named(&cluster);
+    disks_are_evaluated_over_the_last_minute(&cluster);
+    plans_during_another_operators_restart_are_safe(&cluster);
+    stale_disk_is_reported(&cluster);
     prometheus_follows_a_replacement(&cluster);
 }
 
@@ -126,7 +126,7 @@ fn builds_differ_in_the_version(cluster: &Cluster) {
     assert!(version.ends_with(&format!("+{current}")), "{version}, {current}");
 }
 
-fn what_cannot_be_read_is_not_called_dead(cluster: &Cluster) {
+fn unreadable_nodes_are_not_reported_as_down(cluster: &Cluster) {
     // Simulate a directory service that delays each login. sshd runs the command twice for each
     // login, and each run takes a second. Without `AuthorizedKeysFile none`, sshd would find the
     // key in a file and would not run the command.
@@ -142,11 +142,11 @@ fn what_cannot_be_read_is_not_called_dead(cluster: &Cluster) {
         })
         .into();
     let inventory = &cluster.inventory;
-    cluster.status_with(inventory, &[]).expect(0).says("healthy").says("3/3 up");
+    cluster.status_with(inventory, &[]).expect(0).prints("healthy").prints("3/3 up");
     let began = Instant::now();
     let hasty = cluster.status_with(inventory, &["--timeout", "1s"]).expect(11);
-    within("`status --timeout 1s`", began.elapsed(), Duration::from_secs(5));
-    hasty.says("unknown   0 of 3 nodes could be read").says("unreadable").says("scrape_from");
+    assert_within("`status --timeout 1s`", began.elapsed(), Duration::from_secs(5));
+    hasty.prints("unknown   0 of 3 nodes could be read").prints("unreadable").prints("scrape_from");
     for (path, text) in configurations {
         fs::write(path, text).unwrap();
     }
@@ -168,24 +168,27 @@ fn what_cannot_be_read_is_not_called_dead(cluster: &Cluster) {
     let line = format!("identity_file = \"{}\"", outsider.display());
     fs::write(&theirs, text.replace(own, &line)).unwrap();
     let rejected = cluster.status_with(&theirs, &[]).expect(11);
-    rejected.says("0 of 3 nodes could be read").says("n1 is alive, but").says("Permission denied");
+    rejected
+        .prints("0 of 3 nodes could be read")
+        .prints("n1 is alive, but")
+        .prints("Permission denied");
     // Use the wrong key for one host only.
     let one = text.replace("name = \"n2\"", &format!("name = \"n2\"\nssh = {{ {line} }}"));
     fs::write(&theirs, one).unwrap();
     let output = cluster.status_with(&theirs, &[]).expect(12);
-    output.says("3/3 up").says("1 node not readable from here").says("n2 is alive, but");
+    output.prints("3/3 up").prints("1 node not readable from here").prints("n2 is alive, but");
 }
 
-fn a_dead_host_and_a_dead_node_need_different_help(cluster: &Cluster) {
-    cluster.site.cut("n2");
+fn dead_host_and_dead_node_get_different_hints(cluster: &Cluster) {
+    cluster.site.partition("n2");
     let began = Instant::now();
     let output = eventually("n2 is unreachable", || {
         let output = cluster.status_with(&cluster.inventory, &[]);
         output.stdout.contains("responds to neither HTTP nor ssh").then_some(output)
     });
-    within("`status` with a dead host", began.elapsed(), Duration::from_secs(20));
-    let output = output.expect(12).says("unreachable").says("check its power and network");
-    let output = output.says(" member replace n");
+    assert_within("`status` with a dead host", began.elapsed(), Duration::from_secs(20));
+    let output = output.expect(12).prints("unreachable").prints("check its power and network");
+    let output = output.prints(" member replace n");
     assert!(!output.stdout.contains(" up`"), "{}", output.stdout);
     cluster.site.heal("n2");
     cluster.ctl(&HEALTHY).expect(0);
@@ -203,14 +206,14 @@ fn read_only_disk_needs_more_than_a_start(cluster: &Cluster) {
         cluster.site.lab.output("n3", "mount -o remount,ro /var/lib/paxos").ok()
     });
     cluster.until(12, &["DOWN", "/var/lib/paxos is read-only"]);
-    let output = cluster.ctl(&["status"]).never_says("starts it");
+    let output = cluster.ctl(&["status"]).never_prints("starts it");
     assert_eq!(output.stdout.matches(remedy).count(), 1, "{output:?}");
     cluster.on("n3", remedy);
     cluster.until(12, &[" start -n n3`"]);
     cluster.ctl(&["start", "-n", "n3"]).expect(0);
 }
 
-fn disks_are_judged_by_the_last_minute(cluster: &Cluster) {
+fn disks_are_evaluated_over_the_last_minute(cluster: &Cluster) {
     let free = "df -Pk /var/lib/paxos | awk 'NR==2 {print int($4 * 1024 - $2 * 1024 * 0.07)}'";
     cluster.on("n3", &format!("fallocate -l $({free}) /var/lib/paxos/trace/filler"));
     cluster.until(0, &["the disk of n3 is 9", "full", " exec -n n3 -- df -h"]);
@@ -230,7 +233,7 @@ fn disks_are_judged_by_the_last_minute(cluster: &Cluster) {
     cluster.on(&leader, &slow.replace("disk 150 600", "heal"));
 }
 
-fn plans_beside_another_operators_restart_do_no_harm(cluster: &Cluster) {
+fn plans_during_another_operators_restart_are_safe(cluster: &Cluster) {
     let lock = cluster.site.hold_lock("n1");
     let restarts = format!(
         "setsid sh -c 'while [ -e /tmp/restarts ]; do {START_AGENT} sleep 0.3; kill -9 $!; done' \
@@ -241,7 +244,7 @@ fn plans_beside_another_operators_restart_do_no_harm(cluster: &Cluster) {
     for _ in 0..8 {
         let output = cluster.ctl(&["up", "--dry-run"]).expect(0);
         assert!(!output.stdout.contains("mv ") && !output.stderr.contains("mv "), "{output:?}");
-        output.says("ann@desk is changing the hosts with \"upgrade\"");
+        output.prints("ann@desk is changing the hosts with \"upgrade\"");
     }
     cluster.on("n2", "rm /tmp/restarts; sleep 0.5");
     cluster.site.kill_node("n2");
@@ -251,22 +254,22 @@ fn plans_beside_another_operators_restart_do_no_harm(cluster: &Cluster) {
     // not do so now.
     cluster.on("n2", "cd /var/lib/paxos; mv identity away");
     let output =
-        cluster.ctl(&["up", "--dry-run"]).expect(7).says("ann@desk has been changing the hosts");
+        cluster.ctl(&["up", "--dry-run"]).expect(7).prints("ann@desk has been changing the hosts");
     assert!(!output.stdout.contains("mv ") && !output.stderr.contains("mv "), "{output:?}");
     assert!(output.stderr.contains("Run this command again when"), "{output:?}");
     let mut up = cluster.site.command(&cluster.inventory, &["up", "--lock-wait", "2m"]);
     let mut up = up.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut voice = BufReader::new(up.stderr.take().unwrap()).lines().map(Result::unwrap);
-    assert!(voice.any(|line| line.contains("waiting for the operator lock: ann@desk")));
+    let mut stderr = BufReader::new(up.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(stderr.any(|line| line.contains("waiting for the operator lock: ann@desk")));
     cluster.on("n2", "cd /var/lib/paxos; mv away identity");
     drop(lock);
-    assert!(voice.any(|line| line.contains("the operator lock is free; planning")));
-    voice.for_each(drop);
+    assert!(stderr.any(|line| line.contains("the operator lock is free; planning")));
+    stderr.for_each(drop);
     assert!(up.wait().unwrap().success());
     cluster.ctl(&HEALTHY).expect(0);
 }
 
-fn an_older_copy_of_a_disk_is_named(cluster: &Cluster) {
+fn stale_disk_is_reported(cluster: &Cluster) {
     let copy = "cd /var/lib; rm -rf newer; cp -a paxos older";
     cluster.kill("n2");
     cluster.on("n2", copy);
@@ -276,7 +279,7 @@ fn an_older_copy_of_a_disk_is_named(cluster: &Cluster) {
     cluster.kill("n2");
     cluster.on("n2", "cd /var/lib; mv paxos newer; mv older paxos");
     cluster.start("n2");
-    cluster.until(12, &["DOWN", "n2 does not count", FOLLOWER_COPY, "put that directory back"]);
+    cluster.until(12, &["DOWN", "n2 does not count", STALE_DISK, "put that directory back"]);
     cluster.site.kill_node("n2");
     cluster.on("n2", "cd /var/lib; mv paxos older; mv newer paxos");
     cluster.start("n2");
@@ -297,13 +300,16 @@ fn prometheus_follows_a_replacement(cluster: &Cluster) {
     let with_n3 = fs::read(&cluster.inventory).unwrap();
     let output = cluster.ctl(&["member", "replace", "n3", "n4", "--yes"]).expect(0);
     fs::write(&cluster.inventory, with_n3).unwrap();
-    output.says("Prometheus now monitors n1, n2, n4");
+    output.prints("Prometheus now monitors n1, n2, n4");
     assert_eq!(nodes(), ["n1", "n2", "n4"]);
     // n3 was replaced, but is still in the inventory. The following commands must ignore n3 and
     // print no warning about it.
-    cluster.ctl(&HEALTHY).expect(0).says("3/3 up");
-    let talk = cluster.ctl(&["status"]).stderr;
-    assert!(talk.starts_with("inventory: ") && talk.lines().count() == 1, "{talk}");
+    cluster.ctl(&HEALTHY).expect(0).prints("3/3 up");
+    let stderr_text = cluster.ctl(&["status"]).stderr;
+    assert!(
+        stderr_text.starts_with("inventory: ") && stderr_text.lines().count() == 1,
+        "{stderr_text}"
+    );
     cluster.ctl(&["monitor", "render"]).expect(0);
     assert_eq!(nodes(), ["n1", "n2", "n4"], "the replaced node does not come back");
 }

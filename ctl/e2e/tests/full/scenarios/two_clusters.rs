@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::lab_site::{CommandOutput, Site};
+use crate::lab_harness::{CommandOutput, Site};
 use e2e::binaries::paxosctl_binary;
 
 /// A cluster with the name `demo`.
@@ -62,7 +62,7 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 #[test]
 #[ignore = "needs root"]
-fn clusters_of_one_name_change_nothing_of_each_other() {
+fn clusters_with_the_same_name_do_not_affect_each_other() {
     let Some(site) = Site::new("twins", 3) else { return };
     fs::create_dir_all(site.path("work/bk")).unwrap();
     let production = Cluster::init(&site, "production.toml", &["n1"]);
@@ -76,10 +76,10 @@ fn clusters_of_one_name_change_nothing_of_each_other() {
 
     staging.ctl("up --new-ca").expect(0);
     staging.ctl(&format!("restore {backup} --yes --drill")).expect(0);
-    staging.ctl("call GETSET city Delft").expect(0).says("Gouda");
-    staging.ctl("monitor render").expect(7).says("another cluster with the name demo");
+    staging.ctl("call GETSET city Delft").expect(0).prints("Gouda");
+    staging.ctl("monitor render").expect(7).prints("another cluster with the name demo");
     staging.ctl("monitor render --dir staging").expect(0);
-    staging.ctl("up --plan production.toml.plan").expect(7).says("cannot execute the saved plan");
+    staging.ctl("up --plan production.toml.plan").expect(7).prints("cannot execute the saved plan");
     staging.write_files();
     staging.ctl("stop --all --yes").expect(0);
     site.lab.output("n3", "rm -r /var/lib/paxos /opt/paxos").unwrap();
@@ -92,8 +92,8 @@ fn clusters_of_one_name_change_nothing_of_each_other() {
     for (path, content) in &before {
         assert!(after.get(path) == Some(content), "{} was changed", path.display());
     }
-    production.ctl("up").expect(0).says("No changes");
-    production.ctl("call GET city").expect(0).says("Gouda");
+    production.ctl("up").expect(0).prints("No changes");
+    production.ctl("call GET city").expect(0).prints("Gouda");
     let newest = production.ctl("backup bk --keep 1 -o json").expect(0).json();
     assert_eq!(files(&site.path("work/bk")).len(), 3, "both staging backups are kept");
     production.ctl("stop --all --yes").expect(0);
@@ -102,13 +102,13 @@ fn clusters_of_one_name_change_nothing_of_each_other() {
 
 /// Blank hosts must detect the running cluster, whether or not they may read its status page.
 fn restore_is_rejected(production: &Cluster<'_>, blank: &Cluster<'_>, backup: &str) {
-    let restore = || blank.ctl(&format!("restore {backup} --yes")).expect(7).says("`--drill`");
-    restore().says("still appears to be running");
+    let restore = || blank.ctl(&format!("restore {backup} --yes")).expect(7).prints("`--drill`");
+    restore().prints("still appears to be running");
     let text = fs::read_to_string(&production.inventory).unwrap();
     let text = text.replace("[security]", "[security]\nscrape_from = [\"10.0.0.0/8\"]");
     fs::write(&production.inventory, text).unwrap();
     production.ctl("up").expect(0);
-    restore().says("this member is not lost");
+    restore().prints("this member is not lost");
 }
 
 #[test]
@@ -121,5 +121,5 @@ fn drill_sends_no_backups_to_the_storage_of_the_real_cluster() {
     fs::write(&inventory, text).unwrap();
     let mut restore = Command::new(paxosctl_binary());
     restore.args(["restore", "demo.paxos", "--drill", "-i"]).arg(inventory.path());
-    CommandOutput::of(restore.output().unwrap()).expect(2).says("remove [backup]");
+    CommandOutput::of(restore.output().unwrap()).expect(2).prints("remove [backup]");
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::lab_site::{CommandOutput, Releases, Site};
+use crate::lab_harness::{CommandOutput, Releases, Site};
 use crate::make_target::free_base_port;
 use e2e::binaries::{node_binary, paxosctl_binary, write_later_release};
 
@@ -30,36 +30,36 @@ fn upgrade_can_be_rolled_back_until_it_is_finished() {
 
     list_hosts(1);
     let first = write_later_release(&binary, 1);
-    ctl("up").expect(0).never_says(UNFINISHED);
+    ctl("up").expect(0).never_prints(UNFINISHED);
     assert_eq!(in_effect("n1"), first, "a new cluster has the newest version of its release");
     ctl("call INCR visits").expect(0);
     write_later_release(&binary, 3);
-    ctl("up --yes").expect(7).says("cannot skip a store version");
+    ctl("up --yes").expect(7).prints("cannot skip a store version");
 
     // This member replays the whole log, using the cluster's first store version instead of its
     // own.
     list_hosts(2);
     let second = write_later_release(&binary, 2);
     ctl("member add n2 --yes").expect(0);
-    ctl("up --finish --yes").expect(7).says("its release does not support");
-    ctl("up --yes").expect(0).says(UNFINISHED);
+    ctl("up --finish --yes").expect(7).prints("its release does not support");
+    ctl("up --yes").expect(0).prints(UNFINISHED);
     ctl("rollback -n n1 --yes").expect(0);
     ctl("up --yes --allow undo-rollback").expect(0);
-    ctl("status").says(UNFINISHED);
+    ctl("status").prints(UNFINISHED);
 
     // The next release can finish this upgrade, and must do so.
     write_later_release(&binary, 3);
-    ctl("up --yes").expect(7).says("first finish the last upgrade");
+    ctl("up --yes").expect(7).prints("first finish the last upgrade");
     let plan = ctl("up --finish --dry-run --detailed-exitcode -o json").expect(10).json();
     assert_eq!(plan["steps"][0]["to"], second, "{plan}");
-    ctl("up --finish").expect(2).says("cannot be rolled back to its previous release");
+    ctl("up --finish").expect(2).prints("cannot be rolled back to its previous release");
     assert_eq!(in_effect("n2"), first);
     let is_raised = |line: &str| line.contains("is in effect");
     assert!(site.kill_at(&inventory, &["up", "--finish", "--yes"], is_raised).is_none());
     ctl("up --finish").expect(0);
-    ctl("up --finish").expect(0).says("No changes");
-    ctl("status").never_says(UNFINISHED);
-    ctl("rollback -n n1 --yes").expect(7).says("a finished upgrade cannot be rolled back");
+    ctl("up --finish").expect(0).prints("No changes");
+    ctl("status").never_prints(UNFINISHED);
+    ctl("rollback -n n1 --yes").expect(7).prints("a finished upgrade cannot be rolled back");
 
     // This member's release no longer supports the cluster's first store version.
     list_hosts(3);
@@ -67,13 +67,13 @@ fn upgrade_can_be_rolled_back_until_it_is_finished() {
     assert_eq!(in_effect("n3"), second);
 
     ctl("stop --all --yes").expect(0);
-    ctl("rollback -n n1 --yes").expect(7).says("a finished upgrade cannot be rolled back");
+    ctl("rollback -n n1 --yes").expect(7).prints("a finished upgrade cannot be rolled back");
     // The second newest snapshots do not need the first version either.
     for host in ["n1", "n2"] {
         let newest = "$(ls /var/lib/paxos/snapshots/snapshot-* | tail -n 1)";
         site.lab.output(host, &format!("truncate -c -s 10 {newest}")).unwrap();
     }
-    ctl("up --yes").expect(0).says(UNFINISHED);
+    ctl("up --yes").expect(0).prints(UNFINISHED);
     assert_eq!(ctl("call GET visits").expect(0).stdout.trim().trim_matches('"'), "1");
 }
 
@@ -93,16 +93,16 @@ fn restore_does_not_finish_an_upgrade() {
 
     write_later_release(&binary, 2);
     ctl("restore old.paxos --yes").expect(0);
-    ctl("status").says(UNFINISHED);
+    ctl("status").prints(UNFINISHED);
     write_later_release(&binary, 1);
     ctl("up --yes").expect(0);
     fs::write(&inventory, both_hosts).unwrap();
     ctl("member add n2 --yes").expect(0);
-    ctl("call GET k").expect(0).says("kept");
+    ctl("call GET k").expect(0).prints("kept");
 }
 
 #[test]
-fn kept_run_follows_each_release_but_skips_none() {
+fn run_with_keep_upgrades_its_data_but_cannot_skip_a_store_version() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_base_port();
     let run = |binary: &Path| {
@@ -115,17 +115,17 @@ fn kept_run_follows_each_release_but_skips_none() {
         let files = format!("find .run/{port}/n1/data/journal .run/{port}/n1/data/snapshots");
         let script = format!("{files} -type f ! -name lock -exec cksum {{}} +");
         let output = Command::new("sh").args(["-c", &script]).current_dir(&directory).output();
-        CommandOutput::of(output.unwrap()).expect(0).says("journal/").stdout
+        CommandOutput::of(output.unwrap()).expect(0).prints("journal/").stdout
     };
-    run(node_binary()).expect(0).never_says("upgraded the data");
+    run(node_binary()).expect(0).never_prints("upgraded the data");
     let later = directory.path().join("paxos-node");
     // In the first round, the node has only a journal. In the second round, it has snapshots.
     for count in [1, 2] {
         let before = data();
         write_later_release(&later, count + 1);
-        assert_ne!(run(&later).says("this release supports no version below").code, 0);
+        assert_ne!(run(&later).prints("this release supports no version below").code, 0);
         assert_eq!(data(), before);
         let version = write_later_release(&later, count);
-        run(&later).expect(0).says(&format!("previous run to store version {version}"));
+        run(&later).expect(0).prints(&format!("previous run to store version {version}"));
     }
 }

@@ -5,15 +5,15 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-use crate::lab_site::{HEALTHY, Site};
-use e2e::local_cluster::SOON;
+use crate::lab_harness::{HEALTHY, Site};
+use e2e::local_cluster::TIMEOUT;
 use test_support::wait::blocking::eventually;
 
 /// Authenticates and sends a command. Returns the first line of its reply, or `None` if the node
 /// refuses or closes the connection.
 fn ask(site: &Site, host: &str, credentials: &str, command: &str) -> Option<String> {
     let mut stream = TcpStream::connect((site.address(host), 6379)).ok()?;
-    stream.set_read_timeout(Some(SOON)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(format!("AUTH {credentials}\r\n{command}\r\n").as_bytes()).ok()?;
     BufReader::new(stream).lines().nth(1)?.ok()
 }
@@ -27,16 +27,16 @@ fn host_that_was_down_never_serves_a_removed_user() {
     fs::write(inventory, closed).unwrap();
     let ctl = |args: &[&str]| site.ctl(inventory, args);
     let add = |name| format!("{name} {}", ctl(&["user", "add", name]).expect(0).stdout.trim());
-    ctl(&["up"]).expect(0).says("user add app");
-    ctl(&HEALTHY).expect(0).says("user add app");
+    ctl(&["up"]).expect(0).prints("user add app");
+    ctl(&HEALTHY).expect(0).prints("user add app");
     let app = add("app");
     let leader = site.status(inventory)["leader"]["name"].as_str().unwrap().to_owned();
     assert_eq!(ask(&site, &leader, &app, "SET k secret").unwrap(), "+OK");
 
-    site.lab.switch_off(&leader).unwrap();
-    ctl(&["user", "list"]).expect(0).says("cannot count its connections").says("at least 0");
-    ctl(&["user", "remove", "app"]).expect(2).says(&format!("use user app at {leader}"));
-    ctl(&["user", "remove", "app", "--allow", "lockout"]).expect(0).never_says("warning");
+    site.lab.power_off(&leader).unwrap();
+    ctl(&["user", "list"]).expect(0).prints("cannot count its connections").prints("at least 0");
+    ctl(&["user", "remove", "app"]).expect(2).prints(&format!("use user app at {leader}"));
+    ctl(&["user", "remove", "app", "--allow", "lockout"]).expect(0).never_prints("warning");
     let web = add("web");
 
     let assert_rejected = |host: &str| {
@@ -45,7 +45,7 @@ fn host_that_was_down_never_serves_a_removed_user() {
             assert!(reply.as_ref().is_none_or(|reply| reply.starts_with('-')), "{reply:?}");
         }
     };
-    site.lab.switch_on(&leader).unwrap();
+    site.lab.power_on(&leader).unwrap();
     eventually("the node serves the new user after the boot", || {
         assert_rejected(&leader);
         ask(&site, &leader, &web, "EXISTS k").filter(|reply| reply == ":1")
@@ -54,11 +54,11 @@ fn host_that_was_down_never_serves_a_removed_user() {
         assert_rejected(&host);
         assert_eq!(ask(&site, &host, &web, "EXISTS stolen").unwrap(), ":0");
     }
-    ctl(&HEALTHY).expect(0).never_says("user add");
-    ctl(&["debug", "audit"]).expect(0).says("user remove app");
+    ctl(&HEALTHY).expect(0).never_prints("user add");
+    ctl(&["debug", "audit"]).expect(0).prints("user remove app");
 
     ctl(&["stop", "--all", "--yes"]).expect(0);
     let output =
-        ctl(&["user", "add", "pay"]).expect(5).says("nothing was changed").says("majority");
+        ctl(&["user", "add", "pay"]).expect(5).prints("nothing was changed").prints("majority");
     assert_eq!(output.stdout, "");
 }

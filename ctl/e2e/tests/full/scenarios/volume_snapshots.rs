@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use rustix::process::{Pid, Signal, kill_process};
 use test_support::wait::blocking::eventually;
 
-use crate::lab_site::{HEALTHY, SMALL_FILES, Site};
+use crate::lab_harness::{HEALTHY, SMALL_FILES, Site};
 use crate::make_target::checkout;
 
 /// The leader, n3, is the only witness of all votes, and its snapshot is the newest.
@@ -23,25 +23,25 @@ fn hosts_restored_from_staggered_snapshots_are_recovered_as_the_guide_says() {
     ctl("call SET later gone").expect(0);
 
     for host in SNAPSHOT_ORDER {
-        site.lab.switch_off(host).unwrap();
+        site.lab.power_off(host).unwrap();
         let lib = site.disk(host).join("var/lib");
         std::fs::remove_dir_all(lib.join("paxos")).unwrap();
         std::fs::rename(lib.join("snapshot"), lib.join("paxos")).unwrap();
     }
     for host in SNAPSHOT_ORDER.into_iter().rev() {
-        site.lab.switch_on(host).unwrap();
+        site.lab.power_on(host).unwrap();
         eventually("the node starts at boot", || {
             site.lab.output(host, "grep -rq 'loaded the data' /var/lib/paxos/trace").ok()
         });
     }
     site.until_status_shows(inventory, 5, &["too few voters can start"]);
 
-    for command in commands_of_guide() {
+    for command in guide_commands() {
         let accept = format!(" --accept-data-loss {}", site.lab.name());
         ctl(&format!("{command} --yes{}", if command == "recover" { &accept } else { "" }))
             .expect(0);
     }
-    site.ctl(inventory, &HEALTHY).expect(0).says("can lose 1 more");
+    site.ctl(inventory, &HEALTHY).expect(0).prints("can lose 1 more");
     let counter: u64 = ctl("call GET counter").expect(0).stdout.trim().parse().unwrap();
     assert!(counter >= before_snapshots, "{counter} < {before_snapshots}");
     assert_eq!(ctl("call EXISTS later").stdout.trim(), "0");
@@ -90,7 +90,7 @@ fn snapshot_under_load(site: &Site) -> u64 {
 }
 
 /// Returns the arguments of the commands in the guide's section about volume snapshots.
-fn commands_of_guide() -> Vec<String> {
+fn guide_commands() -> Vec<String> {
     let guide = std::fs::read_to_string(checkout().join("deploy/operations/recover.md")).unwrap();
     let (_, section) =
         guide.split_once("## All hosts were restored from volume snapshots").unwrap();

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::show;
-use e2e::local_cluster::{current_leader, held_by, memory_bytes, resident_bytes, trim_logs};
+use e2e::local_cluster::{current_leader, memory_bytes, resident_bytes, resource_usage, trim_logs};
 
 /// PITFALLS 70: the leader dies while it sends a snapshot to another node. This node has no
 /// complete copy of the data now. The third node has all data, and must continue the transfer.
@@ -12,7 +12,7 @@ use e2e::local_cluster::{current_leader, held_by, memory_bytes, resident_bytes, 
 async fn unfinished_install_continues_after_its_sender_died() {
     const KEYS: usize = 4_096;
     let mut cluster = small_snapshots().await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let victim = leader % 3 + 1;
     let third = victim % 3 + 1;
     let incoming = cluster.node(victim).data_dir().join("snapshots");
@@ -32,12 +32,12 @@ async fn unfinished_install_continues_after_its_sender_died() {
         // Write a lot of data. The restarted node then needs a while to install a snapshot.
         overwrite(&mut client, KEYS, KEYS * VALUE_BYTES / MIB, b'0' + round).await;
         trim_logs(&cluster, &[leader, third]).await;
-        let source = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let source = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         let had = newest();
         cluster.node(victim).start().unwrap();
         // The node may finish the snapshot before this test sees it. Then the next round tries
         // again.
-        let deadline = tokio::time::Instant::now() + SOON;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         while !is_installing() && newest() <= had {
             assert!(tokio::time::Instant::now() < deadline, "nothing was installed");
             std::thread::sleep(Duration::from_micros(50));
@@ -59,9 +59,9 @@ async fn unfinished_install_continues_after_its_sender_died() {
             let read = call(&mut client, &[b"GET", name.as_bytes()]).await;
             assert_eq!(read, Reply::Bulk(vec![b'0' + round; VALUE_BYTES].into()), "{name}");
         }
-        cluster.wait_until_caught_up(SOON).await.unwrap();
+        cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         cluster.node(source).start().unwrap();
-        cluster.wait_until_caught_up(SOON).await.unwrap();
+        cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         if was_cut == 2 {
             break;
         }
@@ -71,7 +71,7 @@ async fn unfinished_install_continues_after_its_sender_died() {
         "the sender of a snapshot for n{victim} died {was_cut} times; n{third} had all data"
     ));
     assert!(was_cut > 0, "no install was interrupted, so nothing was tested");
-    cluster.nobody_died().unwrap();
+    cluster.check_no_node_exited().unwrap();
 }
 
 const LARGE_STORE_KEYS: usize = 32_768;
@@ -89,12 +89,12 @@ async fn start_with_a_large_store() -> (TestCluster, Client) {
 }
 
 /// Resets the peak memory counter of a process, and returns its current resident memory.
-fn forget_peak(pid: u32) -> u64 {
+fn reset_peak(pid: u32) -> u64 {
     fs::write(format!("/proc/{pid}/clear_refs"), "5").expect("reset the peak memory counter");
     resident_bytes(pid)
 }
 
-/// Checks how much the memory of a process has grown since `forget_peak`. The growth must be much
+/// Checks how much the memory of a process has grown since `reset_peak`. The growth must be much
 /// smaller than the memory for a second copy of the store.
 fn check_peak(pid: u32, before: u64) {
     let data = (LARGE_STORE_KEYS * VALUE_BYTES) as u64;
@@ -111,19 +111,19 @@ fn check_peak(pid: u32, before: u64) {
 #[ignore = "long run"]
 async fn install_does_not_need_memory_for_two_stores() {
     let (mut cluster, mut client) = start_with_a_large_store().await;
-    let victim = cluster.wait_until_caught_up(SOON).await.unwrap() % 3 + 1;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    let victim = cluster.wait_until_caught_up(TIMEOUT).await.unwrap() % 3 + 1;
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     cluster.node(victim).kill();
     trim_entries_that_are_missing(&cluster, victim, &mut client, LARGE_STORE_KEYS).await;
     cluster.node(victim).start().unwrap();
     until("the node has started", async || cluster.node(victim).status().await.is_some()).await;
     let pid = cluster.node(victim).pid().unwrap();
-    let before = forget_peak(pid);
+    let before = reset_peak(pid);
     assert!(
         !was_sent_a_snapshot(&cluster, victim),
         "the install ended before the test could measure it"
     );
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     assert!(was_sent_a_snapshot(&cluster, victim));
     check_peak(pid, before);
 }
@@ -135,7 +135,7 @@ async fn install_does_not_need_memory_for_two_stores() {
 #[ignore = "long run"]
 async fn install_into_a_fragmented_store_needs_little_memory() {
     let (mut cluster, mut client) = start_with_a_large_store().await;
-    let victim = cluster.wait_until_caught_up(SOON).await.unwrap() % 3 + 1;
+    let victim = cluster.wait_until_caught_up(TIMEOUT).await.unwrap() % 3 + 1;
     for first in (0..LARGE_STORE_KEYS).step_by(1_024) {
         let keys: Vec<String> =
             (first..first + 1_024).step_by(8).map(|number| format!("key:{number}")).collect();
@@ -143,13 +143,13 @@ async fn install_into_a_fragmented_store_needs_little_memory() {
         command.extend(keys.iter().map(|key| key.as_bytes()));
         assert_eq!(call(&mut client, &command).await, Reply::Integer(keys.len() as i64));
     }
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let pid = cluster.node(victim).pid().unwrap();
     cluster.node(victim).pause();
     trim_entries_that_are_missing(&cluster, victim, &mut client, LARGE_STORE_KEYS).await;
-    let before = forget_peak(pid);
+    let before = reset_peak(pid);
     cluster.node(victim).resume();
-    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     assert!(was_sent_a_snapshot(&cluster, victim));
     check_peak(pid, before);
 }
@@ -160,12 +160,12 @@ async fn install_into_a_fragmented_store_needs_little_memory() {
 #[ignore = "long run"]
 async fn endless_overwrites_leave_memory_and_disk_flat() {
     const KEYS: usize = 100;
-    const STRETCHES: u64 = 12;
-    /// The test runs in `STRETCHES` equal parts. The first `WARM` parts are the reference for the
-    /// memory and disk use of all later parts. One part is not enough, because the disk use varies
-    /// with the speed of the machine.
-    const WARM: usize = 3;
-    const SNAPSHOTS_A_STRETCH: u64 = 4;
+    const PHASES: u64 = 12;
+    /// The test runs in `PHASES` equal parts. The first `WARM_UP_PHASES` parts are the reference
+    /// for the memory and disk use of all later parts. One part is not enough, because the disk use
+    /// varies with the speed of the machine.
+    const WARM_UP_PHASES: usize = 3;
+    const SNAPSHOTS_PER_PHASE: u64 = 4;
     let mut cluster = small_snapshots().await;
     let mut client = Client::new(cluster.target(), 0);
     let dirs: Vec<PathBuf> = cluster.nodes.iter().map(|node| node.data_dir()).collect();
@@ -173,10 +173,10 @@ async fn endless_overwrites_leave_memory_and_disk_flat() {
     let mut seen = vec![(0, 0); dirs.len()];
     let mut numbers = Vec::new();
     let mut written_mib = 0;
-    for stretch in 1..=STRETCHES {
-        let mut held = [Held::default(); 3];
-        while seen.iter().any(|(_, taken)| *taken < stretch * SNAPSHOTS_A_STRETCH) {
-            overwrite(&mut client, KEYS, 8, b'a' + stretch as u8).await;
+    for phase in 1..=PHASES {
+        let mut held = [UsageRange::default(); 3];
+        while seen.iter().any(|(_, taken)| *taken < phase * SNAPSHOTS_PER_PHASE) {
+            overwrite(&mut client, KEYS, 8, b'a' + phase as u8).await;
             written_mib += 8;
             // Wait until each node has a new snapshot. Without this pause, the clients would write
             // much faster than the nodes take snapshots. The logs would then grow, and the disk use
@@ -186,7 +186,9 @@ async fn endless_overwrites_leave_memory_and_disk_flat() {
             })
             .await;
             for ((node, dir), seen) in cluster.nodes.iter().zip(&dirs).zip(&mut seen) {
-                held.iter_mut().zip(held_by(node)).for_each(|(held, bytes)| held.see(bytes));
+                held.iter_mut()
+                    .zip(resource_usage(node))
+                    .for_each(|(held, bytes)| held.record(bytes));
                 let slot = newest(dir);
                 if slot > seen.0 {
                     *seen = (slot, seen.1 + 1);
@@ -199,16 +201,16 @@ async fn endless_overwrites_leave_memory_and_disk_flat() {
         "{written_mib} MiB over {} KiB of keys, {} snapshots on each node; minimum and maximum of \
          memory, journal, snapshots in KiB, per phase: {:?}",
         (KEYS * VALUE_BYTES) >> 10,
-        STRETCHES * SNAPSHOTS_A_STRETCH,
+        PHASES * SNAPSHOTS_PER_PHASE,
         numbers.iter().map(|held| held.map(|h| (h.least >> 10, h.most >> 10))).collect::<Vec<_>>()
     ));
-    // Number of bytes written after the first `WARM` parts of the test. A node that never freed old
-    // data would have grown by this much.
-    let written = written_mib * MIB as u64 * (STRETCHES - WARM as u64) / STRETCHES;
+    // Number of bytes written after the first `WARM_UP_PHASES` parts of the test. A node that never
+    // freed old data would have grown by this much.
+    let written = written_mib * MIB as u64 * (PHASES - WARM_UP_PHASES as u64) / PHASES;
     assert!(written > 200 << 20, "{written} bytes are too few to show anything");
-    let (warm, later) = numbers.split_at(WARM);
-    let most = |held: &[[Held; 3]], kind: usize| {
-        held.iter().map(|held: &[Held; 3]| held[kind].most).max().unwrap()
+    let (warm, later) = numbers.split_at(WARM_UP_PHASES);
+    let most = |held: &[[UsageRange; 3]], kind: usize| {
+        held.iter().map(|held: &[UsageRange; 3]| held[kind].most).max().unwrap()
     };
     let once = [0, 1, 2].map(|kind| most(warm, kind));
     for (kind, name) in ["memory", "journal", "snapshots"].into_iter().enumerate() {
@@ -220,30 +222,30 @@ async fn endless_overwrites_leave_memory_and_disk_flat() {
     // quarter more.
     until("usage is no higher than after the warm-up", async || {
         overwrite(&mut client, KEYS, 1, b'z').await;
-        let held = cluster.nodes.iter().map(held_by);
+        let held = cluster.nodes.iter().map(resource_usage);
         held.flat_map(|held| held.into_iter().zip(once))
             .all(|(bytes, once)| bytes <= once + once / 4)
     })
     .await;
-    cluster.wait_until_caught_up(SOON).await.unwrap();
-    cluster.nobody_died().unwrap();
+    cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
+    cluster.check_no_node_exited().unwrap();
 }
 
 /// The lowest and the highest number of bytes that any node has used.
 #[derive(Clone, Copy, Debug)]
-struct Held {
+struct UsageRange {
     least: u64,
     most: u64,
 }
 
-impl Default for Held {
-    fn default() -> Held {
-        Held { least: u64::MAX, most: 0 }
+impl Default for UsageRange {
+    fn default() -> UsageRange {
+        UsageRange { least: u64::MAX, most: 0 }
     }
 }
 
-impl Held {
-    fn see(&mut self, bytes: u64) {
+impl UsageRange {
+    fn record(&mut self, bytes: u64) {
         (self.least, self.most) = (self.least.min(bytes), self.most.max(bytes));
     }
 }

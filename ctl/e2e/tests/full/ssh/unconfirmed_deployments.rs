@@ -6,14 +6,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use deploy::artifacts::render;
+use deploy::discovery::facts::{self, AllFacts, Facts};
 use deploy::execute::run::Run;
-use deploy::learn::facts::{self, AllFacts, Facts};
 use deploy::plan::{self, HostPlan, Plan, Step};
 use deploy::progress::Progress;
 use deploy::protocol::{
-    Deployment, Place, Start, TakeLock, UnconfirmedDeployment, Undo, WriteSettings,
+    Deployment, PutTarget, Start, TakeLock, UnconfirmedDeployment, Undo, WriteSettings,
 };
-use deploy::reach::fleet::{Fleet, Member};
+use deploy::remote::fleet::{Fleet, Member};
 use deploy::{digest, layout};
 use serde_json::json;
 
@@ -37,7 +37,7 @@ impl Cluster {
         sshd.create_node_dirs("n1");
         let (inventory, fleet) = sshd.hosts(&["n1", "n2"]).await;
         let (n1, path) = (&fleet.members[0], |name: &str| sshd.directory.path().join(name));
-        n1.session.ask("lock", TakeLock(Default::default())).await.unwrap();
+        n1.session.call("lock", TakeLock(Default::default())).await.unwrap();
 
         // `cc` must exist on this machine, because Cargo used it to link this test.
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/host/tests/host/node.c");
@@ -45,7 +45,7 @@ impl Cluster {
         assert!(built.unwrap().success());
         let release = digest::of_file(&path("node")).unwrap();
         n1.session
-            .upload("copy", &path("node"), Place::Release, &release, &|_, _| ())
+            .upload("copy", &path("node"), PutTarget::Release, &release, &|_, _| ())
             .await
             .unwrap();
         let setup = render::setup(&inventory, &n1.host);
@@ -53,7 +53,7 @@ impl Cluster {
         let deploy = async |name: &str| {
             let text = format!("data_dir = {:?}\n[behaviour]\n# {name}\n", path("n1-data"));
             let settings = digest::name(&digest::of_bytes(text.as_bytes())).to_owned();
-            n1.session.ask("write", WriteSettings(text)).await.unwrap();
+            n1.session.call("write", WriteSettings(text)).await.unwrap();
             let [release, agent] = [&release, &binary].map(|it| digest::name(it).to_owned());
             Deployment { release, settings, agent, setup: setup.name() }
         };
@@ -80,7 +80,7 @@ impl Cluster {
         cluster.set_status(HEALTHY);
         let start =
             Start { restarts: false, keeps_clients: false, unconfirmed: None, confirm_seconds: 0 };
-        cluster.n1().session.ask("start", start).await.unwrap();
+        cluster.n1().session.call("start", start).await.unwrap();
         Some(cluster)
     }
 
@@ -126,14 +126,14 @@ async fn confirmation_depends_only_on_the_restarted_node() {
     let Some(cluster) = Cluster::start().await else { return };
     let n1 = cluster.facts().await;
     let plan = cluster.rollback(&BTreeMap::from([(1, n1.clone()), (2, n1)]));
-    for (status, says, kept) in [
+    for (status, expected, kept) in [
         (r#"{"id":1,"can_accept":true}"#, "does not work with its new release", &cluster.new),
         (HEALTHY, "keeps the previous release", &cluster.old),
     ] {
         cluster.set_status(status);
         let seconds = if status == HEALTHY { 60 } else { 1 };
         let error = cluster.execute(&plan, Duration::from_secs(seconds)).await.unwrap_err();
-        assert!(error.to_string().contains(says), "{error:?}");
+        assert!(error.to_string().contains(expected), "{error:?}");
         let n1 = cluster.facts().await;
         assert_eq!((&n1.process.unwrap().deployment, n1.supervisor.unconfirmed), (kept, None));
     }
@@ -152,9 +152,9 @@ async fn rollback_just_after_an_automatic_rollback_undoes_no_second_change() {
         unconfirmed: Some(unconfirmed.clone()),
         confirm_seconds: 600,
     };
-    cluster.n1().session.ask("restart", start).await.unwrap();
+    cluster.n1().session.call("restart", start).await.unwrap();
     let plan = cluster.rollback(&BTreeMap::from([(1, cluster.facts().await)]));
-    cluster.n1().session.ask("undo", Undo(unconfirmed)).await.unwrap();
+    cluster.n1().session.call("undo", Undo(unconfirmed)).await.unwrap();
     cluster.execute(&plan, Duration::from_secs(60)).await.unwrap();
     assert_eq!(cluster.facts().await.current.as_ref(), Some(&cluster.new));
 }
@@ -166,7 +166,7 @@ async fn hostile_responses_about_members_are_rejected() {
     cluster.set_status(r#"{"id":1,"role":"leader"}"#);
     let mut plan = plan::start(&cluster.inventory, &[], &BTreeMap::new()).unwrap();
     // These addresses were reported by another host.
-    for (address, says) in
+    for (address, expected) in
         [("--config=/x:1", "would be interpreted as an option"), ("a:1", "does not reflect it")]
     {
         let at = |address: &str| {
@@ -178,6 +178,6 @@ async fn hostile_responses_about_members_are_rejected() {
         let change = cluster.execute(&plan, Duration::ZERO);
         let ended = tokio::time::timeout(Duration::from_secs(60), change).await;
         let error = ended.expect("the change never finished").unwrap_err();
-        assert!(error.to_string().contains(says), "{error}");
+        assert!(error.to_string().contains(expected), "{error}");
     }
 }

@@ -103,8 +103,8 @@ impl Tmux {
     /// Waits until the command exits with `code`, and returns the screen.
     #[track_caller]
     pub(crate) fn until_exit(&self, code: i32) -> String {
-        let has_ended = |screen: &str| screen.lines().any(|line| line.starts_with("exit code "));
-        let screen = self.until("the command exits", has_ended);
+        let has_exited = |screen: &str| screen.lines().any(|line| line.starts_with("exit code "));
+        let screen = self.until("the command exits", has_exited);
         assert!(screen.contains(&format!("\nexit code {code}\n")), "{screen}");
         screen
     }

@@ -8,7 +8,7 @@ use super::{Encrypted, PASSWORD, issue};
 use crate::clients::{
     ClientProcess, has_redis_cli, has_ruby_redis, node_js, path_of, python, script,
 };
-use crate::lab_site::CommandOutput;
+use crate::lab_harness::CommandOutput;
 use e2e::binaries::paxosctl_binary;
 use test_support::wait::blocking::eventually;
 
@@ -34,7 +34,7 @@ async fn client_libraries_work_with_rediss() {
             CommandOutput::of(cli.output().unwrap())
         };
         assert_eq!(run("rediss").expect(0).stdout, "OK\n");
-        run("redis").says("this port accepts only TLS");
+        run("redis").prints("this port accepts only TLS");
     }
 }
 
@@ -60,13 +60,13 @@ async fn call_and_import_verify_the_certificates() {
     let site = Encrypted::start(1).await;
     let directory = site.cluster.dir.path();
     let tls = "tls = { ca = \"ca.pem\", ca_key = \"elsewhere.key\" }";
-    ctl(&site, tls, &["call", "PING"]).expect(0).says("PONG");
-    ctl(&site, "", &["call", "PING"]).says("this port accepts only TLS");
-    ctl(&site, "tls.ca = \"ca.pem\"", &["call", "PING"]).expect(2).says("tls needs two files");
+    ctl(&site, tls, &["call", "PING"]).expect(0).prints("PONG");
+    ctl(&site, "", &["call", "PING"]).prints("this port accepts only TLS");
+    ctl(&site, "tls.ca = \"ca.pem\"", &["call", "PING"]).expect(2).prints("tls needs two files");
     let other = "tls = { ca = \"other.pem\", ca_key = \"other.key\", allow_plain = true }";
-    ctl(&site, other, &["up", "--new-ca"]).expect(0).says("created a CA");
-    ctl(&site, other, &["up", "--new-ca"]).expect(7).says("other.pem already exists");
-    ctl(&site, other, &["call", "PING"]).expect(5).says("not signed by a trusted CA");
+    ctl(&site, other, &["up", "--new-ca"]).expect(0).prints("created a CA");
+    ctl(&site, other, &["up", "--new-ca"]).expect(7).prints("other.pem already exists");
+    ctl(&site, other, &["call", "PING"]).expect(5).prints("not signed by a trusted CA");
 
     if !has_redis_cli() || Command::new("redis-server").arg("--version").output().is_err() {
         return crate::skipped("import, because there is no redis-server");
@@ -85,11 +85,11 @@ async fn call_and_import_verify_the_certificates() {
     let url = format!("rediss://127.0.0.1:{port}");
     let mut cli = Command::new("redis-cli");
     cli.arg("--cacert").arg(&site.ca).args(["-u", &url, "SET", "city", "Gouda"]);
-    CommandOutput::of(cli.output().unwrap()).says("OK");
+    CommandOutput::of(cli.output().unwrap()).prints("OK");
 
-    ctl(&site, tls, &["import", &url]).says("not signed by a trusted CA").says("--cacert");
+    ctl(&site, tls, &["import", &url]).prints("not signed by a trusted CA").prints("--cacert");
     let import = ["import", &url, "--redis-ca", "ca.pem"];
-    ctl(&site, other, &import).says("the TLS handshake failed");
-    ctl(&site, tls, &import).expect(0).says("compared 1 key");
-    ctl(&site, tls, &["call", "GET", "city"]).expect(0).says("Gouda");
+    ctl(&site, other, &import).prints("the TLS handshake failed");
+    ctl(&site, tls, &import).expect(0).prints("compared 1 key");
+    ctl(&site, tls, &["call", "GET", "city"]).expect(0).prints("Gouda");
 }

@@ -11,7 +11,7 @@ use redis_client::Target;
 use test_support::wait;
 
 use super::issue;
-use crate::lab_site::{CommandOutput, Site};
+use crate::lab_harness::{CommandOutput, Site};
 use e2e::local_cluster::{assert_no_lost_writes, light_load, wait_for_writes};
 
 const ISSUED: &str = r#"ca = "ca.pem", ca_key = "ca.key""#;
@@ -34,7 +34,7 @@ impl Cluster {
 
     fn ctl(&self, words: &str) -> CommandOutput {
         let words: Vec<&str> = words.split(' ').collect();
-        self.site.ctl(&self.inventory, &words).never_says("PRIVATE KEY")
+        self.site.ctl(&self.inventory, &words).never_prints("PRIVATE KEY")
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -79,9 +79,9 @@ async fn running_cluster_enables_tls_and_renews_certificates_without_a_restart()
     let (pids, plain) = (cluster.pids(), cluster.load(false).await);
 
     cluster.write(2, Some(&format!("{ISSUED}, allow_plain = true")));
-    cluster.ctl("up --dry-run --out plan.json").expect(0).says("`up` would create a CA");
+    cluster.ctl("up --dry-run --out plan.json").expect(0).prints("`up` would create a CA");
     assert!(!cluster.file("ca.key").exists());
-    cluster.ctl("up --plan plan.json").expect(0).says("created a CA");
+    cluster.ctl("up --plan plan.json").expect(0).prints("created a CA");
     assert_eq!(cluster.file("ca.key").metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let encrypted = cluster.load(true).await;
     cluster.assert_undisturbed(plain).await;
@@ -96,37 +96,41 @@ async fn running_cluster_enables_tls_and_renews_certificates_without_a_restart()
     write_files("n1", "n1");
     write_files("n2", "n1");
     cluster.write(2, Some(OWN));
-    cluster.ctl("check -n n2").says("FAIL").says("is not valid for 10.");
+    cluster.ctl("check -n n2").prints("FAIL").prints("is not valid for 10.");
     write_files("n2", "n2");
-    cluster.ctl("up --allow lockout").expect(0).says("~ tls: allowed -> required");
+    cluster.ctl("up --allow lockout").expect(0).prints("~ tls: allowed -> required");
     // A node's status can lag behind a reload.
     let status_has = |text: &str| cluster.ctl("status").stdout.contains(text);
     wait::until("both warnings", async || status_has("same for n2")).await;
-    cluster.ctl("status").says("of n1 expires within 20 days");
+    cluster.ctl("status").prints("of n1 expires within 20 days");
 
     cluster.ctl("debug bundle bundle.tar").expect(0);
     let mut tar = Command::new("tar");
     let bundle =
         CommandOutput::of(tar.arg("-xOf").arg(cluster.site.path("bundle.tar")).output().unwrap());
     let key = fs::read_to_string(cluster.file("n1.key")).unwrap();
-    bundle.says("BEGIN CERTIFICATE").never_says(key.lines().nth(2).unwrap());
+    bundle.prints("BEGIN CERTIFICATE").never_prints(key.lines().nth(2).unwrap());
 
     // The `tls` line is missing, as after `init --from`.
     cluster.write(2, None);
-    cluster.ctl("up --yes").expect(2).says("disables TLS").says("`--allow lockout,less-security`");
-    cluster.ctl("up --yes --allow lockout").expect(2).says("`--allow less-security`");
+    cluster
+        .ctl("up --yes")
+        .expect(2)
+        .prints("disables TLS")
+        .prints("`--allow lockout,less-security`");
+    cluster.ctl("up --yes --allow lockout").expect(2).prints("`--allow less-security`");
 
     cluster.write(2, Some(ISSUED));
-    cluster.ctl("up").expect(0).says("~ certificate: expires");
+    cluster.ctl("up").expect(0).prints("~ certificate: expires");
     wait::until("the warnings clear", async || !status_has("certificate")).await;
-    cluster.ctl("status").never_says("certificate");
+    cluster.ctl("status").never_prints("certificate");
     cluster.assert_undisturbed(encrypted).await;
     assert_eq!(cluster.pids(), pids);
     fs::rename(cluster.file("ca.key"), cluster.file("away")).unwrap();
-    cluster.ctl("up").expect(0).says("No changes");
+    cluster.ctl("up").expect(0).prints("No changes");
 
     cluster.write(3, Some(ISSUED));
-    cluster.ctl("member add n3 --yes").expect(2).says("ca.key does not exist");
+    cluster.ctl("member add n3 --yes").expect(2).prints("ca.key does not exist");
     fs::rename(cluster.file("away"), cluster.file("ca.key")).unwrap();
     cluster.ctl("member add n3 --yes").expect(0);
     cluster.ctl("call -n n3 SET city Gouda").expect(0);
@@ -137,5 +141,5 @@ async fn running_cluster_enables_tls_and_renews_certificates_without_a_restart()
     }
     let name = cluster.site.lab.name();
     cluster.ctl(&format!("recover --yes --accept-data-loss {name} --allow missing-data")).expect(0);
-    cluster.ctl("call -n n1 GET city").expect(0).says("Gouda");
+    cluster.ctl("call -n n1 GET city").expect(0).prints("Gouda");
 }

@@ -3,7 +3,7 @@
 use redis_client::{Command, command};
 
 /// A script that is aborted at a limit, and the cluster it needs.
-pub struct Excess {
+pub struct LimitScenario {
     name: &'static str,
     /// Iterations of an empty loop that the script runs first.
     loop_count: u64,
@@ -12,7 +12,7 @@ pub struct Excess {
     pub expected_error: &'static str,
     pub nodes: Nodes,
     forms: &'static [Form],
-    ways: &'static [Way],
+    routes: &'static [Route],
     /// Length of the list that another client reads in the meantime.
     item_count: usize,
 }
@@ -28,7 +28,7 @@ pub enum Nodes {
 /// The data size limit on nodes with 2 GiB of memory.
 pub const STORE_MIB: u64 = 912;
 
-const STEPS: Excess = Excess {
+const STEPS: LimitScenario = LimitScenario {
     name: "steps",
     // About one second. A request that hits its limit immediately would not delay other clients.
     loop_count: 150_000_000,
@@ -36,21 +36,21 @@ const STEPS: Excess = Excess {
     expected_error: "it ran too long",
     nodes: Nodes::Reduced { store_mib: STORE_MIB },
     forms: &[Form::Eval, Form::Fcall, Form::EvalRo, Form::Multi],
-    ways: &[Way::Direct, Way::DedicatedUpstream, Way::SharedUpstream],
+    routes: &[Route::Direct, Route::DedicatedUpstream, Route::SharedUpstream],
     item_count: 1,
 };
 
 /// The key `long` holds 1 MB.
-pub const EXCESSES: [Excess; 6] = [
+pub const SCENARIOS: [LimitScenario; 6] = [
     STEPS,
-    Excess {
+    LimitScenario {
         name: "working_memory",
         body: "local t = {} while true do t[#t + 1] = redis.call('GET', 'long') .. #t end",
         expected_error: "too much working memory",
         nodes: Nodes::Reduced { store_mib: 8 },
         ..STEPS
     },
-    Excess {
+    LimitScenario {
         name: "data",
         body: "for i = 1, 8 do redis.call('SETRANGE', i, 1000000, 'x') end",
         expected_error: "used memory > 'maxmemory'",
@@ -58,27 +58,27 @@ pub const EXCESSES: [Excess; 6] = [
         forms: &[Form::Eval, Form::Fcall, Form::Multi],
         ..STEPS
     },
-    Excess {
+    LimitScenario {
         name: "reply",
         body: "local t, long = {}, redis.call('GET', 'long') for i = 1, 70 do t[i] = long end return t",
         expected_error: "its reply would have more than",
         ..STEPS
     },
-    Excess {
+    LimitScenario {
         name: "endless RPUSH",
         loop_count: 0,
         body: "local job = string.rep('x', 200) while true do redis.call('RPUSH', 'q', job) end",
         expected_error: "too much working memory",
         nodes: Nodes::Default,
         forms: &[Form::Eval],
-        ways: &[Way::DedicatedUpstream],
+        routes: &[Route::DedicatedUpstream],
         ..STEPS
     },
-    Excess {
+    LimitScenario {
         name: "endless beside LRANGE",
         nodes: Nodes::Default,
         forms: &[Form::EvalRo],
-        ways: &[Way::DedicatedUpstream],
+        routes: &[Route::DedicatedUpstream],
         item_count: 20_000,
         ..STEPS
     },
@@ -93,27 +93,27 @@ enum Form {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum Route {
     Direct,
     DedicatedUpstream,
     SharedUpstream,
 }
 
 pub struct Case<'a> {
-    pub excess: &'a Excess,
+    pub scenario: &'a LimitScenario,
     form: Form,
-    pub way: Way,
+    pub route: Route,
 }
 
-impl Excess {
+impl LimitScenario {
     pub fn cases(&self) -> Vec<Case<'_>> {
         let mut cases = Vec::new();
         for &form in self.forms {
-            for &way in self.ways {
+            for &route in self.routes {
                 // A gateway sends transactions and `EVAL_RO` only over the client's dedicated
                 // upstream connection.
-                if way != Way::SharedUpstream || matches!(form, Form::Eval | Form::Fcall) {
-                    cases.push(Case { excess: self, form, way });
+                if route != Route::SharedUpstream || matches!(form, Form::Eval | Form::Fcall) {
+                    cases.push(Case { scenario: self, form, route });
                 }
             }
         }
@@ -130,12 +130,12 @@ impl Case<'_> {
             Form::EvalRo => "EVAL_RO",
             Form::Multi => "MULTI",
         };
-        let way = match self.way {
-            Way::Direct => "direct",
-            Way::DedicatedUpstream => "own link",
-            Way::SharedUpstream => "shared link",
+        let route = match self.route {
+            Route::Direct => "direct",
+            Route::DedicatedUpstream => "own link",
+            Route::SharedUpstream => "shared link",
         };
-        [self.excess.name, form, way]
+        [self.scenario.name, form, route]
     }
 
     pub fn name(&self) -> String {
@@ -150,7 +150,7 @@ impl Case<'_> {
 
     /// The script returns immediately if called without arguments.
     fn script(&self) -> String {
-        let Excess { loop_count, body, .. } = self.excess;
+        let LimitScenario { loop_count, body, .. } = self.scenario;
         let name = self.name();
         format!("-- {name}\nif #ARGV == 0 then return end for i = 1, {loop_count} do end {body}")
     }
@@ -162,7 +162,7 @@ impl Case<'_> {
             self.script()
         );
         let mut rpush = command(&[b"RPUSH", b"list"]);
-        for number in 0..self.excess.item_count {
+        for number in 0..self.scenario.item_count {
             rpush.push(format!("{number:036}").into());
         }
         vec![

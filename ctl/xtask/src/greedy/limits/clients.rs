@@ -13,9 +13,9 @@ use redis_client::{Client, Command, CommandResult, Connection, Target, command};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
 
-use super::cases::{Case, Way};
+use super::cases::{Case, Route};
 
-const REPLY_WITHIN: Duration = Duration::from_secs(120);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The other client retries a command after this timeout, as redis-py does.
 const LIBRARY_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(2);
@@ -40,19 +40,19 @@ pub struct Measured {
     /// The highest latency of any other client's command.
     pub longest_wait: Duration,
     /// Descriptions of the failed checks.
-    pub faults: Vec<String>,
+    pub failures: Vec<String>,
 }
 
 pub async fn measure(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
     for reply in connect(servers.leader).await?.call_all(&case.preparation()).await? {
         succeeded(reply)?;
     }
-    let address = if case.way == Way::Direct { servers.leader } else { servers.gateway };
+    let address = if case.route == Route::Direct { servers.leader } else { servers.gateway };
     let has_ended = AtomicBool::new(false);
     let greedy = async {
-        let measured = match case.way {
-            Way::Direct | Way::DedicatedUpstream => exceed_alone(case, address).await,
-            Way::SharedUpstream => exceed_on_shared_upstream(case, servers).await,
+        let measured = match case.route {
+            Route::Direct | Route::DedicatedUpstream => exceed_alone(case, address).await,
+            Route::SharedUpstream => exceed_on_shared_upstream(case, servers).await,
         };
         has_ended.store(true, Relaxed);
         measured
@@ -63,15 +63,15 @@ pub async fn measure(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
         Ok(greedy) => {
             measured.request_time = greedy.request_time;
             measured.longest_wait = measured.longest_wait.max(greedy.longest_wait);
-            measured.faults.extend(greedy.faults);
+            measured.failures.extend(greedy.failures);
         }
-        Err(error) => measured.faults.push(error.to_string()),
+        Err(error) => measured.failures.push(error.to_string()),
     }
     Ok(measured)
 }
 
 async fn connect(address: SocketAddr) -> Result<Connection> {
-    Ok(Connection::open(&address.to_string(), REPLY_WITHIN).await?)
+    Ok(Connection::open(&address.to_string(), REPLY_TIMEOUT).await?)
 }
 
 /// Runs the other client. It uses a different database, so it never shares an upstream connection
@@ -85,8 +85,8 @@ async fn read_and_count(address: SocketAddr, has_ended: &AtomicBool) -> Result<M
         // The last `INCR` runs after the greedy request, so it detects a delayed duplicate of an
         // earlier `INCR`.
         let is_last = has_ended.load(Relaxed);
-        insist(&mut client, &[b"LRANGE", b"list", b"0", b"-1"], &mut measured).await?;
-        let reply = insist(&mut client, &[b"INCR", b"count"], &mut measured).await?;
+        call_with_retries(&mut client, &[b"LRANGE", b"list", b"0", b"-1"], &mut measured).await?;
+        let reply = call_with_retries(&mut client, &[b"INCR", b"count"], &mut measured).await?;
         if is_last {
             measured.check_count(&reply, count);
             break;
@@ -97,7 +97,11 @@ async fn read_and_count(address: SocketAddr, has_ended: &AtomicBool) -> Result<M
 }
 
 /// Retries a command until it gets a reply, and records the wait.
-async fn insist(client: &mut Client, words: &[&[u8]], measured: &mut Measured) -> Result<Reply> {
+async fn call_with_retries(
+    client: &mut Client,
+    words: &[&[u8]],
+    measured: &mut Measured,
+) -> Result<Reply> {
     let began = Instant::now();
     loop {
         match client.call(words).await {
@@ -105,7 +109,7 @@ async fn insist(client: &mut Client, words: &[&[u8]], measured: &mut Measured) -
                 measured.longest_wait = measured.longest_wait.max(began.elapsed());
                 return Ok(reply);
             }
-            _ if began.elapsed() < REPLY_WITHIN => sleep(PAUSE).await,
+            _ if began.elapsed() < REPLY_TIMEOUT => sleep(PAUSE).await,
             failure => return Err(format!("the other client got no reply: {failure:?}").into()),
         }
     }
@@ -126,7 +130,7 @@ async fn exceed_alone(case: &Case<'_>, address: SocketAddr) -> Result<Measured> 
 /// Makes several attempts, because the gateway does not always share an upstream connection.
 async fn exceed_on_shared_upstream(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
     for _ in 0..SHARING_ATTEMPTS {
-        if let Some(measured) = exceed_between_neighbours(case, servers).await? {
+        if let Some(measured) = exceed_between_neighbors(case, servers).await? {
             return Ok(measured);
         }
     }
@@ -135,7 +139,7 @@ async fn exceed_on_shared_upstream(case: &Case<'_>, servers: &Servers) -> Result
 
 /// Sends the request between two other clients' `INCR`s. Returns `None` if all checks passed but
 /// the commands did not share an upstream connection.
-async fn exceed_between_neighbours(case: &Case<'_>, servers: &Servers) -> Result<Option<Measured>> {
+async fn exceed_between_neighbors(case: &Case<'_>, servers: &Servers) -> Result<Option<Measured>> {
     let address = servers.gateway;
     let mut clients = [connect(address).await?, connect(address).await?, connect(address).await?];
     succeeded(clients[0].call(&[b"DEL", b"before", b"behind"]).await?)?;
@@ -149,20 +153,20 @@ async fn exceed_between_neighbours(case: &Case<'_>, servers: &Servers) -> Result
     send_together(&mut clients, case.request(&[b"long"]), servers.gateway_pid).await?;
     let began = Instant::now();
     let mut measured = Measured::default();
-    let [before, greedy, behind] = &mut clients;
-    for neighbour in [before, behind] {
-        measured.check_count(&neighbour.receive().await?, SHORT_CALLS + 1);
+    let [before, greedy, after] = &mut clients;
+    for neighbor in [before, after] {
+        measured.check_count(&neighbor.receive().await?, SHORT_CALLS + 1);
     }
     measured.longest_wait = began.elapsed();
     measured.check_rejection(&greedy.receive().await?, case);
     measured.request_time = began.elapsed();
     let was_shared = shared_count(servers).await? >= shared_before + clients.len();
-    Ok((was_shared || !measured.faults.is_empty()).then_some(measured))
+    Ok((was_shared || !measured.failures.is_empty()).then_some(measured))
 }
 
 /// Pauses the gateway while the clients send, so that it reads their commands in one iteration.
 async fn send_together(
-    [before, greedy, behind]: &mut [Connection; 3],
+    [before, greedy, after]: &mut [Connection; 3],
     request: Vec<Command>,
     gateway: Pid,
 ) -> Result<()> {
@@ -171,7 +175,7 @@ async fn send_together(
     let send = async {
         before.send_all(&[command(&[b"INCR", b"before"])]).await?;
         greedy.send_all(&request).await?;
-        behind.send_all(&[command(&[b"INCR", b"behind"])]).await
+        after.send_all(&[command(&[b"INCR", b"behind"])]).await
     };
     let sent = send.await;
     kill_process(gateway, Signal::CONT)?;
@@ -187,15 +191,15 @@ async fn shared_count(servers: &Servers) -> Result<usize> {
 impl Measured {
     fn check_count(&mut self, reply: &Reply, count: usize) {
         if *reply != Reply::Integer(count as i64) {
-            self.faults.push(format!("INCR number {count} got {reply:?}"));
+            self.failures.push(format!("INCR number {count} got {reply:?}"));
         }
     }
 
     fn check_rejection(&mut self, reply: &Reply, case: &Case<'_>) {
         match reply {
-            Reply::Error(text) if text.contains(case.excess.expected_error) => {}
-            Reply::Error(text) => self.faults.push(format!("unexpected error: {text}")),
-            _ => self.faults.push("the request did not hit a limit".to_owned()),
+            Reply::Error(text) if text.contains(case.scenario.expected_error) => {}
+            Reply::Error(text) => self.failures.push(format!("unexpected error: {text}")),
+            _ => self.failures.push("the request did not hit a limit".to_owned()),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The table of accidents that prevent a node from starting.
 //!
 //! Two causes require a bug in the node itself, and have their own tests: divergence in
-//! `scenarios/older_copies.rs`, and a replay mismatch in `node/tests/lockout.rs`.
+//! `scenarios/stale_disks.rs`, and a replay mismatch in `node/tests/lockout.rs`.
 
 use std::fs;
 use std::process::Command;
@@ -33,8 +33,8 @@ pub(super) struct Case {
 /// How `member rebuild` and `recover` protect the data.
 pub(super) enum Guard {
     /// Both require `--allow` with this risk.
-    Asks(&'static str),
-    RecoverAsks(&'static str),
+    NeedsAllow(&'static str),
+    RecoverNeedsAllow(&'static str),
     /// Both fail and report the cause.
     Rejects,
 }
@@ -62,7 +62,7 @@ const PERMISSIONS: Case = Case { cause: "wrong owner or mode", ..DEFAULT };
 const UNMOUNTED: Case = Case {
     accident: |cluster, host| cluster.reboot(host),
     cause: "is not mounted at /var/lib/paxos",
-    guard: Some(Guard::Asks("unmounted-volume")),
+    guard: Some(Guard::NeedsAllow("unmounted-volume")),
     repair: Repair::Lossless(|cluster, host| cluster.on(host, MOUNT_VOLUME)),
     ..DEFAULT
 };
@@ -89,7 +89,7 @@ pub(super) const CASES: &[Case] = &[
             fs::write(path, state.to_string()).unwrap();
         },
         cause: "the cause is unknown",
-        guard: Some(Guard::Asks("missing-data")),
+        guard: Some(Guard::NeedsAllow("missing-data")),
         ..UNMOUNTED
     },
     Case {
@@ -109,7 +109,7 @@ pub(super) const CASES: &[Case] = &[
             cluster.on(host, "mkdir /var/lib/new && mount --bind /var/lib/new /var/lib/paxos");
         },
         cause: "but the node last ran on the volume mounted at /var/lib",
-        guard: Some(Guard::Asks("missing-data")),
+        guard: Some(Guard::NeedsAllow("missing-data")),
         repair: UNMOUNT,
         ..DEFAULT
     },
@@ -127,7 +127,7 @@ pub(super) const CASES: &[Case] = &[
             cluster.on(host, script);
         },
         cause: "its disk is full",
-        guard: Some(Guard::Asks("intact-data")),
+        guard: Some(Guard::NeedsAllow("intact-data")),
         repair: Repair::Lossless(|cluster, host| cluster.on(host, "rm /var/lib/paxos/filler*")),
         ..DEFAULT
     },
@@ -136,7 +136,7 @@ pub(super) const CASES: &[Case] = &[
         prepare: move_data_off_the_volume,
         accident: |cluster, host| cluster.on(host, "mv /var/lib/paxos /var/lib/paxos.old"),
         cause: "/var/lib/paxos does not exist",
-        guard: Some(Guard::RecoverAsks("missing-data")),
+        guard: Some(Guard::RecoverNeedsAllow("missing-data")),
         repair: Repair::MoveBack(|cluster, host| {
             cluster.on(host, "mv /var/lib/paxos.old /var/lib/paxos");
         }),
@@ -148,7 +148,7 @@ pub(super) const CASES: &[Case] = &[
             cluster.on(host, "cd /var/lib/paxos && set -- * && mkdir paxos && mv \"$@\" paxos");
         },
         cause: "but its subdirectory paxos does",
-        guard: Some(Guard::Asks("missing-data")),
+        guard: Some(Guard::NeedsAllow("missing-data")),
         repair: Repair::Lossless(|cluster, host| {
             cluster.on(host, "cd /var/lib/paxos && mv paxos/* . && rmdir paxos");
         }),
@@ -213,7 +213,7 @@ pub(super) const CASES: &[Case] = &[
             cluster.on(host, &format!("perl -MIO::Socket::INET -e '{listen}'"));
         },
         cause: "a port is in use",
-        guard: Some(Guard::Asks("intact-data")),
+        guard: Some(Guard::NeedsAllow("intact-data")),
         repair: Repair::Lossless(|cluster, host| {
             assert_eq!(cluster.site.lab.kill_processes(host, "perl").unwrap(), 1);
         }),
@@ -328,7 +328,7 @@ fn while_stopped(cluster: &Cluster, hosts: &[&str], script: &str) {
 /// Deliberately moves the data to the parent file system, which requires no override.
 fn move_data_off_the_volume(cluster: &Cluster, _: &[&str]) {
     while_stopped(cluster, &HOSTS, "umount paxos && rmdir paxos && mv volume paxos");
-    cluster.ctl("up").expect(0).says("No changes");
+    cluster.ctl("up").expect(0).prints("No changes");
 }
 
 fn copy_from_n3(cluster: &Cluster, host: &str, from: &str, to: &str) {

@@ -38,7 +38,7 @@ pub(crate) fn is_single(faults: &[Fault]) -> bool {
 
 /// Injects a fault, and holds it until the gateway has rerouted its clients and is serving them
 /// through another node.
-pub(crate) fn strike(
+pub(crate) fn inject(
     fleet: &mut Fleet,
     fault: Fault,
     gateway: &LocalGateway,
@@ -52,7 +52,7 @@ pub(crate) fn strike(
     // These requests route the clients to the current leader.
     assert!(replies_arrive(), "the gateway is not serving before {fault:?}");
     let before = gateway.reroute_count();
-    fleet.strike_alone(fault, || {
+    fleet.inject_alone(fault, || {
         let has_rerouted =
             within(SOON, || (gateway.reroute_count() > before).then_some(())).is_some();
         let what = "the gateway rerouted its clients and is serving them".to_owned();

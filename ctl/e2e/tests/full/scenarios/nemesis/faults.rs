@@ -70,18 +70,18 @@ enum Active {
 impl Fleet {
     /// Injects one fault, or two overlapping faults, and heals them. Returns the faults and the
     /// evidence.
-    pub(crate) fn strike(&mut self, fault: Fault) -> (Vec<Fault>, Vec<Evidence>) {
+    pub(crate) fn inject(&mut self, fault: Fault) -> (Vec<Fault>, Vec<Evidence>) {
         let (mut faults, active, mut evidence) = self.begin(fault);
         let second_faults = second_faults(fault);
         let lasts = !matches!(active, Active::Over);
-        let mut strikes_again = lasts && !second_faults.is_empty() && self.rng.random_bool(0.5);
-        if strikes_again {
+        let mut injects_second = lasts && !second_faults.is_empty() && self.rng.random_bool(0.5);
+        if injects_second {
             self.wait(500..1_500);
             // Inject the second fault only if there is still a leader. For example, if the network
             // is a ring of six nodes, each node reaches only two others, and there is no quorum.
-            strikes_again = within(Duration::from_secs(5), || self.leader()).is_some();
+            injects_second = within(Duration::from_secs(5), || self.leader()).is_some();
         }
-        if strikes_again {
+        if injects_second {
             let second_fault = second_faults[self.rng.random_range(0..second_faults.len())];
             let (done, second, seen) = self.begin(second_fault);
             faults.extend(done);
@@ -96,7 +96,7 @@ impl Fleet {
     }
 
     /// Injects one fault, and heals it when `meanwhile` returns.
-    pub(crate) fn strike_alone(
+    pub(crate) fn inject_alone(
         &mut self,
         fault: Fault,
         meanwhile: impl FnOnce() -> Evidence,
@@ -155,7 +155,7 @@ impl Fleet {
             }
             Fault::Loss => {
                 let percent = self.rng.random_range(5..25);
-                self.lose(&all, percent);
+                self.drop_packets(&all, percent);
                 (Active::Cut(all), Vec::new())
             }
             Fault::FullLeader => self.fill(vec![leader], false),
@@ -173,7 +173,7 @@ impl Fleet {
     fn end(&mut self, active: Active) -> Vec<Evidence> {
         match active {
             Active::Over => Vec::new(),
-            Active::Cut(nodes) => self.mend(&nodes),
+            Active::Cut(nodes) => self.heal_network(&nodes),
             Active::Killed(nodes) => {
                 nodes.iter().for_each(|node| self.start(*node));
                 let up = within(SOON, || nodes.iter().all(|n| self.connects(*n)).then_some(()));
@@ -183,11 +183,11 @@ impl Fleet {
                 let state = state_of(process);
                 signal(process, Signal::CONT);
                 self.paused.remove(&node);
-                let goes_on = within(SOON, || (state_of(process) != Some('T')).then_some(()));
-                let acted = state == Some('T') && goes_on.is_some();
+                let resumed = within(SOON, || (state_of(process) != Some('T')).then_some(()));
+                let acted = state == Some('T') && resumed.is_some();
                 vec![Evidence::of(acted, format!("n{node} was paused and resumed"))]
             }
-            Active::Full { nodes, all } => self.make_room(&nodes, all),
+            Active::Full { nodes, all } => self.free_space(&nodes, all),
             Active::Chaos(node) => vec![self.heal(node)],
         }
     }
@@ -242,35 +242,36 @@ impl Fleet {
         };
         signal(process, Signal::STOP);
         self.paused.insert(node);
-        let stands = within(SOON, || (state_of(process) == Some('T')).then_some(()));
-        let evidence = Evidence::of(stands.is_some(), format!("n{node} is in state T"));
+        let stopped = within(SOON, || (state_of(process) == Some('T')).then_some(()));
+        let evidence = Evidence::of(stopped.is_some(), format!("n{node} is in state T"));
         (Active::Paused { node, process }, vec![evidence])
     }
 
     /// Fills the disks of these nodes completely. A node may then delete old files, so
-    /// [`Fleet::make_room`] writes more data until the nodes report a full disk.
+    /// [`Fleet::free_space`] writes more data until the nodes report a full disk.
     fn fill(&mut self, nodes: Vec<u32>, all: bool) -> (Active, Vec<Evidence>) {
         let mut evidence = Vec::new();
         for node in &nodes {
-            let output = self.pour(*node);
+            let output = self.fill_disk(*node);
             let acted = output.contains("No space left");
             evidence.push(Evidence::of(acted, format!("no space left on the disk of n{node}")));
         }
         (Active::Full { nodes, all }, evidence)
     }
 
-    fn pour(&self, node: u32) -> String {
-        let pour = format!("dd if=/dev/zero of=$(mktemp {DISK}/filler.XXXXXX) bs=16k 2>&1 || true");
-        self.shell(&self.all[&node].host, &pour)
+    fn fill_disk(&self, node: u32) -> String {
+        let fill_disk =
+            format!("dd if=/dev/zero of=$(mktemp {DISK}/filler.XXXXXX) bs=16k 2>&1 || true");
+        self.shell(&self.all[&node].host, &fill_disk)
     }
 
     /// Waits until the nodes notice that their disks are full, then frees the space and waits until
     /// they accept writes again.
-    fn make_room(&mut self, nodes: &[u32], all: bool) -> Vec<Evidence> {
+    fn free_space(&mut self, nodes: &[u32], all: bool) -> Vec<Evidence> {
         let mut evidence = Vec::new();
         let mut client = Client::new(self.target(), 0);
         let noticed = within(SOON, || {
-            nodes.iter().for_each(|node| drop(self.pour(*node)));
+            nodes.iter().for_each(|node| drop(self.fill_disk(*node)));
             let statuses = self.statuses();
             if !all {
                 let is_full = |node| statuses.get(node).is_some_and(|status| status.disk_is_full);
@@ -296,7 +297,7 @@ impl Fleet {
             ),
         });
         if !all {
-            evidence.extend(nodes.iter().map(|node| self.lead_leaves(*node)));
+            evidence.extend(nodes.iter().map(|node| self.await_other_leader(*node)));
         }
         for node in nodes {
             self.shell(&self.all[node].host, &format!("rm -f {DISK}/filler.*"));
@@ -314,7 +315,7 @@ impl Fleet {
     /// Waits until a node with free space is the leader and accepts a write. This can take over a
     /// minute: if no other node can take over when the node with the full disk tries to step down,
     /// it waits a minute before trying again.
-    fn lead_leaves(&self, full: u32) -> Evidence {
+    fn await_other_leader(&self, full: u32) -> Evidence {
         let mut client = Client::new(self.target(), 0);
         let new_leader = within(2 * SOON, || {
             let leader = self.leader().filter(|leader| leader.id != full)?.id;

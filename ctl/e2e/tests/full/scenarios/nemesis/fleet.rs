@@ -17,8 +17,8 @@ use rand::rngs::SmallRng;
 use redis_client::Target;
 use tokio::runtime::Runtime;
 
-use crate::lab_site::Site;
-use e2e::binaries::node_that_can_break_rules;
+use crate::lab_harness::Site;
+use e2e::binaries::node_with_test_hooks;
 use test_support::wait::blocking::within;
 
 /// A generous timeout, because other processes use this machine too.
@@ -89,7 +89,7 @@ impl Fleet {
         let (placed, running, paused) = Default::default();
         let mut fleet = Fleet { site, runtime, rng, uuid, all, placed, running, paused };
         let run_cli =
-            std::env::var_os("NEMESIS_NODE").map_or_else(node_that_can_break_rules, PathBuf::from);
+            std::env::var_os("NEMESIS_NODE").map_or_else(node_with_test_hooks, PathBuf::from);
         for host in fleet.site.lab.host_names() {
             let place = fleet.opt(&host).join("paxos-node");
             if std::fs::hard_link(&run_cli, &place).is_err() {
@@ -109,7 +109,7 @@ impl Fleet {
         let members = Members { cluster_uuid: fleet.uuid.clone(), members, ..Members::default() };
         let members = members.to_toml();
         for id in 1..=voters {
-            fleet.introduce(id, &members);
+            fleet.write_members(id, &members);
             fleet.start(id);
         }
         fleet
@@ -174,7 +174,7 @@ impl Fleet {
     }
 
     /// Writes the list of members for a node, before its first start.
-    pub(crate) fn introduce(&self, id: u32, members: &str) {
+    pub(crate) fn write_members(&self, id: u32, members: &str) {
         let file = self.opt(&self.all[&id].host).join(format!("n{id}/members.toml"));
         std::fs::write(file, members).expect("write members.toml");
     }
@@ -264,7 +264,7 @@ impl Fleet {
         let line = |id: &u32| match statuses.get(id) {
             None => match self.process(*id) {
                 Some(process) => format!("  n{id}: no response from process {process}"),
-                None => format!("  n{id} has ended: {}", self.last_words(*id)),
+                None => format!("  n{id} has ended: {}", self.output_tail(*id)),
             },
             Some(s) => format!(
                 "  n{id}: {:?}, leader {:?}, ballot {:?}, configuration {}, chosen {}, applied {}, \
@@ -284,7 +284,7 @@ impl Fleet {
 
     /// Returns the last line of a node's output, which usually says why it exited, followed by some
     /// earlier lines.
-    fn last_words(&self, id: u32) -> String {
+    fn output_tail(&self, id: u32) -> String {
         let output = self.output(id);
         let mut lines: Vec<&str> = output.lines().collect();
         let last = lines.pop().unwrap_or_default();

@@ -5,7 +5,7 @@
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
-use crate::lab_site::Site;
+use crate::lab_harness::Site;
 use e2e::binaries::xtask_binary;
 
 pub(crate) struct Guardian(Child);

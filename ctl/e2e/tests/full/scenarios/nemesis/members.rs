@@ -21,7 +21,7 @@ pub(crate) fn voters(configuration: &Configuration) -> Vec<u32> {
 
 /// Returns the change that must be made before `change`, because the cluster has too many or too
 /// few voters now. Returns `None` if `change` is possible immediately.
-fn makes_way(change: Fault, voters: usize) -> Option<Fault> {
+fn prerequisite(change: Fault, voters: usize) -> Option<Fault> {
     match change {
         Fault::Grow if voters >= *VOTERS.end() => Some(Fault::Shrink),
         Fault::Shrink | Fault::RemoveLeader if voters <= *VOTERS.start() => Some(Fault::Grow),
@@ -34,7 +34,7 @@ impl Fleet {
     pub(crate) fn change_members(&mut self, change: Fault) -> (Vec<Fault>, Vec<Evidence>) {
         let voters = voters(&self.wait_for_leader().configuration).len();
         let (mut done, mut evidence) = (Vec::new(), Vec::new());
-        for change in makes_way(change, voters).into_iter().chain([change]) {
+        for change in prerequisite(change, voters).into_iter().chain([change]) {
             let (what, seen) = match change {
                 Fault::Grow => (change, self.grow()),
                 Fault::Shrink => self.shrink(false),
@@ -53,7 +53,7 @@ impl Fleet {
         let before = self.wait_for_leader().configuration;
         let new = self.join();
         let (_, after) = self.change(&format!("promote n{new}"), |now| voters(now).contains(&new));
-        vec![grown(&before, &after, format!("n{new} joined as a voter"))]
+        vec![configuration_advanced(&before, &after, format!("n{new} joined as a voter"))]
     }
 
     /// Removes the leader or another voter. Returns `RemoveLeader` or `Shrink`, depending on
@@ -67,8 +67,9 @@ impl Fleet {
             true => (Fault::RemoveLeader, "the leader"),
             false => (Fault::Shrink, "a follower"),
         };
-        let removed = grown(&before, &after, format!("n{old}, {which}, was removed"));
-        (done, vec![removed, self.bury(old)])
+        let removed =
+            configuration_advanced(&before, &after, format!("n{old}, {which}, was removed"));
+        (done, vec![removed, self.await_removal(old)])
     }
 
     /// Replaces a voter with a learner in one step.
@@ -80,7 +81,10 @@ impl Fleet {
         let (_, after) = self.change(&format!("replace n{old} n{new}"), |now| {
             voters(now).contains(&new) && !has(now, old)
         });
-        vec![grown(&before, &after, format!("n{new} replaced n{old}")), self.bury(old)]
+        vec![
+            configuration_advanced(&before, &after, format!("n{new} replaced n{old}")),
+            self.await_removal(old),
+        ]
     }
 
     /// Creates a new node on a free host and adds it as a learner.
@@ -101,7 +105,7 @@ impl Fleet {
             let output: serde_json::Value = serde_json::from_str(&output).ok()?;
             output["members_toml"].as_str().map(str::to_owned)
         });
-        self.introduce(id, &members);
+        self.write_members(id, &members);
         self.start(id);
         id
     }
@@ -133,15 +137,16 @@ impl Fleet {
 
     /// Waits until a removed node has exited and left a tombstone, the file that prevents it from
     /// restarting. Then deletes its data.
-    fn bury(&mut self, id: u32) -> Evidence {
+    fn await_removal(&mut self, id: u32) -> Evidence {
         let node = self.all[&id].clone();
-        let grave = format!("cat {}/tombstone", node.data_dir());
-        let buried = within(SOON, || {
+        let read_tombstone = format!("cat {}/tombstone", node.data_dir());
+        let removed = within(SOON, || {
             let ended = self.process(id).is_none();
-            let output = self.site.lab.run(&node.host, &grave).expect("check for a tombstone");
+            let output =
+                self.site.lab.run(&node.host, &read_tombstone).expect("check for a tombstone");
             (ended && output.status.success()).then_some(())
         });
-        if buried.is_none() {
+        if removed.is_none() {
             return Evidence::of(false, format!("n{id} did not exit\n{}", self.describe()));
         }
         self.running.remove(&id);
@@ -189,7 +194,7 @@ fn has(configuration: &Configuration, id: u32) -> bool {
     configuration.members.iter().any(|member| member.id == id)
 }
 
-fn grown(before: &Configuration, after: &Configuration, what: String) -> Evidence {
+fn configuration_advanced(before: &Configuration, after: &Configuration, what: String) -> Evidence {
     let (from, to) = (before.number, after.number);
     Evidence::of(to > from, format!("{what}: configuration {from} -> {to}"))
 }
@@ -199,15 +204,16 @@ fn grown(before: &Configuration, after: &Configuration, what: String) -> Evidenc
 #[test]
 #[ignore = "needs root"]
 fn changes_keep_the_number_of_voters_within_its_limits() {
-    let behind = |change: Fault, voters: usize| match change {
+    let voters_after = |change: Fault, voters: usize| match change {
         Fault::Grow => voters + 1,
         Fault::Replace => voters,
         _ => voters - 1,
     };
     for change in [Fault::Grow, Fault::Shrink, Fault::RemoveLeader, Fault::Replace] {
         for before in VOTERS {
-            let voters = makes_way(change, before).map_or(before, |first| behind(first, before));
-            let after = behind(change, voters);
+            let voters =
+                prerequisite(change, before).map_or(before, |first| voters_after(first, before));
+            let after = voters_after(change, voters);
             assert!(VOTERS.contains(&voters) && VOTERS.contains(&after), "{change:?} at {before}");
         }
     }

@@ -8,7 +8,7 @@ use ctl::verification::faults::Links;
 
 use super::faults::Evidence;
 use super::fleet::Fleet;
-use crate::lab_site::TABLE;
+use crate::lab_harness::TABLE;
 
 impl Fleet {
     /// Drops the packets on these network links. Returns the nodes that now have firewall rules.
@@ -24,7 +24,7 @@ impl Fleet {
     }
 
     /// Drops a random share of all packets that arrive at these nodes.
-    pub(crate) fn lose(&self, nodes: &[u32], percent: u32) {
+    pub(crate) fn drop_packets(&self, nodes: &[u32], percent: u32) {
         let rule = format!("iif != lo numgen random mod 100 < {percent} counter drop");
         for node in nodes {
             self.rule(*node, &rule);
@@ -33,7 +33,7 @@ impl Fleet {
 
     /// Drops all packets to and from a node, including those of clients.
     pub(crate) fn silence(&self, node: u32) {
-        self.site.cut(&self.all[&node].host);
+        self.site.partition(&self.all[&node].host);
     }
 
     /// Drops the incoming packets of a node that match `rule`. Replaces the node's previous rules.
@@ -46,7 +46,7 @@ impl Fleet {
     }
 
     /// Removes the firewall rules. Returns how many packets were dropped at each node.
-    pub(crate) fn mend(&self, nodes: &[u32]) -> Vec<Evidence> {
+    pub(crate) fn heal_network(&self, nodes: &[u32]) -> Vec<Evidence> {
         let mut dropped = Vec::new();
         for node in nodes {
             let host = &self.all[node].host;

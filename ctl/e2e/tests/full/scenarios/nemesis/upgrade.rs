@@ -37,7 +37,7 @@ use super::fleet::SOON;
 use super::guardian::Guardian;
 use super::{DELIVERY_TIMEOUT, LIMITS, actors_had_an_effect, clients_had_an_effect, read_back};
 use crate::gateway::process::Gateway;
-use crate::lab_site::{CommandOutput, Releases, Site};
+use crate::lab_harness::{CommandOutput, Releases, Site};
 use crate::scenarios::backup::SNAPSHOT;
 use crate::show;
 use e2e::binaries::{binary_dir, paxosctl_binary, store_versions_of, write_later_release};
@@ -308,9 +308,9 @@ impl Cluster {
         let output = self.new_ctl("up --finish").expect(0);
         assert_eq!(NODES.map(|it| self.status(it).store_version_on_disk), [self.new_version; 3]);
         if self.old_version == self.new_version {
-            output.says("No changes");
+            output.prints("No changes");
         } else {
-            self.new_ctl("rollback").expect(7).says("cannot be rolled back");
+            self.new_ctl("rollback").expect(7).prints("cannot be rolled back");
             self.old_ctl("up").expect(7);
         }
     }

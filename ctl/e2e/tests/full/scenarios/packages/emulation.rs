@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::lab_site::Site;
+use crate::lab_harness::Site;
 
 /// The kernel's table of emulators is shared by all hosts, so each entry matches only one binary,
 /// and is removed when this value is dropped.

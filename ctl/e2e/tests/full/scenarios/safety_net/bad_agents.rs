@@ -6,8 +6,8 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use super::mixed_hosts::MIXES;
-use super::{FIRST_HOSTS, Net};
-use crate::lab_site::{CommandOutput, KILL_FIRST};
+use super::{FIRST_HOSTS, SafetyNet};
+use crate::lab_harness::{CommandOutput, KILL_FIRST};
 use deploy::digest;
 use e2e::binaries::{host_binary, paxosctl_binary};
 use rustix::process::{Pid, Signal, kill_process};
@@ -25,7 +25,7 @@ const BENIGN_CHANGE: [&str; 2] =
 #[test]
 #[ignore = "needs root"]
 fn bad_agent_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
-    let Some(net) = Net::with_good_agents("watch") else { return };
+    let Some(net) = SafetyNet::with_good_agents("watch") else { return };
     let hosts = &net.hosts;
     hosts.ctl(&["member", "lead", "n3"]).expect(0);
     let others =
@@ -33,7 +33,7 @@ fn bad_agent_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
     let before = others();
     net.build_agent(BAD_UNIT);
     let output = CommandOutput::of(net.new_up(&[]).output().unwrap());
-    output.expect(9).says("a new paxos-host").says("rolled back to");
+    output.expect(9).prints("a new paxos-host").prints("rolled back to");
     net.until_all_have(&good());
     assert_eq!(others(), before);
 
@@ -43,7 +43,7 @@ fn bad_agent_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
         net.until_all_have(&good());
     }
     CommandOutput::of(net.new_up(&[]).output().unwrap()).expect(0);
-    CommandOutput::of(net.new_up(&[]).output().unwrap()).expect(0).says("No changes");
+    CommandOutput::of(net.new_up(&[]).output().unwrap()).expect(0).prints("No changes");
     // After the confirmation, systemd restarts a crashed agent.
     for host in ["n1", "n3"] {
         kill_process(net.agent_of(host).unwrap(), Signal::KILL).unwrap();
@@ -51,7 +51,7 @@ fn bad_agent_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
     net.until_all_have(&new);
     hosts.ctl(&["rollback", "--yes"]).expect(0);
     net.until_all_have(&good());
-    CommandOutput::of(net.new_up(&["--dry-run"]).output().unwrap()).says("installs paxos-host");
+    CommandOutput::of(net.new_up(&["--dry-run"]).output().unwrap()).prints("installs paxos-host");
     net.up_has_nothing_to_do();
 }
 
@@ -61,7 +61,7 @@ mod long_runs {
     #[test]
     #[ignore = "long run"]
     fn hung_agent_or_power_cut_rolls_back_an_unconfirmed_deployment() {
-        let Some(net) = Net::with_good_agents("hung") else { return };
+        let Some(net) = SafetyNet::with_good_agents("hung") else { return };
         net.build_agent(BENIGN_CHANGE);
         for host in FIRST_HOSTS {
             kill_process(net.leave_agent_unconfirmed(host), Signal::STOP).unwrap();
@@ -77,10 +77,10 @@ fn good() -> String {
     digest::of_file(&host_binary()).unwrap()
 }
 
-impl Net {
+impl SafetyNet {
     /// The hosts use systemd, cron and `systemd --user`.
-    fn with_good_agents(purpose: &str) -> Option<Net> {
-        let net = Net::new(purpose, &MIXES[0][..3], KILL_FIRST)?;
+    fn with_good_agents(purpose: &str) -> Option<SafetyNet> {
+        let net = SafetyNet::new(purpose, &MIXES[0][..3], KILL_FIRST)?;
         net.hosts.ctl(&["up"]).expect(0);
         fs::copy(paxosctl_binary(), net.hosts.site().path("paxosctl")).unwrap();
         Some(net)
@@ -136,6 +136,6 @@ impl Net {
             assert_eq!(digest::of_file(&installed).unwrap(), wanted, "on {host}");
         }
         self.hosts.until_healthy();
-        self.writes_go_on();
+        self.check_writes();
     }
 }

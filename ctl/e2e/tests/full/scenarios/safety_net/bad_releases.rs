@@ -5,8 +5,8 @@ use std::fs;
 use std::process::Command;
 
 use super::mixed_hosts::{HostKind, MIXES, MixedHosts};
-use super::{FIRST_HOSTS, Net};
-use crate::lab_site::{CommandOutput, KILL_FIRST};
+use super::{FIRST_HOSTS, SafetyNet};
+use crate::lab_harness::{CommandOutput, KILL_FIRST};
 use e2e::binaries::node_binary;
 use test_support::wait::blocking::eventually;
 
@@ -19,7 +19,7 @@ const FAILURES: [fn(&Deployments, &str); 8] = [
     Deployments::release_hangs,
     Deployments::release_never_becomes_healthy,
     Deployments::stopped_node_gets_a_bad_release,
-    Deployments::nobody_confirms,
+    Deployments::deployment_is_never_confirmed,
     Deployments::disk_is_full,
     Deployments::power_is_cut,
 ];
@@ -27,7 +27,7 @@ const FAILURES: [fn(&Deployments, &str); 8] = [
 /// Each failure hits one host.
 #[test]
 #[ignore = "needs root"]
-fn no_bad_release_stays() {
+fn bad_release_is_always_rolled_back() {
     let Some(deployments) = Deployments::new(&MIXES[0]) else { return };
     for (failure, host) in FAILURES.iter().zip(FIRST_HOSTS.iter().cycle()) {
         deployments.survive(*failure, host);
@@ -35,7 +35,7 @@ fn no_bad_release_stays() {
 }
 
 struct Deployments {
-    net: Net,
+    net: SafetyNet,
     /// The name of the release that works.
     good: String,
 }
@@ -46,7 +46,7 @@ impl Deployments {
     }
 
     fn named(purpose: &str, kinds: &[HostKind]) -> Option<Deployments> {
-        let net = Net::new(purpose, &kinds[..3], KILL_FIRST)?;
+        let net = SafetyNet::new(purpose, &kinds[..3], KILL_FIRST)?;
         let hosts = &net.hosts;
         for host in FIRST_HOSTS {
             let good = hosts.site().disk(host).join(&GOOD[1..]);
@@ -71,7 +71,7 @@ impl Deployments {
         failure(self, host);
         self.until_good_release_runs(host);
         self.hosts().until_healthy();
-        self.net.writes_go_on();
+        self.net.check_writes();
         for host in FIRST_HOSTS {
             assert_eq!(self.hosts().release_of(host), self.good, "on {host}");
         }
@@ -96,7 +96,7 @@ impl Deployments {
     fn upgrade_fails(&self, host: &str, settle: &str) -> CommandOutput {
         let output = self.hosts().ctl(&["up", "--yes", "-n", host, "--settle", settle]);
         assert!([4, 9].contains(&output.code), "{output:?}");
-        output.says(&format!("rolled back to release {}", self.good))
+        output.prints(&format!("rolled back to release {}", self.good))
     }
 
     /// Deploys a working release, and kills `paxosctl` before it can confirm the deployment.
@@ -114,7 +114,7 @@ impl Deployments {
 
     fn release_crashes_at_once(&self, host: &str) {
         self.build("CRASH_AT_ONCE");
-        self.upgrade_fails(host, "10m").says("I will not run");
+        self.upgrade_fails(host, "10m").prints("I will not run");
     }
 
     fn release_crashes_after_a_second(&self, host: &str) {
@@ -137,10 +137,10 @@ impl Deployments {
     fn stopped_node_gets_a_bad_release(&self, host: &str) {
         self.hosts().ctl(&["stop", "-n", host, "--yes"]).expect(0);
         self.build("CRASH_AT_ONCE");
-        self.upgrade_fails(host, "10m").says("I will not run");
+        self.upgrade_fails(host, "10m").prints("I will not run");
     }
 
-    fn nobody_confirms(&self, host: &str) {
+    fn deployment_is_never_confirmed(&self, host: &str) {
         self.deploy_unconfirmed(host, "2s");
     }
 
@@ -151,7 +151,7 @@ impl Deployments {
             "mount -o remount,size=$(df -k --output=used /opt | tail -n 1 | tr -d ' ')k /opt";
         self.hosts().on(host, shrink);
         let output = self.hosts().ctl(&["up", "--yes", "-n", host]);
-        assert_ne!(output.says("No space left").code, 0);
+        assert_ne!(output.prints("No space left").code, 0);
         self.hosts().site().crash_node(host);
         self.until_good_release_runs(host);
         self.hosts().on(host, "mount -o remount,size=4g /opt");
@@ -172,7 +172,7 @@ mod long_runs {
     /// Each failure hits each host.
     #[test]
     #[ignore = "long run"]
-    fn no_bad_release_stays_on_more_hosts() {
+    fn bad_release_is_always_rolled_back_on_more_kinds_of_hosts() {
         std::thread::scope(|scope| {
             for (number, kinds) in MIXES.iter().enumerate() {
                 scope.spawn(move || {

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::lab_site::{CommandOutput, HEALTHY, Releases, Site};
+use crate::lab_harness::{CommandOutput, HEALTHY, Releases, Site};
 use crate::skipped;
 use test_support::wait::blocking::eventually;
 
@@ -18,7 +18,7 @@ pub(super) enum Login {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Starter {
+pub(super) enum Supervisor {
     /// A system unit, or a user unit for a plain login.
     Systemd,
     Cron,
@@ -34,14 +34,14 @@ pub(super) enum Shell {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct HostKind(Login, Starter, Shell);
+pub(super) struct HostKind(Login, Supervisor, Shell);
 
 /// Each mix has all logins, supervisors and shells. Together, the mixes cover every pair of login
 /// and supervisor, and every pair of login and shell.
 pub(super) const MIXES: [[HostKind; 4]; 3] = {
     use Login::{Plain, Root, Sudo};
     use Shell::{Bash, BusyBox, Fish, Tcsh};
-    use Starter::{Cron, Systemd};
+    use Supervisor::{Cron, Systemd};
     [
         [
             HostKind(Root, Systemd, Tcsh),
@@ -85,9 +85,9 @@ impl HostKind {
     /// Returns the field `boot` in the facts of such a host.
     fn boot(self) -> &'static str {
         match (self.0, self.1) {
-            (_, Starter::Cron) => "cron",
-            (Login::Plain, Starter::Systemd) => "user",
-            (_, Starter::Systemd) => "system",
+            (_, Supervisor::Cron) => "cron",
+            (Login::Plain, Supervisor::Systemd) => "user",
+            (_, Supervisor::Systemd) => "system",
         }
     }
 }
@@ -143,7 +143,7 @@ impl MixedHosts {
         text += &format!(
             "\n[[host]]\nname = \"{host}\"\nid = {id}\naddress = \"{address}\"\nssh.user = \"{user}\"\n"
         );
-        if kind.1 == Starter::Cron {
+        if kind.1 == Supervisor::Cron {
             text += "supervisor = \"process\"\n";
         }
         fs::write(&self.releases.inventory, text).unwrap();
@@ -197,8 +197,8 @@ impl MixedHosts {
     }
 
     pub(super) fn cut_power(&self, host: &str) {
-        self.site().lab.switch_off(host).unwrap();
-        self.site().lab.switch_on(host).unwrap();
+        self.site().lab.power_off(host).unwrap();
+        self.site().lab.power_on(host).unwrap();
         self.install_busybox(host);
     }
 

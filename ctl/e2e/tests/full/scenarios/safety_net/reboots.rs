@@ -3,8 +3,8 @@
 use std::fs;
 
 use super::mixed_hosts::MIXES;
-use super::{FIRST_HOSTS, Net};
-use crate::lab_site::KILL_FIRST;
+use super::{FIRST_HOSTS, SafetyNet};
+use crate::lab_harness::KILL_FIRST;
 use test_support::wait::blocking::eventually;
 
 const REBOOT: [&str; 3] = ["restart", "--reboot", "--yes"];
@@ -12,10 +12,10 @@ const REBOOT: [&str; 3] = ["restart", "--reboot", "--yes"];
 #[test]
 #[ignore = "needs root"]
 fn interrupted_reboot_leaves_no_node_down_and_is_finished_by_the_next() {
-    let Some(net) = Net::before_reboots("boot") else { return };
+    let Some(net) = SafetyNet::before_reboots("boot") else { return };
     let (hosts, site) = (&net.hosts, net.hosts.site());
     let before = net.boots();
-    hosts.ctl(&REBOOT).expect(4).says("account ops, which is not allowed to reboot");
+    hosts.ctl(&REBOOT).expect(4).prints("account ops, which is not allowed to reboot");
     net.let_ops_reboot();
     assert_eq!(net.boots(), before);
 
@@ -23,11 +23,11 @@ fn interrupted_reboot_leaves_no_node_down_and_is_finished_by_the_next() {
     hosts.ctl(&["member", "lead", "n2"]).expect(0);
     hosts.on("n1", "printf '#!/bin/sh\\ntouch /run/ordered' > /tmp/late; chmod +x /tmp/late; mount --bind /tmp/late /mnt/bin/reboot");
     site.kill_at(&hosts.releases.inventory, &REBOOT, |line| {
-        let is_ordered = line.ends_with(" rebooting");
-        if is_ordered {
+        let is_requested = line.ends_with(" rebooting");
+        if is_requested {
             eventually("the reboot request", || site.lab.output("n1", "test -e /run/ordered").ok());
         }
-        is_ordered
+        is_requested
     });
     assert_eq!(site.running_release("n1"), None);
     hosts.on("n1", "umount -l /mnt/bin/reboot");
@@ -39,7 +39,7 @@ fn interrupted_reboot_leaves_no_node_down_and_is_finished_by_the_next() {
     let order = output.stderr.lines().filter_map(|line| line.strip_suffix(" rebooting"));
     assert_eq!(Vec::from_iter(order.map(str::trim)), ["n1", "n3", "n2"]);
     assert!(net.boots().iter().zip(before).all(|(now, before)| *now != before));
-    net.writes_go_on();
+    net.check_writes();
 }
 
 mod long_runs {
@@ -47,44 +47,48 @@ mod long_runs {
 
     #[test]
     #[ignore = "long run"]
-    fn reboot_is_broken_off_at_each_step() {
-        let Some(net) = Net::before_reboots("reboot") else { return };
+    fn reboot_is_interrupted_at_each_step() {
+        let Some(net) = SafetyNet::before_reboots("reboot") else { return };
         net.let_ops_reboot();
-        net.break_each_step(&REBOOT, 7, || {
+        net.interrupt_each_step(&REBOOT, 7, || {
             // A host may still be handling the request from the interrupted run.
             eventually("no host is locked", || {
                 FIRST_HOSTS.iter().all(|host| !net.hosts.site().is_locked(host)).then_some(())
             });
             net.hosts.until_healthy();
-            net.writes_go_on();
+            net.check_writes();
         });
     }
 
     #[test]
     #[ignore = "long run"]
     fn stopped_node_stays_stopped_and_lost_host_stops_the_run() {
-        let Some(net) = Net::before_reboots("lost") else { return };
+        let Some(net) = SafetyNet::before_reboots("lost") else { return };
         let hosts = &net.hosts;
         net.let_ops_reboot();
         hosts.ctl(&["stop", "-n", "n2", "--yes"]).expect(0);
-        hosts.ctl(&REBOOT).expect(9).says("back online after").says("without losing the quorum");
+        hosts
+            .ctl(&REBOOT)
+            .expect(9)
+            .prints("back online after")
+            .prints("without losing the quorum");
         assert_eq!(hosts.site().running_release("n2"), None);
         hosts.ctl(&["start"]).expect(0);
 
         hosts.ctl(&["member", "lead", "n3"]).expect(0);
         fs::remove_file(hosts.site().lab.dir().join("hosts/n1/boot.sh")).unwrap();
         let output = hosts.ctl(&[&REBOOT[..], &["--boot-within", "10s"]].concat());
-        let output = output.expect(3).says("did not come back").says("--reboot -n n1,n2,n3");
+        let output = output.expect(3).prints("did not come back").prints("--reboot -n n1,n2,n3");
         assert_eq!(output.stderr.matches(" rebooting").count(), 1);
-        net.writes_go_on();
+        net.check_writes();
     }
 }
 
-impl Net {
-    fn before_reboots(purpose: &str) -> Option<Net> {
-        let net = Net::new(purpose, &MIXES[0][..3], KILL_FIRST)?;
+impl SafetyNet {
+    fn before_reboots(purpose: &str) -> Option<SafetyNet> {
+        let net = SafetyNet::new(purpose, &MIXES[0][..3], KILL_FIRST)?;
         net.hosts.ctl(&["up"]).expect(0);
-        net.writes_go_on();
+        net.check_writes();
         Some(net)
     }
 

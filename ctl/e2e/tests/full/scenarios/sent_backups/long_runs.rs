@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use test_support::wait::blocking::until;
 
 use super::{Operator, quietly};
-use crate::lab_site::Site;
+use crate::lab_harness::Site;
 use crate::make_target::checkout;
 use crate::skipped;
 
@@ -38,19 +38,19 @@ fn hosts_with_systemd_send_backups_to_s3() {
         weed.display()
     )));
     until("the S3 server listens", || TcpStream::connect((&*ip, 8333)).is_ok());
-    operator.switches_backups_on("restic init");
+    operator.enables_backups("restic init");
     operator.loses_one_host();
     operator.loses_all_hosts();
     operator.gets_an_alert();
-    greedy_command_does_not_end_the_node(&operator);
+    memory_hungry_command_does_not_kill_the_node(&operator);
     node_without_a_quorum_sends_nothing(&operator);
 }
 
-fn greedy_command_does_not_end_the_node(operator: &Operator<'_>) {
+fn memory_hungry_command_does_not_kill_the_node(operator: &Operator<'_>) {
     let nodes = operator.nodes();
     operator.write_script("exec dd if=/dev/zero of=/dev/null bs=1G count=1");
     // If there is swap space, the command is not killed and exits on its own.
-    crate::show(&operator.sh("! paxosctl up").expect(0).says("caused by: sh ").stderr);
+    crate::show(&operator.sh("! paxosctl up").expect(0).prints("caused by: sh ").stderr);
     assert_eq!(operator.nodes(), nodes);
 }
 
@@ -60,7 +60,7 @@ fn node_without_a_quorum_sends_nothing(operator: &Operator<'_>) {
         "chain i { type filter hook input priority 0; tcp dport 7380 drop; tcp sport 7380 drop; };";
     lab.output("n1", &format!("nft 'table inet peers {{ {rules} }}'")).unwrap();
     let page = format!("{}:7381", operator.site.address("n1"));
-    until("n1 notices it", || super::exchange(&page, "/readyz").0 == 503);
+    until("n1 notices it", || super::http_get(&page, "/readyz").0 == 503);
     operator.write_script("cat > /dev/null");
-    operator.sh("! paxosctl up").expect(0).says("this node's data may be stale");
+    operator.sh("! paxosctl up").expect(0).prints("this node's data may be stale");
 }

@@ -9,7 +9,7 @@ use test_support::wait::blocking::until;
 
 use super::inbox::Inbox;
 use super::system::System;
-use crate::lab_site::Site;
+use crate::lab_harness::Site;
 
 const MONITOR_DISK: &str = "/var/lib/metrics";
 
@@ -35,7 +35,7 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
     system.write_inventory(&[1], &system.monitor("n1"));
     system.ctl("up --yes").expect(0);
     system.await_status(&["no alert receivers"]);
-    system.ctl("monitor test-alert").expect(4).says("no alert receivers are configured");
+    system.ctl("monitor test-alert").expect(4).prints("no alert receivers are configured");
 
     let environment = system.site().path("alerts.env");
     let alerts = format!(
@@ -51,38 +51,37 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
         fs::write(&environment, lines).unwrap();
     };
     system.write_inventory(&[1], &(system.monitor("n1") + &alerts));
-    system.ctl("up -n monitor").expect(2).says("this machine cannot read");
+    system.ctl("up -n monitor").expect(2).prints("this machine cannot read");
 
     write_secrets("127.0.0.1:1");
-    system.ctl("up --yes").expect(0).never_says("s3cret").never_says("restart the");
-    let output = system.ctl("monitor test-alert").expect(4).says("not delivered to webhook");
-    output.says("connection refused").says("delivered to slack").never_says("s3cret");
+    system.ctl("up --yes").expect(0).never_prints("s3cret").never_prints("restart the");
+    let output = system.ctl("monitor test-alert").expect(4).prints("not delivered to webhook");
+    output.prints("connection refused").prints("delivered to slack").never_prints("s3cret");
     system.await_status(&["alerts do not reach webhook", "no heartbeat"]);
     for command in ["status -o wide-json", "logs -n monitor", "check -n monitor"] {
-        system.ctl(command).expect(0).never_says("s3cret");
+        system.ctl(command).expect(0).never_prints("s3cret");
     }
     system.ctl("debug bundle all.tar").expect(0);
     let bundle = fs::read(system.site().path("all.tar")).unwrap();
     assert!(!String::from_utf8_lossy(&bundle).contains("s3cret"));
     let search = "exec -n n1 --as-node -- grep -rIls s3cret /opt /var/lib";
-    system.ctl(search).never_says(".json").never_says(".yml");
+    system.ctl(search).never_prints(".json").never_prints(".yml");
     assert_eq!(system.sh("n1", "grep -rIl unr3lated /opt /var/lib || true"), "");
 
     write_secrets(&web.to_string());
-    system.ctl("up --yes -o json").expect(0).says("write_alert_secrets").never_says("s3cret");
+    system.ctl("up --yes -o json").expect(0).prints("write_alert_secrets").never_prints("s3cret");
     system
         .ctl("monitor test-alert")
         .expect(0)
-        .says("delivered to webhook")
-        .says("forwarded to email");
+        .prints("delivered to webhook")
+        .prints("forwarded to email");
     system.await_status(&["alerts go to email, slack, webhook"]);
     let slack: Value = serde_json::from_str(&inbox.at("/s3cret-slack")[0]).unwrap();
-    let (slack, letter) =
-        (slack["attachments"].to_string(), inbox.at("mail")[0].replace("=\n", ""));
-    crate::show(&format!("{slack}\n{letter}"));
-    assert!(letter.contains("AUTH PLAIN AGRiAHMzY3JldA"), "the credentials db:s3cret are missing");
+    let (slack, email) = (slack["attachments"].to_string(), inbox.at("mail")[0].replace("=\n", ""));
+    crate::show(&format!("{slack}\n{email}"));
+    assert!(email.contains("AUTH PLAIN AGRiAHMzY3JldA"), "the credentials db:s3cret are missing");
     let title = format!("[CRITICAL] {}: this is a test alert", system.site().lab.name());
-    for message in [slack, letter] {
+    for message in [slack, email] {
         for part in [&title, "Applications are not affected", "First run: paxosctl status"] {
             assert!(message.contains(part), "{part}");
         }
@@ -93,12 +92,12 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
 
     // A second operator does not have the file, so the monitor keeps its secrets.
     fs::remove_file(&environment).unwrap();
-    system.ctl("up --yes").expect(0).says("No changes for monitor");
+    system.ctl("up --yes").expect(0).prints("No changes for monitor");
     system.sh(
         "n1",
         "amtool --alertmanager.url=http://127.0.0.1:7387 silence add -c quiet severity=critical",
     );
-    system.ctl("monitor test-alert").expect(4).says("a silence");
+    system.ctl("monitor test-alert").expect(4).prints("a silence");
 }
 
 #[test]
@@ -120,7 +119,7 @@ fn same_alert_after_a_restart_of_the_monitor_sends_a_new_message() {
 
 /// Starts a monitor with a custom Alertmanager configuration that, like Debian's sample, sends mail
 /// to a nonexistent server.
-fn with_own_file(purpose: &str) -> Option<System> {
+fn with_custom_config(purpose: &str) -> Option<System> {
     let system = lab(purpose, 1)?;
     let config = "route: {receiver: team, group_wait: 0s, group_by: [alertname]}\nreceivers: [{name: team, \
                   email_configs: [{to: a@example.org, from: b@example.org, smarthost: 'localhost:25'}]}]";
@@ -132,25 +131,25 @@ fn with_own_file(purpose: &str) -> Option<System> {
 
 #[test]
 #[ignore = "needs root"]
-fn failed_deliveries_of_an_own_file_show_in_status_and_check() {
-    let Some(system) = with_own_file("undelivered") else { return };
+fn failed_deliveries_with_a_custom_config_show_in_status_and_check() {
+    let Some(system) = with_custom_config("undelivered") else { return };
     system.sh("n1", "amtool --alertmanager.url=http://127.0.0.1:7387 alert add Outage");
     system.await_status(&["alerts do not reach email", "failed deliveries", "connection refused"]);
-    system.ctl("check -n monitor").says("alert delivery is failing");
-    system.ctl("monitor test-alert").expect(4).says("not delivered to email");
+    system.ctl("check -n monitor").prints("alert delivery is failing");
+    system.ctl("monitor test-alert").expect(4).prints("not delivered to email");
 }
 
 #[test]
 #[ignore = "needs root"]
 fn typo_in_a_custom_config_is_rejected_before_the_monitor_stops() {
-    let Some(system) = with_own_file("typo") else { return };
+    let Some(system) = with_custom_config("typo") else { return };
     let prometheus = || system.site().lab.processes("n1", "prometheus").unwrap();
     let before = prometheus();
     system.sh("n1", "sed -i s/group_wait/group_wiat/ /opt/am.yml");
-    assert_ne!(system.ctl("check -n monitor").says("group_wiat").code, 0);
+    assert_ne!(system.ctl("check -n monitor").prints("group_wiat").code, 0);
     system.releases.build("second");
     for command in ["restart -n monitor --yes", "up -n monitor --yes"] {
-        system.ctl(command).expect(7).says("group_wiat");
+        system.ctl(command).expect(7).prints("group_wiat");
     }
     assert_eq!(prometheus(), before);
 }
@@ -168,7 +167,7 @@ fn monitor_with_a_full_disk_is_not_ready() {
 
 #[test]
 #[ignore = "needs root"]
-fn gateway_that_is_cut_off_from_the_nodes_degrades_the_cluster() {
+fn gateway_partitioned_from_the_nodes_degrades_the_cluster() {
     let Some(system) = Site::new("gwcut", 2).map(System::of) else { return };
     system.write_inventory(&[1], &system.gateway("gw", "n2"));
     system.ctl("up --yes").expect(0);
@@ -178,6 +177,6 @@ fn gateway_that_is_cut_off_from_the_nodes_degrades_the_cluster() {
     assert_ne!(system.ctl("status --wait healthy --timeout 3s").code, 0);
     system.unblock("n2");
     system.await_status(&["healthy"]);
-    system.site().lab.switch_off("n2").unwrap();
-    system.ctl("status").expect(0).says("unreachable");
+    system.site().lab.power_off("n2").unwrap();
+    system.ctl("status").expect(0).prints("unreachable");
 }

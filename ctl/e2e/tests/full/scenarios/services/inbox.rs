@@ -7,7 +7,7 @@ use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use crate::lab_site::Site;
+use crate::lab_harness::Site;
 
 struct Message {
     /// The path of a request, or `mail`.

@@ -1,7 +1,7 @@
 use std::time::Instant;
 
 use super::system::System;
-use crate::lab_site::Site;
+use crate::lab_harness::Site;
 
 #[test]
 #[ignore = "long run"]
@@ -23,7 +23,7 @@ fn fifty_gateways_of_which_ten_are_unreachable() {
         )
     };
     system.write_inventory(&[1], &String::from_iter((0..50).map(gateway)));
-    system.site().cut("n6");
+    system.site().partition("n6");
     let timed = |command| {
         let began = Instant::now();
         let output = system.ctl(command);
@@ -35,8 +35,10 @@ fn fifty_gateways_of_which_ten_are_unreachable() {
         ));
         output
     };
-    timed("up").expect(9).says("done, except on g4, g9, g14, g19, g24, g29, g34, g39, g44, g49\n");
+    timed("up")
+        .expect(9)
+        .prints("done, except on g4, g9, g14, g19, g24, g29, g34, g39, g44, g49\n");
     let status =
-        timed("status").expect(0).says("40 gateways  ready").says("10 gateways  unreachable");
+        timed("status").expect(0).prints("40 gateways  ready").prints("10 gateways  unreachable");
     assert!(status.stdout.lines().count() <= 15, "{}", status.stdout);
 }

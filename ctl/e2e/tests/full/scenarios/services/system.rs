@@ -10,7 +10,7 @@ use redis::Commands;
 use rustix::process::{Pid, Signal, kill_process};
 use test_support::wait::blocking::{eventually, until};
 
-use crate::lab_site::{CommandOutput, Releases, Site};
+use crate::lab_harness::{CommandOutput, Releases, Site};
 
 pub(crate) const AS_NOBODY: &str = "setpriv --reuid 65534 --regid 65534 --clear-groups";
 

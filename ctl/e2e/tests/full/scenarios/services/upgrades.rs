@@ -10,8 +10,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use test_support::wait::blocking::until;
 
 use super::system::System;
-use crate::lab_site::Site;
-use crate::scenarios::monitor::exchange;
+use crate::lab_harness::Site;
+use crate::scenarios::monitor::http_get;
 
 const HOST: &str = "n2";
 
@@ -32,16 +32,16 @@ fn clients_do_not_notice_a_gateway_upgrade_with_cron() {
 fn upgrade_and_stop(system: &System, last_command: &str) {
     let processes = || system.site().lab.processes(HOST, "paxos-node").unwrap();
     system.write_inventory(&[1], &(system.gateway("gw", HOST) + "socket = true\n"));
-    system.ctl("up --yes").expect(0).says("redis.sock");
+    system.ctl("up --yes").expect(0).prints("redis.sock");
     let first_pid = processes()[0];
     let mut at_first = system.connect(HOST);
     with_clients(system, first_pid, || {
         system.releases.build("second");
-        system.ctl("up -n gw --yes").expect(0).says("without closing connections");
+        system.ctl("up -n gw --yes").expect(0).prints("without closing connections");
         await_siblings(system, "retired", 1);
         let mut at_second = system.connect(HOST);
-        if system.releases.build_one_that_does_not_run().is_some() {
-            system.ctl("up -n gw --yes").expect(9).says("does not work with its new release");
+        if system.releases.build_broken_release().is_some() {
+            system.ctl("up -n gw --yes").expect(9).prints("does not work with its new release");
         }
         system.releases.build("third");
         system.ctl("up -n gw --yes").expect(0);
@@ -53,17 +53,17 @@ fn upgrade_and_stop(system: &System, last_command: &str) {
         system
             .ctl("up -n gw --yes")
             .expect(7)
-            .says("two draining processes")
-            .says("--allow disconnect");
+            .prints("two draining processes")
+            .prints("--allow disconnect");
         at_second.set::<_, _, ()>("k", "v").unwrap();
         drop(at_second);
         until("the second process exits", || processes().len() == 2);
-        system.ctl("rollback -n gw --yes").expect(0).says("without closing connections");
+        system.ctl("rollback -n gw --yes").expect(0).prints("without closing connections");
     });
     let http = format!("{}:7383", system.site().address(HOST));
     until("the third process exits", || processes().len() == 2);
     until("the metrics count the first process's client", || {
-        exchange(&http, "/metrics").1.contains("\npaxos_gateway_clients 1\n")
+        http_get(&http, "/metrics").1.contains("\npaxos_gateway_clients 1\n")
     });
     assert_eq!(at_first.get::<_, String>("k").unwrap(), "v");
     assert!(system.socket_responds(HOST));

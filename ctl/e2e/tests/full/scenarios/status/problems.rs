@@ -12,7 +12,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::Cluster;
-use crate::lab_site::{CommandOutput, HEALTHY, SMALL_FILES, Site};
+use crate::lab_harness::{CommandOutput, HEALTHY, SMALL_FILES, Site};
 use test_support::wait::blocking::eventually;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
@@ -62,7 +62,7 @@ impl Cluster {
     fn degraded_now(&self, words: &str) -> Option<CommandOutput> {
         let output = self.ctl(&["status"]);
         let says_so = output.code == 12 && output.stdout.contains(words);
-        says_so.then(|| output.says("degraded")).inspect(|output| crate::show(&output.stdout))
+        says_so.then(|| output.prints("degraded")).inspect(|output| crate::show(&output.stdout))
     }
 
     /// Returns false if the cluster rejects the write with `OOM`. Sends it to the leader, because a
@@ -80,7 +80,7 @@ impl Cluster {
     fn is_healthy_again(&self) {
         let output = self.ctl(&HEALTHY).expect(0);
         assert!(!output.stdout.contains("restarted"), "{}", output.stdout);
-        self.ctl(&["call", "SET", "k", "v"]).expect(0).says("OK");
+        self.ctl(&["call", "SET", "k", "v"]).expect(0).prints("OK");
     }
 }
 
@@ -89,13 +89,13 @@ fn one_small_memory_limit_rejects_all_writes(cluster: &Cluster) {
     let without_limit = fs::read_to_string(&settings).unwrap();
     assert!((0..20).all(|key| cluster.write(key, 100_000)));
     fs::write(&settings, format!("{without_limit}{SMALL_LIMIT}")).unwrap();
-    let output = cluster.ctl(&["up", "-n", "n2"]).expect(4).says("rolled back to release");
+    let output = cluster.ctl(&["up", "-n", "n2"]).expect(4).prints("rolled back to release");
     crate::show(&output.stderr);
-    output.says("reached its memory limit").says("the new limit is 2.0 MiB");
+    output.prints("reached its memory limit").prints("the new limit is 2.0 MiB");
     cluster.is_healthy_again();
 
     cluster.ctl(&["stop", "-n", "n2", "--yes"]).expect(0);
-    cluster.ctl(&["up", "-n", "n2"]).expect(9).says("the new limit is 2.0 MiB");
+    cluster.ctl(&["up", "-n", "n2"]).expect(9).prints("the new limit is 2.0 MiB");
     cluster.is_healthy_again();
 
     // Without data, the deployment is confirmed. The limit is reached later.
@@ -103,14 +103,14 @@ fn one_small_memory_limit_rejects_all_writes(cluster: &Cluster) {
     cluster.ctl(&["up", "-n", "n2"]).expect(0);
     // A short value may still fit after a long one was rejected.
     cluster.write_until_rejected(100_000);
-    cluster.degraded("n2 had no memory for it").says("writes are rejected").says(" of 2.0 MiB");
+    cluster.degraded("n2 had no memory for it").prints("writes are rejected").prints(" of 2.0 MiB");
     cluster.ctl(&["call", "FLUSHALL"]).expect(0);
     cluster.is_healthy_again();
     for bytes in [100_000, 10_000, 2_000] {
         cluster.write_until_rejected(bytes);
     }
     let output = cluster.degraded("writes are rejected: n2 has no memory for more data");
-    output.says("raise `store_bytes_max`").says(" up -n n2`");
+    output.prints("raise `store_bytes_max`").prints(" up -n n2`");
     fs::write(&settings, without_limit).unwrap();
     cluster.ctl(&["up", "-n", "n2"]).expect(0);
     // n2 has had several planned restarts, and `status` must not mention them.
@@ -132,7 +132,7 @@ fn crashes_count_but_planned_restarts_do_not(cluster: &Cluster) {
         crash();
         cluster.degraded_now(" times in 5 minutes: ")
     });
-    output.says("n2 restarted ").says(" logs -n n2`").says("can lose 0 more");
+    output.prints("n2 restarted ").prints(" logs -n n2`").prints("can lose 0 more");
     // The crashes must not block an operator, and a planned restart resets the count.
     cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(0);
     cluster.is_healthy_again();
@@ -141,17 +141,17 @@ fn crashes_count_but_planned_restarts_do_not(cluster: &Cluster) {
 fn frozen_node_needs_a_restart(cluster: &Cluster) {
     kill_process(cluster.pid("n3"), Signal::STOP).unwrap();
     let words = "n3 is running, but not responding: if it stays frozen, ";
-    let output = cluster.degraded(words).says(" restart -n n3`");
+    let output = cluster.degraded(words).prints(" restart -n n3`");
     assert!(!output.stdout.contains("unknown"), "{}", output.stdout);
-    cluster.ctl(&["start", "-n", "n3"]).says(words);
+    cluster.ctl(&["start", "-n", "n3"]).prints(words);
     cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(0);
     cluster.is_healthy_again();
 }
 
 /// Stops a scenario's threads when dropped, even after a panic.
-struct EndsThreads<'a>(&'a AtomicBool);
+struct StopThreads<'a>(&'a AtomicBool);
 
-impl Drop for EndsThreads<'_> {
+impl Drop for StopThreads<'_> {
     fn drop(&mut self) {
         self.0.store(true, Relaxed);
     }
@@ -175,7 +175,7 @@ fn cpu_starved_leader_is_slow(cluster: &Cluster) {
     let (leader, is_over) = (cluster.pid("n1"), AtomicBool::new(false));
     let mut client = TcpStream::connect((cluster.site.address("n1"), 6379)).unwrap();
     thread::scope(|threads| {
-        let _ends = EndsThreads(&is_over);
+        let _ends = StopThreads(&is_over);
         // Give the leader a fifth of the CPU time, as `cpulimit` would.
         threads.spawn(|| {
             while !is_over.load(Relaxed) {
@@ -203,12 +203,12 @@ fn full_disks_are_read_only(cluster: &Cluster, fill: &str, state: &str, df: &str
     cluster.on_all(&format!("cd /var/lib/paxos; {fill}; true"));
     // The hint for n1 also covers the other hosts whose disks are full by then.
     let output = cluster.degraded(&format!("the disk of n1 {state}"));
-    output.says(" exec -n n1").says(&format!(" -- {df}`"));
+    output.prints(" exec -n n1").prints(&format!(" -- {df}`"));
     let output = eventually("the cluster is read-only", || {
         cluster.write_until_rejected(100_000);
         cluster.degraded_now("read-only: disks are full")
     });
-    output.says("writes are rejected").says(" call DEL KEY`").says(state);
+    output.prints("writes are rejected").prints(" call DEL KEY`").prints(state);
     eventually("a deletion", || (cluster.ctl(&["call", "DEL", "gone"]).code == 0).then_some(()));
     eventually("a read", || cluster.ctl(&["call", "GET", "kept"]).stdout.find("precious"));
     cluster.on_all("rm /var/lib/paxos/filler*");
@@ -221,12 +221,15 @@ fn node_without_its_data_directory_is_replaced(cluster: &Cluster) {
     let pid = cluster.pid("n3");
     cluster.on("n3", "rm -r /var/lib/paxos/*");
     let output = cluster.degraded("the data directory of n3 is gone");
-    output.says(" member rebuild n3`").says("can lose 0 more");
+    output.prints(" member rebuild n3`").prints("can lose 0 more");
     let output = cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(7);
     crate::show(&output.stderr);
-    output.says("would not be able to start again").says(" member rebuild n3`");
+    output.prints("would not be able to start again").prints(" member rebuild n3`");
     assert_eq!(cluster.pid("n3"), pid);
-    cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(7).says("n3 has lost its data directory");
+    cluster
+        .ctl(&["restart", "-n", "n2", "--yes"])
+        .expect(7)
+        .prints("n3 has lost its data directory");
 
     cluster.ctl(&["member", "rebuild", "n3", "--yes", "--allow=volatile-storage"]).expect(0);
     cluster.is_healthy_again();

@@ -6,7 +6,7 @@ use redis::Commands;
 use test_support::wait::blocking::until;
 
 use super::{build_newer, older_binaries};
-use crate::lab_site::{CommandOutput, Site};
+use crate::lab_harness::{CommandOutput, Site};
 use crate::scenarios::services::has_alertmanager;
 use crate::scenarios::services::inbox::Inbox;
 use crate::scenarios::services::system::System;
@@ -40,13 +40,13 @@ mod long_runs {
 
         system.with_queue([BUSY, BUSY], || {
             installation.await_clients([2, 0]);
-            system.ctl(up).expect(0).says(warning);
-            system.ctl(up).expect(0).says("No changes. ").never_says(" started ");
+            system.ctl(up).expect(0).prints(warning);
+            system.ctl(up).expect(0).prints("No changes. ").never_prints(" started ");
             installation.check("Upgraded", &[BUSY]);
 
             system.ctl("rollback --yes").expect(0);
             installation.check("NodesRolledBack", &["n1", "n2", "n3", BUSY]);
-            system.ctl("rollback -n idle,monitor --yes").expect(0).says(warning);
+            system.ctl("rollback -n idle,monitor --yes").expect(0).prints(warning);
             installation.check("AllRolledBack", &HOSTS);
 
             installation.await_clients([2, 0]);
@@ -61,9 +61,9 @@ mod long_runs {
         system
             .ctl("up --yes")
             .expect(0)
-            .says("No changes. ")
-            .says("No changes for busy, idle, monitor.");
-        system.ctl("monitor test-alert").expect(0).says("delivered to webhook");
+            .prints("No changes. ")
+            .prints("No changes for busy, idle, monitor.");
+        system.ctl("monitor test-alert").expect(0).prints("delivered to webhook");
     }
 }
 

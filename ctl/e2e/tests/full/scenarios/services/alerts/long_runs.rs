@@ -9,7 +9,7 @@ use serde_json::Value;
 use test_support::wait::blocking::{until, within};
 
 use super::{Inbox, MONITOR_DISK, System, fill_disk, mount_small_disk};
-use crate::lab_site::{SMALL_FILES, Site};
+use crate::lab_harness::{SMALL_FILES, Site};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const GATEWAYS: [&str; 2] = ["n4", "n5"];
@@ -17,16 +17,16 @@ const MONITOR: &str = "n6";
 const NODE_DISK: &str = "/var/lib/paxos";
 const ALERT_TIMEOUT: Duration = Duration::from_secs(420);
 /// Long enough that any warnings about the fault's symptoms would also have arrived.
-const FAULT_LASTS: Duration = Duration::from_secs(170);
+const FAULT_DURATION: Duration = Duration::from_secs(170);
 
-struct Watched {
+struct MonitoredSystem {
     system: System,
     inbox: Inbox,
 }
 
-impl Watched {
+impl MonitoredSystem {
     /// `small_disks` lists hosts and the directories at which to mount a small disk.
-    fn new(purpose: &str, small_disks: &[(&str, &str)]) -> Option<Watched> {
+    fn new(purpose: &str, small_disks: &[(&str, &str)]) -> Option<MonitoredSystem> {
         let site = super::super::has_alertmanager().then(|| Site::new(purpose, 6))??;
         site.open_inventory_with(&format!("{SMALL_FILES}store_bytes_max = 4194304\n"));
         let inbox = Inbox::on(&site, MONITOR);
@@ -46,7 +46,7 @@ impl Watched {
         system.ctl("up --yes --allow=volatile-storage").expect(0);
         system.await_status(&["scrapes all 5 targets"]);
         until("the heartbeat arrives", || !inbox.at("/beat").is_empty());
-        Some(Watched { system, inbox })
+        Some(MonitoredSystem { system, inbox })
     }
 
     /// Returns a string such as `firing critical PaxosNoLeader` for each message so far.
@@ -60,23 +60,23 @@ impl Watched {
         self.inbox.at("/hook").iter().map(describe).collect()
     }
 
-    fn outage(&self, way: &str, alert: &str, cause: impl FnOnce(), repair: impl FnOnce()) {
+    fn outage(&self, scenario: &str, alert: &str, cause: impl FnOnce(), repair: impl FnOnce()) {
         let before = self.messages().len();
         let await_message = |state: &str| {
             let wanted = format!("{state} critical {alert}");
             let came =
                 within(ALERT_TIMEOUT, || self.messages()[before..].contains(&wanted).then_some(()));
-            assert!(came.is_some(), "{way}: no message `{wanted}` in {:?}", self.messages());
+            assert!(came.is_some(), "{scenario}: no message `{wanted}` in {:?}", self.messages());
         };
         let began = Instant::now();
         cause();
         await_message("firing");
         let took = began.elapsed();
         let code = self.system.ctl("status").code;
-        crate::show(&format!("{way}: {alert} after {took:.0?}, status exits with {code}"));
-        assert_ne!(code, 0, "{way}");
-        sleep(FAULT_LASTS.saturating_sub(began.elapsed()));
-        assert_eq!(self.messages()[before..], [format!("firing critical {alert}")], "{way}");
+        crate::show(&format!("{scenario}: {alert} after {took:.0?}, status exits with {code}"));
+        assert_ne!(code, 0, "{scenario}");
+        sleep(FAULT_DURATION.saturating_sub(began.elapsed()));
+        assert_eq!(self.messages()[before..], [format!("firing critical {alert}")], "{scenario}");
         repair();
         await_message("resolved");
         self.system.await_status(&["monitor: ready", "scrapes all 5 targets"]);
@@ -86,25 +86,27 @@ impl Watched {
     /// whereas a real machine is silent.
     fn switch_off(&self, hosts: &[&str]) {
         for host in hosts {
-            self.system.site().cut(host);
-            self.system.site().lab.switch_off(host).unwrap();
+            self.system.site().partition(host);
+            self.system.site().lab.power_off(host).unwrap();
         }
     }
 
     fn switch_on(&self, hosts: &[&str]) {
         for host in hosts {
-            self.system.site().lab.switch_on(host).unwrap();
+            self.system.site().lab.power_on(host).unwrap();
             self.system.site().heal(host);
         }
     }
 
-    fn outage_of_hosts(&self, way: &str, alert: &str, hosts: &[&str]) {
-        self.outage(way, alert, || self.switch_off(hosts), || self.switch_on(hosts));
+    fn outage_of_hosts(&self, scenario: &str, alert: &str, hosts: &[&str]) {
+        self.outage(scenario, alert, || self.switch_off(hosts), || self.switch_on(hosts));
     }
 
-    fn outage_of_port(&self, way: &str, alert: &str, hosts: &[&str], port: u16) {
+    fn outage_of_port(&self, scenario: &str, alert: &str, hosts: &[&str], port: u16) {
         let block = || hosts.iter().for_each(|host| self.system.block(host, port));
-        self.outage(way, alert, block, || hosts.iter().for_each(|host| self.system.unblock(host)));
+        self.outage(scenario, alert, block, || {
+            hosts.iter().for_each(|host| self.system.unblock(host))
+        });
     }
 
     fn write_until_rejected(&self, bytes: usize, key_count: usize) {
@@ -120,7 +122,7 @@ impl Watched {
 #[test]
 #[ignore = "long run"]
 fn lost_nodes_send_one_critical_message() {
-    let Some(lab) = Watched::new("lostnodes", &[]) else { return };
+    let Some(lab) = MonitoredSystem::new("lostnodes", &[]) else { return };
     lab.outage_of_hosts("two nodes are off", "PaxosQuorumLost", &NODES[1..]);
     lab.outage_of_hosts("all nodes are off", "PaxosQuorumLost", &NODES);
 }
@@ -128,7 +130,7 @@ fn lost_nodes_send_one_critical_message() {
 #[test]
 #[ignore = "long run"]
 fn broken_networks_send_one_critical_message() {
-    let Some(lab) = Watched::new("networks", &[]) else { return };
+    let Some(lab) = MonitoredSystem::new("networks", &[]) else { return };
     lab.outage_of_port("the nodes are partitioned from each other", "PaxosNoLeader", &NODES, 7380);
     lab.outage_of_port(
         "the gateways are partitioned from the nodes",
@@ -141,7 +143,7 @@ fn broken_networks_send_one_critical_message() {
 #[test]
 #[ignore = "long run"]
 fn lost_gateways_send_one_critical_message() {
-    let Some(lab) = Watched::new("lostgws", &[]) else { return };
+    let Some(lab) = MonitoredSystem::new("lostgws", &[]) else { return };
     let signal =
         |name: &str| _ = lab.system.sh(GATEWAYS[0], &format!("kill -{name} $(pidof paxos-node)"));
     lab.outage("one gateway is frozen", "PaxosGatewayDead", || signal("STOP"), || signal("CONT"));
@@ -151,7 +153,9 @@ fn lost_gateways_send_one_critical_message() {
 #[test]
 #[ignore = "long run"]
 fn rejected_writes_send_one_critical_message() {
-    let Some(lab) = Watched::new("refused", &NODES.map(|host| (host, NODE_DISK))) else { return };
+    let Some(lab) = MonitoredSystem::new("refused", &NODES.map(|host| (host, NODE_DISK))) else {
+        return;
+    };
     let fill_store =
         || [100_000, 10_000, 1_000].map(|bytes| lab.write_until_rejected(bytes, 1_000));
     let flush = || _ = lab.system.ctl("call FLUSHALL").expect(0);
@@ -168,20 +172,20 @@ fn rejected_writes_send_one_critical_message() {
 
 #[test]
 #[ignore = "long run"]
-fn outage_during_a_reboot_of_the_monitor_sends_one_critical_message() {
-    let Some(lab) = Watched::new("monboot", &[]) else { return };
+fn outage_during_a_monitor_reboot_sends_one_critical_message() {
+    let Some(lab) = MonitoredSystem::new("monboot", &[]) else { return };
     let cause = || {
         lab.switch_off(&[MONITOR, "n2", "n3"]);
         lab.switch_on(&[MONITOR]);
     };
-    let way = "two nodes fail while the monitor reboots";
-    lab.outage(way, "PaxosQuorumLost", cause, || lab.switch_on(&NODES[1..]));
+    let scenario = "two nodes fail while the monitor reboots";
+    lab.outage(scenario, "PaxosQuorumLost", cause, || lab.switch_on(&NODES[1..]));
 }
 
 #[test]
 #[ignore = "long run"]
 fn monitor_with_a_full_disk_sends_one_critical_message_and_no_heartbeat() {
-    let Some(lab) = Watched::new("blind", &[(MONITOR, MONITOR_DISK)]) else { return };
+    let Some(lab) = MonitoredSystem::new("blind", &[(MONITOR, MONITOR_DISK)]) else { return };
     let cause = || {
         fill_disk(&lab.system, MONITOR, MONITOR_DISK);
         lab.system.await_status(&["no heartbeat"]);
@@ -206,7 +210,7 @@ fn monitor_with_a_full_disk_sends_one_critical_message_and_no_heartbeat() {
 #[test]
 #[ignore = "long run"]
 fn planned_work_and_single_failures_send_no_critical_message() {
-    let Some(lab) = Watched::new("harmless", &[]) else { return };
+    let Some(lab) = MonitoredSystem::new("harmless", &[]) else { return };
     lab.system.releases.build("second");
     lab.system.ctl("up --yes").expect(0);
     lab.system.with_queue(GATEWAYS, || _ = lab.system.ctl("restart -l kind=node --yes").expect(0));

@@ -1,0 +1,83 @@
+//! The *marker* is a key on the target that identifies an unfinished migration, so that it can be
+//! resumed after an interruption. A finished migration removes its marker, so that rerunning the
+//! command cannot overwrite data that applications are now using.
+
+use std::hash::{BuildHasher, RandomState};
+
+use redis_client::resp::Reply;
+
+use crate::migration::error::{Error, Result, Side};
+use crate::migration::plan::Plan;
+use crate::migration::replies;
+use crate::migration::server::Server;
+
+/// The prefix of every marker key.
+const NAME: &str = "paxosctl:move";
+
+pub(crate) fn is_marker(key: &[u8]) -> bool {
+    matches!(key.strip_prefix(NAME.as_bytes()), Some([] | [b':', ..]))
+}
+
+pub(crate) struct Marker {
+    /// The marker's key name. It includes the pattern, so that migrations of different keys can run
+    /// concurrently.
+    key: String,
+    /// The prefix of the marker's value, which is the same for every run with the same plan.
+    description: String,
+    /// The value written by this run. `None` until then, or if the user is not permitted to write
+    /// this key.
+    written: Option<String>,
+}
+
+impl Marker {
+    pub(crate) fn of(plan: &Plan) -> Marker {
+        let key = plan.pattern.as_ref().map_or(NAME.to_owned(), |it| format!("{NAME}:{it}"));
+        let description =
+            format!("unfinished copy of {} ({:?}), ", plan.source.name, plan.existing);
+        Marker { key, description, written: None }
+    }
+
+    async fn read(&self, server: &mut Server<'_>) -> Result<Option<String>> {
+        server.select(0).await?;
+        Ok(replies::text(server.query_key(&[b"GET", self.key.as_bytes()]).await?).ok())
+    }
+
+    /// Whether an earlier run with the same plan left its marker behind.
+    pub(crate) async fn was_left(&self, target: &mut Server<'_>) -> Result<bool> {
+        Ok(self.read(target).await?.is_some_and(|value| value.starts_with(&self.description)))
+    }
+
+    /// Writes the marker. Returns false if the user is not permitted to.
+    pub(crate) async fn write(&mut self, target: &mut Server<'_>) -> Result<bool> {
+        let value = format!("{}run {:x}", self.description, RandomState::new().hash_one(()));
+        target.select(0).await?;
+        match target.query_key(&[b"SET", self.key.as_bytes(), value.as_bytes()]).await? {
+            reply if reply.error_code() == Some("NOPERM") => {}
+            Reply::Error(message) => return Err(Error::ErrorReply(Side::Target, message)),
+            _ => self.written = Some(value),
+        }
+        Ok(self.written.is_some())
+    }
+
+    /// Whether this server has this run's marker.
+    pub(crate) async fn exists_on(&self, server: &mut Server<'_>) -> Result<bool> {
+        Ok(self.written.is_some() && self.read(server).await? == self.written)
+    }
+
+    /// Fails if the target no longer has this run's marker.
+    pub(crate) async fn check(&self, target: &mut Server<'_>) -> Result<()> {
+        if self.written.is_some() && !self.exists_on(target).await? {
+            return Err(Error::MarkerChanged);
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn remove(&mut self, target: &mut Server<'_>) -> Result<()> {
+        self.check(target).await?;
+        if self.written.take().is_some() {
+            let reply = target.query_key(&[b"DEL", self.key.as_bytes()]).await?;
+            replies::no_error(reply).map_err(|message| Error::ErrorReply(Side::Target, message))?;
+        }
+        Ok(())
+    }
+}

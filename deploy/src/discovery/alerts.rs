@@ -1,0 +1,94 @@
+//! Alert delivery from the monitor to its receivers: reads the receivers' secrets, checks the
+//! Alertmanager configuration, and sends test alerts.
+
+use std::time::Duration;
+
+use api::admin::Request;
+use api::format::{parse_sanitized, sanitize_text};
+use api::receivers::redact_urls;
+use api::service::Delivery;
+use hosts::Alerts;
+use paxos_host::protocol::{AskNode, Exec, FindProgram, Secret};
+
+use crate::artifacts::environment;
+use crate::digest;
+use crate::discovery::facts::Facts;
+use crate::error::{Error, Kind, Result};
+use crate::remote::fleet::Member;
+use crate::remote::ssh::quote;
+
+/// The secrets that the monitor should have.
+pub(crate) enum WantedSecrets {
+    /// The contents of the secrets file, or `None` if the receivers use no secrets.
+    Known(Option<Secret>),
+    /// The `environment` file is not available on this machine. Holds the error to report.
+    Unknown(Error),
+}
+
+/// Reads the alert receivers' secrets from the operator's `environment` file. Keeps only the
+/// variables that the receivers reference, because the file may also contain secrets for backups.
+pub(crate) fn wanted_secrets(Alerts { receivers, environment }: &Alerts) -> Result<WantedSecrets> {
+    let Some(path) = environment.as_ref().filter(|_| receivers.variables().next().is_some()) else {
+        return Ok(WantedSecrets::Known(None));
+    };
+    let error = Error::usage("cannot set up alerting");
+    let Some(mut secrets) = environment::read(path)? else {
+        let error = error
+            .because(format!("this machine cannot read {}", path.display()))
+            .hint("create this file with NAME='value' lines, or use a machine that has it");
+        return Ok(WantedSecrets::Unknown(error));
+    };
+    secrets.retain(|name, _| receivers.variables().any(|used| used == name));
+    if let Err(cause) = receivers.resolve(&secrets) {
+        return Err(error.because(cause).hint(format!("fix {}", path.display())));
+    }
+    let json = serde_json::to_string(&secrets).expect("all keys are strings");
+    Ok(WantedSecrets::Known(Some(Secret(json))))
+}
+
+/// Returns true if the monitor's secrets must be updated. If they are not available on this
+/// machine, the monitor keeps its current ones.
+pub(crate) fn secrets_differ(alerts: &Alerts, facts: &Facts) -> Result<bool> {
+    match wanted_secrets(alerts)? {
+        WantedSecrets::Known(wanted) => {
+            Ok(wanted.map(|it| digest::of_bytes(it.0.as_bytes())) != facts.alert_secrets_digest)
+        }
+        WantedSecrets::Unknown(_) if facts.alert_secrets_digest.is_some() => Ok(false),
+        WantedSecrets::Unknown(error) => Err(error),
+    }
+}
+
+/// Fails if Alertmanager would not start with the `alertmanager_config` file. If `amtool` is not
+/// installed on the host, checks only that the monitor can read the file.
+pub async fn check_custom_config(member: &Member, facts: &Facts) -> Result<()> {
+    let Some(path) = member.host.monitor().and_then(|it| it.alertmanager_config.as_ref()) else {
+        return Ok(());
+    };
+    let path = path.display().to_string();
+    let command = if has_amtool(member).await? { "amtool check-config" } else { "head -c 0" };
+    let line = format!("{command} {}", quote(&path));
+    let check = Exec { line, as_node: facts.has_settings(), seconds: 20 };
+    let output = member.call("check the Alertmanager configuration", check).await?;
+    if output.status == 0 {
+        return Ok(());
+    }
+    let details = if output.stdout.is_empty() { output.stderr } else { output.stdout };
+    Err(Error::new(Kind::Guard, format!("Alertmanager cannot start with {path}"))
+        .because(format!("{:.400}", redact_urls(&sanitize_text(details.trim()))))
+        .hint("fix this file, or `alertmanager_config` in the inventory"))
+}
+
+pub(crate) async fn has_amtool(member: &Member) -> Result<bool> {
+    member.call("look up an executable", FindProgram("amtool".to_owned())).await
+}
+
+/// Has the monitor send a test alert. Returns an empty list if no receivers are configured.
+pub async fn send_test(member: &Member, within: Duration) -> Result<Vec<Delivery>> {
+    let doing = "send a test alert";
+    let seconds = within.as_secs();
+    let arguments = Request::TestAlert { seconds }.arguments();
+    let output = member.call(doing, AskNode { arguments, seconds: seconds + 60 }).await?;
+    parse_sanitized(&output.stdout).map_err(|_| {
+        member.session.error(Kind::Remote, doing).because(sanitize_text(output.stderr.trim()))
+    })
+}

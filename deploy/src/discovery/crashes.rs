@@ -1,0 +1,169 @@
+//! Analyzes the nodes' reports about a request that crashes them, and decides whether
+//! `paxosctl skip` can safely skip it. All functions are pure.
+
+use api::backup::Survey;
+use api::crash::{Crash, CrashReport, Position};
+use api::messages::{Verb, message};
+use hosts::{Host, Inventory};
+
+use crate::discovery::facts::{AllFacts, Facts};
+use crate::error::{Error, Kind, Result};
+
+pub(crate) const CANNOT_SKIP: &str = "cannot skip the request";
+const ALTERNATIVES: &str = "give the crashing nodes more memory, or roll back to the previous \
+     release with `paxosctl rollback`. As long as a quorum is running, you can also replace them \
+     with `paxosctl member replace`";
+
+/// What one node has done with a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    NotApplied,
+    Applied,
+    Skipped,
+    /// Holds the reason why it is unknown.
+    Unknown(&'static str),
+}
+
+fn reports(facts: &AllFacts) -> impl Iterator<Item = &CrashReport> {
+    facts.values().filter(|found| !found.is_removed).filter_map(|found| found.crashes.as_ref())
+}
+
+/// Returns the crash at the highest log position. That node has applied the requests that caused
+/// all other crashes.
+pub(crate) fn latest(facts: &AllFacts) -> Option<&Crash> {
+    reports(facts).filter_map(|report| report.crash.as_ref()).max_by_key(|crash| crash.position)
+}
+
+/// Returns the request of an interrupted `skip`: some node is set to skip it, but no node has
+/// advanced past it.
+fn unfinished(facts: &AllFacts) -> Option<Position> {
+    // If several requests in one slot were skipped, the longest list contains the newest one.
+    let recency = |report: &&CrashReport| Some((report.skipped.last()?.slot, report.skipped.len()));
+    let newest = reports(facts).max_by_key(recency)?;
+    let position = *newest.skipped.last()?;
+    (!facts.values().any(|found| has_applied(found, position))).then_some(position)
+}
+
+/// Returns the request that some nodes are set to skip while others would still execute it.
+pub(crate) fn partially_skipped(facts: &AllFacts) -> Option<Position> {
+    unfinished(facts).filter(|it| reports(facts).any(|report| !report.skipped.contains(it)))
+}
+
+/// Returns the request that `paxosctl skip` would skip.
+pub(crate) fn target(facts: &AllFacts) -> Option<Position> {
+    partially_skipped(facts).or(latest(facts).map(|crash| crash.position)).or(unfinished(facts))
+}
+
+fn has_applied(found: &Facts, position: Position) -> bool {
+    let recorded = found.crashes.as_ref().map(|report| report.applied_slot);
+    let running = found.status.as_ref().map(|status| status.applied_slot);
+    recorded.max(running).is_some_and(|slot| slot >= position.slot)
+}
+
+/// Returns whether node `id` has applied or skipped the request at `position`.
+pub(crate) fn stage(id: u32, position: Position, facts: &AllFacts) -> Stage {
+    let Some(found) = facts.get(&id) else { return Stage::Unknown("its host cannot be queried") };
+    // If there is no crash at this position, an earlier, interrupted run already performed this
+    // check.
+    let crash = latest(facts).filter(|crash| crash.position == position);
+    match &found.crashes {
+        Some(report) if report.skipped.contains(&position) => Stage::Skipped,
+        _ if has_applied(found, position) => Stage::Applied,
+        None => Stage::Unknown("its data cannot be read"),
+        Some(report) if crash.is_some_and(|it| it.time_ms < report.uncertain_before_ms) => {
+            Stage::Unknown("its host has since rebooted, or has lost its record of applied slots")
+        }
+        Some(_) => Stage::NotApplied,
+    }
+}
+
+/// Returns an error if any node has applied the request, or may have. The operator vouches for the
+/// nodes in `unchecked`, but cannot override evidence that a node applied it.
+pub(crate) fn ensure_not_applied(
+    hosts: &[&Host],
+    position: Position,
+    unchecked: &[String],
+    facts: &AllFacts,
+) -> Result<()> {
+    let rejection = |host: &&Host| match stage(host.id, position, facts) {
+        Stage::Applied => Some(
+            Error::new(Kind::Guard, CANNOT_SKIP)
+                .because(applied_by(host, position))
+                .hint(ALTERNATIVES),
+        ),
+        Stage::Unknown(why) if !unchecked.contains(&host.name) => Some(unknown(&host.name, why)),
+        _ => None,
+    };
+    Error::merge(hosts.iter().filter_map(rejection).collect())
+}
+
+/// Returns an error if any journal contains a state hash that includes the request. Unlike the
+/// record of applied slots, this evidence survives a power failure.
+pub(crate) fn ensure_not_confirmed(disks: &[Survey], position: Position) -> Result<()> {
+    let slot = position.slot;
+    if disks.iter().all(|disk| disk.confirmed_slot < slot) {
+        return Ok(());
+    }
+    let why = format!("a majority has applied slot {slot}, so clients may have seen its effects");
+    Err(Error::new(Kind::Guard, CANNOT_SKIP).because(why).hint(ALTERNATIVES))
+}
+
+fn applied_by(host: &Host, position: Position) -> String {
+    format!(
+        "{} has applied slot {}, so clients may have seen its effects",
+        host.name, position.slot
+    )
+}
+
+/// Returns the error with which `skip` fails if the node `name` may have executed the request.
+pub(crate) fn unknown(name: &str, why: &str) -> Error {
+    Error::new(Kind::Guard, CANNOT_SKIP)
+        .because(format!("it is unknown whether {name} executed the request: {why}"))
+        .hint(
+            message!(
+                "if you cannot fix this, ",
+                Verb::SkipUnchecked.with(name),
+                " proceeds anyway, but a write that {name} acknowledged may be lost"
+            )
+            .about(name),
+        )
+}
+
+/// What an operator can do about a request that crashes nodes.
+#[derive(Debug)]
+pub struct Advice {
+    pub text: String,
+    /// True if the next step is to run `paxosctl skip`.
+    pub is_skip: bool,
+}
+
+/// Returns what the operator can do about a request that crashes nodes, or `None` if there is no
+/// such request.
+pub fn advice(inventory: &Inventory, facts: &AllFacts) -> Option<Advice> {
+    if partially_skipped(facts).is_some() {
+        let text = "an interrupted command left only some nodes set to skip a request: run \
+                    `paxosctl skip` to finish";
+        return Some(Advice { text: text.to_owned(), is_skip: true });
+    }
+    let Crash { position, command, .. } = latest(facts)?;
+    let has_applied = |host: &&Host| stage(host.id, *position, facts) == Stage::Applied;
+    let applier = inventory.hosts.iter().find(has_applied);
+    let remedy = match applier {
+        Some(host) => {
+            format!("It cannot be skipped, because {}: {ALTERNATIVES}", applied_by(host, *position))
+        }
+        None => "Stop the client that sends it, then run `paxosctl skip` to skip this one request \
+                 and start the cluster with all other data"
+            .to_owned(),
+    };
+    let text = format!("a request ({command:.24}) crashes nodes on every start. {remedy}");
+    Some(Advice { text, is_skip: applier.is_none() })
+}
+
+/// Returns an error if `paxosctl skip` must run before the data can be loaded.
+pub fn ensure_no_skip_needed(doing: &str, inventory: &Inventory, facts: &AllFacts) -> Result<()> {
+    match advice(inventory, facts) {
+        Some(Advice { text, is_skip: true }) => Err(Error::new(Kind::Guard, doing).hint(text)),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,157 @@
+//! Represents a node's settings and release as named values, and computes the differences between
+//! two such states. Plans display these differences, and hosts record them in their history.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use api::format::sanitize_text;
+use paxos_host::protocol::Deployment;
+use serde::{Deserialize, Serialize};
+
+use crate::artifacts::certificates;
+use crate::role;
+
+/// A sanitized string that may originate from a host. It cannot forge a line of output or inject a
+/// command into a hint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "String")]
+pub struct SanitizedText(String);
+
+/// The name of a value.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Key {
+    /// A `node.toml` key qualified by its table, such as `behaviour.lease_ms`.
+    Setting(SanitizedText),
+    /// The value is the expiry time of the client port's certificate. The private key is never
+    /// included.
+    Certificate,
+    Release,
+    /// The value is the name of the `paxos-host` that runs the node.
+    #[serde(rename = "watcher")]
+    Agent,
+    /// A key that a newer release recorded in a history.
+    #[serde(untagged)]
+    Other(SanitizedText),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Values(BTreeMap<Key, SanitizedText>);
+
+/// A changed value. `None` means that the value is not set.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Difference {
+    pub key: Key,
+    pub old: Option<SanitizedText>,
+    pub new: Option<SanitizedText>,
+}
+
+impl From<String> for SanitizedText {
+    fn from(text: String) -> SanitizedText {
+        SanitizedText(sanitize_text(&text))
+    }
+}
+
+impl From<&str> for SanitizedText {
+    fn from(text: &str) -> SanitizedText {
+        SanitizedText(sanitize_text(text))
+    }
+}
+
+impl fmt::Display for SanitizedText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl Values {
+    /// Parses the contents of a `node.toml`. Accepts unknown keys, because a newer release may have
+    /// written the file. A corrupt file yields no values.
+    pub fn parse(node_toml: &str) -> Values {
+        if let Some(service_values) = role::settings::named_values(node_toml) {
+            let entry = |(name, value): (&str, String)| (Key::Setting(name.into()), value.into());
+            return Values(service_values.into_iter().map(entry).collect());
+        }
+        let mut settings: toml::Table = toml::from_str(node_toml).unwrap_or_default();
+        let mut values = BTreeMap::new();
+        // Copy only known keys from this table, because it contains a private key.
+        if settings.remove("tls").is_some()
+            && let Some(tls) = certificates::installed(node_toml)
+        {
+            let clients = if tls.allow_plain { "allowed" } else { "required" };
+            values.insert(Key::Setting("tls".into()), clients.into());
+            values.insert(Key::Certificate, certificates::describe(&tls.certificate).into());
+        }
+        let mut add_setting = |key: String, value: &toml::Value| {
+            values.insert(Key::Setting(key.into()), value.to_string().into());
+        };
+        for (name, value) in &settings {
+            match value.as_table() {
+                Some(table) => {
+                    // Truncate the table name: it is repeated for every key, so a host could use it
+                    // to exhaust memory.
+                    for (key, value) in table {
+                        add_setting(format!("{name:.50}.{key}"), value);
+                    }
+                }
+                None => add_setting(name.clone(), value),
+            }
+        }
+        Values(values)
+    }
+
+    pub fn with_release(mut self, release: Option<&str>) -> Values {
+        self.0.extend(release.map(|release| (Key::Release, release.into())));
+        self
+    }
+
+    pub fn with_agent_of(mut self, deployment: Option<&Deployment>) -> Values {
+        self.0.extend(deployment.map(|it| (Key::Agent, it.agent.as_str().into())));
+        self
+    }
+
+    pub fn get(&self, key: &Key) -> Option<&SanitizedText> {
+        self.0.get(key)
+    }
+
+    /// Returns whether both states belong to the same node of the same cluster, or to the same service.
+    pub fn is_same_node(&self, other: &Values) -> bool {
+        let is_same =
+            |name| self.setting(name).is_some() && self.setting(name) == other.setting(name);
+        // Only a gateway or a monitor has the setting `role`.
+        (is_same("cluster_uuid") && is_same("id")) || is_same("role")
+    }
+
+    /// Returns the value of a setting such as `security.clients`, without the surrounding quotes.
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        self.get(&Key::Setting(name.into())).map(|value| value.0.trim_matches('"'))
+    }
+
+    pub fn diff(&self, wanted: &Values) -> BTreeSet<Difference> {
+        let keys = self.0.keys().chain(wanted.0.keys());
+        let changed = keys.filter(|key| self.get(key) != wanted.get(key));
+        let difference = |key: &Key| Difference {
+            key: key.clone(),
+            old: self.get(key).cloned(),
+            new: wanted.get(key).cloned(),
+        };
+        changed.map(difference).collect()
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let change = arrow(&self.old, &self.new);
+        match &self.key {
+            Key::Setting(name) | Key::Other(name) => write!(f, "~ {name}: {change}"),
+            Key::Certificate => write!(f, "~ certificate: {change}"),
+            Key::Agent => write!(f, "~ paxos-host: {change}"),
+            Key::Release => write!(f, "~ release: {change}"),
+        }
+    }
+}
+
+fn arrow(old: &Option<SanitizedText>, new: &Option<SanitizedText>) -> String {
+    let [old, new] = [old, new].map(|value| value.as_ref().map_or("not set", |text| &text.0));
+    format!("{old} -> {new}")
+}

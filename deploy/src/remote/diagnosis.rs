@@ -1,0 +1,185 @@
+//! The description and fix for each problem that a host can detect with its deploy and data
+//! directories. `check`, `up`, `status` and `backup` all use these messages.
+
+use std::path::Path;
+
+use api::format::sanitize_word;
+use api::messages::{Message, Verb, message};
+use hosts::Host;
+use paxos_host::protocol::{Cause, Directory, DirectoryProblem, NODE_ACCOUNT};
+
+use crate::error::{Error, Kind};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Diagnosis {
+    /// The name of the host.
+    name: String,
+    directory: String,
+    pub cause: String,
+    pub remedy: Message,
+}
+
+pub fn of(host: &Host, problem: &DirectoryProblem) -> Diagnosis {
+    let directory =
+        if problem.directory == Directory::Deploy { &host.deploy_dir } else { &host.data_dir };
+    explain(&host.name, directory, problem)
+}
+
+/// Returns the cause of a directory problem and how to fix it. `name` is the host's name, and
+/// `path` is the directory as specified in the inventory.
+pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Diagnosis {
+    let (directory, place) =
+        (path.display().to_string(), sanitize_word(&format!("{:.200}", problem.location)));
+    // A host must not be able to influence a command that root will run, so a suggested command
+    // names only the configured directory or one of its ancestors.
+    let mut above = path.ancestors().filter_map(Path::to_str);
+    let safe_path = above.find(|above| *above == place).unwrap_or("FOLDER");
+    let as_root = |command: String| message!("run `{command}` as root on the host");
+    let or_relocate = ", or choose another directory in the inventory";
+    let (cause, remedy) = match problem.cause {
+        Cause::Unmounted => (
+            format!(
+                "the disk for {directory} is not mounted at {place}, where /etc/fstab expects it"
+            ),
+            as_root("mount -a".to_owned()),
+        ),
+        Cause::ReadOnly => (
+            format!("{directory} is read-only: {place} is mounted with the option `ro`"),
+            message!(
+                as_root(format!("mount -o remount,rw {safe_path}")),
+                ". If `dmesg` shows disk errors, the kernel remounted the disk read-only: replace \
+                 the disk"
+            ),
+        ),
+        Cause::NoExec => (
+            format!(
+                "binaries in {directory} cannot be executed: {place} is mounted with the option \
+                 `noexec`"
+            ),
+            as_root(format!("mount -o remount,exec {safe_path}"))
+                .and(" and remove `noexec` from /etc/fstab")
+                .and(or_relocate),
+        ),
+        Cause::WritableByOthers => (
+            format!(
+                "accounts other than root can write to {place}, so they could replace the files in \
+                 {directory}"
+            ),
+            as_root(format!("chmod go-w {safe_path}")).and(or_relocate),
+        ),
+        Cause::ForeignOwner => (
+            format!(
+                "{place} is owned by an account other than root, which could replace the files in \
+                 {directory}"
+            ),
+            message!(
+                "check its files, then ",
+                as_root(format!("chown -h root: {safe_path}")),
+                or_relocate
+            ),
+        ),
+        Cause::Inaccessible => (
+            format!(
+                "the account {NODE_ACCOUNT} has no permission to enter {place}, so it cannot use \
+                 {directory}"
+            ),
+            as_root(format!("chmod o+x {safe_path}")).and(or_relocate),
+        ),
+        Cause::DataOwnedByOtherAccount => (
+            format!("{directory} is in use, but is not owned by the account {NODE_ACCOUNT}"),
+            message!(
+                "if it holds the data of {name}, ",
+                as_root(format!("chown -hR {NODE_ACCOUNT}: {directory}")),
+                ". Otherwise, choose another data_dir in the inventory"
+            ),
+        ),
+        Cause::NotOwnedByLogin => (
+            format!("{directory} is not owned by the ssh user, and that user is not using sudo"),
+            message!(
+                "log in as its owner or as root, or enable `ssh.sudo` in the \
+                 inventory{or_relocate}"
+            ),
+        ),
+        Cause::Unwritable => (
+            format!("the account that runs {name} has no permission to write to {place}"),
+            message!("fix its permissions, or prepare the host with ", Verb::Bootstrap.on(name)),
+        ),
+        Cause::NotADirectory => {
+            (format!("{place} is a file or a broken symlink"), message!("remove it{or_relocate}"))
+        }
+        Cause::NoSpace => (
+            format!("cannot write to {place} (No space left on device)"),
+            "delete files on that disk".into(),
+        ),
+        Cause::Quota => (
+            format!("cannot write to {place} (Disk quota exceeded)"),
+            message!("raise the disk quota of the account that runs {name}, or delete files"),
+        ),
+        Cause::Immutable => (
+            format!("cannot write to {place} (Operation not permitted)"),
+            message!("run `lsattr -d {safe_path}` to see whether the directory is immutable"),
+        ),
+    };
+    Diagnosis { name: name.to_owned(), directory, cause, remedy }
+}
+
+/// Returns whether this problem prevents a stopped node from starting. The other problems only
+/// prevent installation.
+pub fn prevents_start(problem: &DirectoryProblem) -> bool {
+    use Cause::{Inaccessible, NoExec, ReadOnly, Unmounted};
+    matches!(problem.cause, Unmounted | ReadOnly | NoExec | Inaccessible)
+}
+
+/// The fix for a directory that does not survive a reboot.
+pub(crate) const PERSISTENT_STORAGE_HINT: &str =
+    "choose a directory on persistent storage in the inventory";
+
+/// Returns the ssh user for a suggested command. The name comes from the inventory, because a host
+/// must not be able to influence a command that root will run.
+pub(crate) fn ssh_user_for_hints(host: &Host) -> &str {
+    host.ssh.user.as_deref().unwrap_or("ACCOUNT")
+}
+
+/// The fix for an ssh user that is not allowed to start systemd services.
+pub(crate) fn allow_services(host: &Host) -> Message {
+    let login = ssh_user_for_hints(host);
+    message!(
+        "run `loginctl enable-linger {login}` on the host as root, or prepare the host with ",
+        Verb::Bootstrap.on(&host.name)
+    )
+}
+
+impl Diagnosis {
+    pub(crate) fn into_error(self) -> Error {
+        Error::new(Kind::Remote, format!("cannot use {}", self.directory))
+            .on(self.name)
+            .because(self.cause)
+            .hint(self.remedy.and("; nothing was changed"))
+    }
+
+    pub fn message(self) -> Message {
+        let Diagnosis { name, cause, remedy, .. } = self;
+        message!("on {name}, {cause}: ", remedy).about(&name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remedy_names_only_directories_from_the_inventory() {
+        let remedy = |place: &str| {
+            let problem = DirectoryProblem {
+                directory: Directory::Deploy,
+                location: place.to_owned(),
+                cause: Cause::WritableByOthers,
+            };
+            explain("n1", Path::new("/opt/paxos"), &problem).remedy.to_string()
+        };
+        assert!(remedy("/opt").contains("`chmod go-w /opt`"));
+        for forged in ["/etc/shadow", "/opt; reboot", "/op"] {
+            assert!(remedy(forged).contains("`chmod go-w FOLDER`"), "{forged}");
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The set of hosts that one command works on. If one host fails, work on the others continues.
+
+use std::sync::Arc;
+
+use api::format::{parse_sanitized, sanitize_text};
+use futures_util::future::join_all;
+use paxos_host::protocol::{AskNode, Output, Request, TextFile, WriteFile};
+use serde::de::DeserializeOwned;
+use tokio::sync::Semaphore;
+
+use crate::error::{Error, Kind, Result};
+use crate::remote::ssh::{Destination, Session, excerpt};
+
+/// A connected host in a [`Fleet`]. It may be a gateway or a monitor, so it is not necessarily a
+/// cluster member.
+#[derive(Clone, Debug)]
+pub struct Member {
+    pub host: Arc<hosts::Host>,
+    pub session: Session,
+}
+
+impl Member {
+    /// Sends a request to the host. `doing` describes the action for error messages.
+    pub async fn call<R: Request>(&self, doing: &str, request: R) -> Result<R::Response> {
+        self.session.call(doing, request).await
+    }
+
+    /// Runs the node binary with these arguments, and parses its JSON output.
+    pub(crate) async fn run_node_command<T: DeserializeOwned>(
+        &self,
+        doing: &str,
+        arguments: Vec<String>,
+        seconds: u64,
+    ) -> Result<T> {
+        let Output { status, stdout, stderr } =
+            self.call(doing, AskNode { arguments, seconds }).await?;
+        if status != 0 {
+            let error = self.session.error(Kind::Remote, doing).because(excerpt(&stderr, 8));
+            return Err(error.because(format!("exit status {status}")));
+        }
+        self.parse(doing, &stdout)
+    }
+
+    /// Replaces a file in the deploy directory, or removes it if `text` is `None`.
+    pub(crate) async fn write_file(&self, file: TextFile, text: Option<String>) -> Result<()> {
+        self.call(&format!("write {}", file.name()), WriteFile { file, text }).await
+    }
+
+    pub(crate) fn parse<T: DeserializeOwned>(&self, doing: &str, json: &str) -> Result<T> {
+        // Sanitize serde's error, because it quotes text from the host in backticks.
+        let cause = |error: serde_json::Error| sanitize_text(&error.to_string());
+        parse_sanitized(json)
+            .map_err(|it| self.session.error(Kind::Remote, doing).because(cause(it)))
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Fleet {
+    /// The connected hosts.
+    pub members: Vec<Member>,
+    /// One error for each remaining host. The node on such a host may be healthy, so these errors
+    /// are included whenever the cluster state is read.
+    pub unreachable: Vec<Error>,
+    parallel: usize,
+}
+
+/// Logs in to the hosts, at most `parallel` at a time. Errors from failed logins are kept in the
+/// fleet. `destination` determines how to connect to a host, and is usually [`Destination::of`].
+pub async fn connect(
+    hosts: &[&hosts::Host],
+    parallel: usize,
+    destination: impl Fn(&hosts::Host) -> Destination,
+) -> Fleet {
+    let connect = async |host: &hosts::Host| {
+        let session = Session::connect(&destination(host)).await?;
+        Ok(Member { host: Arc::new(host.clone()), session })
+    };
+    let (members, unreachable) = split_errors(in_parallel(hosts.to_vec(), parallel, connect).await);
+    Fleet { members, unreachable, parallel }
+}
+
+impl Fleet {
+    /// Returns the gateway or monitor host, if this fleet consists of one.
+    pub fn service(&self) -> Option<&Member> {
+        self.members.first().filter(|member| !member.host.is_node())
+    }
+
+    pub fn member(&self, id: u32) -> Option<&Member> {
+        self.members.iter().find(|member| member.host.id == id)
+    }
+
+    /// Runs `work` in parallel on the hosts that match `which`. Returns the results in host order.
+    pub async fn each<T>(
+        &self,
+        which: impl Fn(&hosts::Host) -> bool,
+        work: impl AsyncFn(Member) -> Result<T>,
+    ) -> Vec<(Member, Result<T>)> {
+        let chosen = self.members.iter().filter(|member| which(&member.host));
+        let chosen: Vec<Member> = chosen.cloned().collect();
+        let outcomes = in_parallel(chosen.clone(), self.parallel, work).await;
+        chosen.into_iter().zip(outcomes).collect()
+    }
+
+    /// Like [`Fleet::each`], but returns an error if any host failed. Waits for all hosts to finish
+    /// first.
+    pub async fn all<T>(
+        &self,
+        which: impl Fn(&hosts::Host) -> bool,
+        work: impl AsyncFn(Member) -> Result<T>,
+    ) -> Result<Vec<(Member, T)>> {
+        let (done, errors) = self.gather_from(which, work).await;
+        Error::merge(errors)?;
+        Ok(done)
+    }
+
+    /// Runs `work` in parallel on all hosts. Returns the results, and the errors of failed hosts.
+    pub async fn gather<T>(
+        &self,
+        work: impl AsyncFn(Member) -> Result<T>,
+    ) -> (Vec<(Member, T)>, Vec<Error>) {
+        self.gather_from(|_| true, work).await
+    }
+
+    pub(crate) async fn gather_from<T>(
+        &self,
+        which: impl Fn(&hosts::Host) -> bool,
+        work: impl AsyncFn(Member) -> Result<T>,
+    ) -> (Vec<(Member, T)>, Vec<Error>) {
+        let outcomes = self.each(which, work).await.into_iter();
+        split_errors(outcomes.map(|(member, outcome)| Ok((member, outcome?))))
+    }
+}
+
+fn split_errors<T>(outcomes: impl IntoIterator<Item = Result<T>>) -> (Vec<T>, Vec<Error>) {
+    let (mut done, mut errors) = (Vec::new(), Vec::new());
+    for outcome in outcomes {
+        match outcome {
+            Ok(value) => done.push(value),
+            Err(error) => errors.push(error),
+        }
+    }
+    (done, errors)
+}
+
+/// Runs `work` on at most `parallel` inputs at a time. Returns the results in input order.
+pub async fn in_parallel<A, T>(
+    inputs: Vec<A>,
+    parallel: usize,
+    work: impl AsyncFn(A) -> T,
+) -> Vec<T> {
+    // `StreamExt::buffered` would not start more work while it waits for a slow first input.
+    let permits = Semaphore::new(parallel.max(1));
+    let work = async |input| {
+        let _permit = permits.acquire().await.expect("the semaphore is never closed");
+        work(input).await
+    };
+    join_all(inputs.into_iter().map(&work)).await
+}
