@@ -7,12 +7,12 @@ use config::Behaviour;
 use node::data::clients::ClientId;
 use node::status::metrics::Op;
 use paxos::Message;
-use proof::check::{Limits, Verdict, linearizable};
-use proof::history::{Action, History, Operation, Outcome, Response};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use store::resp::Reply;
+use workload::check::{Limits, Verdict, linearizable};
+use workload::history::{Action, History, Operation, Outcome, Response};
 
 #[test]
 fn follower_reads_what_the_leader_has_written() {

@@ -4,9 +4,9 @@
 //! Times are read from `INFO commandstats`, so they exclude network and replication latency.
 
 use bytes::BytesMut;
-use proof::speed::{Result, Server, block_on};
 use redis_client::Connection;
 use redis_client::resp::{self, Reply};
+use workload::speed::{Result, Server, block_on};
 
 use crate::greedy::{Client, command, complete};
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
-use proof::speed::{Length, Measured, Result, Stopwatch, Workload, block_on};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::net::TcpStream;
+use workload::speed::{Length, Measured, Result, Stopwatch, Workload, block_on};
 
 const STREAMS_PER_CONNECTION: usize = 16;
 const METRICS_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use proof::latencies::Latencies;
+use workload::latencies::Latencies;
 
 /// The data written before each fsync. It is about the size of one command in the journal.
 const RECORD: [u8; 200] = [7; 200];

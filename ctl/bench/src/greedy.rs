@@ -11,8 +11,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::Builder;
 
-use proof::latencies::Latencies;
 use redis_client::resp;
+use workload::latencies::Latencies;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Greedy {

@@ -5,9 +5,9 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
-use proof::speed::{Measured, Result, Server, Stopwatch, Wait, Workload, block_on, exchange};
 use redis_client::Connection;
 use redis_client::resp::{self, Reply};
+use workload::speed::{Measured, Result, Server, Stopwatch, Wait, Workload, block_on, exchange};
 
 const TRANSACTIONS: usize = 50;
 

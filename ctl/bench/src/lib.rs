@@ -1,4 +1,4 @@
-//! Benchmark clients for `xtask`. The general Redis protocol load generator is in [`proof::speed`],
+//! Benchmark clients for `xtask`. The general Redis protocol load generator is in [`workload::speed`],
 //! because `paxosctl bench` uses it too.
 //!
 //! [`etcd`] uses etcd's gRPC protocol, which is faster than its JSON gateway. [`greedy`] measures

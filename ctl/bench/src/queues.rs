@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::BytesMut;
-use proof::latencies::Latencies;
-use proof::speed::{Result, block_on, succeeded};
 use redis_client::Connection;
 use redis_client::resp::{self, Reply};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use workload::latencies::Latencies;
+use workload::speed::{Result, block_on, succeeded};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of clients in the idle-worker and Pub/Sub scenarios.

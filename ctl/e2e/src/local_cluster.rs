@@ -12,13 +12,13 @@ use crate::show;
 use api::status::NodeStatus;
 use config::{Behaviour, ClientSecurity, MemberConfig};
 use ctl::local::{LocalCluster, LocalNode, Spec, last_lines};
-use proof::check::{Limits, Verdict};
-use proof::load::{Finished, Load, Spec as LoadSpec};
 use redis_client::resp::Reply;
 use redis_client::{Client, CommandResult, Target};
 use serde_json::Value;
 use tempfile::TempDir;
 use test_support::wait::until;
+use workload::check::{Limits, Verdict};
+use workload::load::{Finished, Load, Spec as LoadSpec};
 
 /// Timeout for any condition that a test waits for. It is generous because the tests share two
 /// cores with other processes.

@@ -2,10 +2,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use api::format::{grouped, mebibytes, sanitize_text};
-use proof::speed::{self, Length, Measured, Server, Workload};
 use redis_client::resp::Reply;
 use redis_client::{Client, Command, CommandResult, Target, find_redirect};
 use serde_json::{Value, json};
+use workload::speed::{self, Length, Measured, Server, Workload};
 
 use super::call::Cluster;
 use crate::cli::duration;

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use api::format::grouped;
 use api::status::{self, Ballot, NodeStatus};
 use clap::builder::ArgPredicate::IsPresent;
-use proof::check::{Limits, Verdict};
-use proof::stats::{Counts, Stats};
-use proof::verify::Verification;
 use serde_json::{Value, json};
+use workload::check::{Limits, Verdict};
+use workload::stats::{Counts, Stats};
+use workload::verify::Verification;
 
 use crate::cli::duration;
 use crate::cluster::discovery;

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use proof::load::{Load, Spec};
 use redis_client::Target;
+use workload::load::{Load, Spec};
 
 use crate::job::Context;
 

@@ -101,7 +101,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
     let versions = servers::versions(sessions.iter().map(|it| it.server), &args, context)?;
     sessions.retain(|session| versions.contains_key(session.server.name));
-    proof::speed::allow_many_connections();
+    workload::speed::allow_many_connections();
     let doing = format!("measure fsync latency in {} and round-trip time", args.dir.display());
     files::create_writable_dir(&args.dir)?;
     let floor = floor::measure(&args.dir).map_err(internal(&doing))?;

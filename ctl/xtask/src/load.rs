@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use proof::stats::Stats;
 use redis_client::Target;
 use serde_json::json;
+use workload::stats::Stats;
 
 use ctl::cli::duration;
 use ctl::cluster::auth::{AuthOptions, command_rejected};

@@ -1,14 +1,14 @@
-//! Blocked clients and subscribers, called *actors*. [`proof::delivery`] generates their requests
+//! Blocked clients and subscribers, called *actors*. [`workload::delivery`] generates their requests
 //! and checks their replies. This module connects them to the simulated nodes and gateways.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
 use paxos::NodeId;
-use proof::delivery::{Actor, Effect, Finding, GATEWAY, Record};
 use redis_client::resp::{self, Reply};
 use store::Reading;
 use store::resp::Protocol;
+use workload::delivery::{Actor, Effect, Finding, GATEWAY, Record};
 
 use super::MS;
 use super::clients::Server;

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use paxos::{Ballot, NodeId};
-use proof::history::{Action, Operation, Outcome, Response};
-use proof::random_commands::{CommandGenerator, Sample};
-use proof::{commands, encodings};
 use redis_client::resp::{self, Reply};
+use workload::history::{Action, Operation, Outcome, Response};
+use workload::random_commands::{CommandGenerator, Sample};
+use workload::{commands, encodings};
 
 use super::broken::Broken;
 use super::coverage::{Coverage, Rare};

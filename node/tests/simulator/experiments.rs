@@ -14,7 +14,7 @@ use bytes::Bytes;
 use config::Election;
 use node::consensus::marker::MARKER_WITHIN_US;
 use paxos::{Change, Configuration, NodeId};
-use proof::history::{Action, Outcome};
+use workload::history::{Action, Outcome};
 
 use super::chance::Chance;
 use super::changes::join;

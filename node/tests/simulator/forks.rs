@@ -7,7 +7,7 @@ use bytes::Bytes;
 use journal::Disk;
 use node::snapshot::backup;
 use paxos::NodeId;
-use proof::history::Action;
+use workload::history::Action;
 
 use super::identities::Backup;
 use super::machine::{Machine, Process};

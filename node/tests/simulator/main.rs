@@ -54,11 +54,11 @@ use coverage::{
     ACTOR_EVENTS, CORRUPTION_EVENTS, FENCING_EVENTS, GATEWAY_EVENTS, LEFT_TO_PROTOCOL, Rare,
 };
 use plan::TRAITS;
-use proof::history::Action;
 use rare::Event;
 use seeds::{Omissions, Simulator, describe, shrink, violation_kind};
 use simulation::{Outcome, Run, missing_commands, run};
 use store::{Applying, Limit, Limits, STORE_VERSION_NEWEST, Store};
+use workload::history::Action;
 
 /// The same allocator as in `paxos-node`.
 #[global_allocator]
@@ -132,7 +132,7 @@ fn every_command_has_an_effect() {
 /// postponed.
 #[test]
 fn long_script_of_the_clients_needs_more_than_brief_steps() {
-    let command = proof::commands::command(&proof::encodings::LONG.into(), &Action::Incr);
+    let command = workload::commands::command(&workload::encodings::LONG.into(), &Action::Incr);
     let words = Vec::from_iter(command.iter().map(|word| &word[..]));
     // A little more than the store's `BRIEF_STEPS`, the limit beyond which a write is postponed.
     let steps_max = 4_500_000;

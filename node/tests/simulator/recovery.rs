@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use config::Election;
 use paxos::NodeId;
-use proof::history::{Action, Operation};
+use workload::history::{Action, Operation};
 
 use super::SECOND;
 use super::simulation::{Event, Simulation};

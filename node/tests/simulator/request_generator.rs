@@ -2,10 +2,10 @@
 //! without `WATCH`, keys with a TTL, and commands on all data types.
 
 use bytes::{Bytes, BytesMut};
-use proof::encodings::{COUNTERS, Encoding, REGISTERS};
-use proof::history::{Action, Operation, Outcome};
 use redis_client::Command;
 use redis_client::resp;
+use workload::encodings::{COUNTERS, Encoding, REGISTERS};
+use workload::history::{Action, Operation, Outcome};
 
 use super::broken::Broken;
 use super::chance::Chance;
@@ -276,5 +276,5 @@ pub fn encode(out: &mut BytesMut, argv: &[Vec<u8>]) {
 }
 
 fn argv(key: &Bytes, action: &Action) -> Vec<Vec<u8>> {
-    proof::commands::command(key, action).iter().map(|word| word.to_vec()).collect()
+    workload::commands::command(key, action).iter().map(|word| word.to_vec()).collect()
 }

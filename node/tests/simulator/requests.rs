@@ -2,9 +2,9 @@
 
 use bytes::{Bytes, BytesMut};
 use paxos::NodeId;
-use proof::history::Action;
 use store::Reading;
 use store::resp::Protocol;
+use workload::history::Action;
 
 use super::broken::Broken;
 use super::clients::{Client, Next, Server};

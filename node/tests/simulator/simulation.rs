@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use node::snapshot::Done;
 use paxos::{Configuration, NodeId, Now};
-use proof::check::{Limits, Verdict, linearizable};
-use proof::encodings;
-use proof::history::{self, Action, History};
+use workload::check::{Limits, Verdict, linearizable};
+use workload::encodings;
+use workload::history::{self, Action, History};
 
 use super::MS;
 use super::actors::Actors;

@@ -8,12 +8,12 @@ use e2e::local_cluster::{
     status_of, wait_for_writes,
 };
 use e2e::show;
-use proof::check::{Limits, Verdict};
-use proof::load::{Load, Mix, Spec as LoadSpec};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Map, Value};
 use test_support::wait::until;
+use workload::check::{Limits, Verdict};
+use workload::load::{Load, Mix, Spec as LoadSpec};
 
 const ROUNDS: u64 = 20;
 const CLIENTS: usize = 8;

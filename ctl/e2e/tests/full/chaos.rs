@@ -9,10 +9,10 @@ use crate::show;
 use e2e::local_cluster::{
     TIMEOUT, TestCluster, admin, assert_no_lost_writes, call, start, status_of, wait_for_writes,
 };
-use proof::load::{Load, Spec as LoadSpec};
 use redis_client::resp::Reply;
 use redis_client::{Client, CommandResult};
 use test_support::wait::until;
+use workload::load::{Load, Spec as LoadSpec};
 
 const SLOWER_MS: u64 = 1_000;
 /// How long the test observes the cluster, in slow fsyncs.

@@ -13,9 +13,9 @@ use ctl::local::last_lines;
 use e2e::local_cluster::{
     TIMEOUT, TestCluster, assert_no_lost_writes, call, start, status_of, wait_for_writes,
 };
-use proof::load::{Load, Spec as LoadSpec};
 use redis_client::Client;
 use test_support::wait::until;
+use workload::load::{Load, Spec as LoadSpec};
 
 /// The exit code of `paxos-node` if its data is corrupt. A supervisor such as systemd must not
 /// restart a node that exits with this code.

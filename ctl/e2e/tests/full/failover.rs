@@ -8,7 +8,7 @@ use e2e::local_cluster::{
     TIMEOUT, TestCluster, assert_no_lost_writes, assert_within, default_timeouts, is_strict,
     number_from_env, show_times, start, status_of, wait_for_writes,
 };
-use proof::load::{Load, Spec as LoadSpec};
+use workload::load::{Load, Spec as LoadSpec};
 
 const LAG_SLOTS_MAX: u64 = 1_000;
 const CLIENT_TIMEOUT: Duration = Duration::from_millis(100);

@@ -227,7 +227,7 @@ mod long_runs {
 
     async fn kill_under_blocked_clients(mut cluster: TestCluster, options: &str) {
         const COUNT: usize = 5_000;
-        proof::speed::allow_many_connections();
+        workload::speed::allow_many_connections();
         let (leader, gateway) = gateway_at_leader(&mut cluster, options).await;
         let mut workers = Vec::from_iter((0..COUNT).map(|_| gateway.connect()));
         for worker in &mut workers {

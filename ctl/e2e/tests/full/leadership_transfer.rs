@@ -15,9 +15,9 @@ use e2e::local_cluster::{
     start, start_with_long_timeouts, wait_for_writes,
 };
 use monitoring::metrics::FAILOVERS;
-use proof::load::{Load, Spec as LoadSpec};
 use redis_client::Target;
 use test_support::wait::until;
+use workload::load::{Load, Spec as LoadSpec};
 
 const LAG_SLOTS_MAX: u64 = 200;
 

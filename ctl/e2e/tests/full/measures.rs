@@ -18,12 +18,12 @@ use e2e::local_cluster::{
     number_from_env, request_snapshot, resource_usage, start, status_of, trim_logs,
     wait_for_writes, writes_per_second,
 };
-use proof::check::{Limits, Verdict};
-use proof::load::{Load, Mix, Spec as LoadSpec};
-use proof::stats::Stats;
 use redis_client::resp::{self, Reply};
 use redis_client::{Client, Connection};
 use test_support::wait::until;
+use workload::check::{Limits, Verdict};
+use workload::load::{Load, Mix, Spec as LoadSpec};
+use workload::stats::Stats;
 
 const KEY_BYTES: usize = 17;
 const VALUE_BYTES: usize = 100;

@@ -16,10 +16,10 @@ use e2e::local_cluster::{
     TIMEOUT, TestCluster, admin, assert_no_lost_writes, call, member, member_args,
     run_node_command, start, status_of, wait_for_writes,
 };
-use proof::load::{Load, Spec as LoadSpec};
 use redis_client::{Client, Target};
 use serde_json::Value;
 use test_support::wait::until;
+use workload::load::{Load, Spec as LoadSpec};
 
 const CLIENTS: usize = 8;
 const LAG_SLOTS_MAX: u64 = 500;

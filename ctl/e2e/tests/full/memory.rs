@@ -14,10 +14,10 @@ use e2e::local_cluster::{
     TIMEOUT, TestCluster, admin, call, number_from_env, resident_bytes, start, wait_for_writes,
 };
 use open_loop::Arrivals;
-use proof::load::{Load, Mix, Spec as LoadSpec};
 use redis_client::resp::Reply;
 use redis_client::{Client, CommandResult};
 use test_support::wait::until;
+use workload::load::{Load, Mix, Spec as LoadSpec};
 
 const MIB: usize = 1 << 20;
 

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::process::Command;
 
 use ctl::local::Spec;
-use proof::load::{Load, Spec as LoadSpec};
 use redis_client::Client;
 use redis_client::resp::Reply;
 use test_support::wait::until;
+use workload::load::{Load, Spec as LoadSpec};
 
 use crate::skipped;
 use e2e::local_cluster::{

@@ -6,14 +6,14 @@ use ctl::local::{LocalGateway, metric};
 use ctl::verification::agreement::compare_states;
 use gateway::Options;
 use monitoring::http;
-use proof::check::Verdict;
-use proof::delivery::Actors;
-use proof::load::{Load, Spec};
-use proof::mixed_load::Clients;
-use proof::routes::Routes;
 use redis_client::{Client, Target};
 use test_support::wait::until;
 use tokio::runtime::Handle;
+use workload::check::Verdict;
+use workload::delivery::Actors;
+use workload::load::{Load, Spec};
+use workload::mixed_load::Clients;
+use workload::routes::Routes;
 
 use crate::show;
 use e2e::local_cluster::{

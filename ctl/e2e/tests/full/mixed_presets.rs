@@ -7,7 +7,7 @@ use crate::show;
 use config::{NodeConfig, preset, preset_names};
 use ctl::local::LocalCluster;
 use e2e::local_cluster::{TIMEOUT, TestCluster, assert_no_lost_writes, spec, wait_for_writes};
-use proof::load::{Load, Spec as LoadSpec};
+use workload::load::{Load, Spec as LoadSpec};
 
 /// Number of acknowledged writes that the test waits for, before and after it kills the leader.
 const WRITES: u64 = 200;

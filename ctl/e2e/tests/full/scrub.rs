@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ctl::local::{LocalGateway, last_lines};
-use proof::check::{Limits, Verdict};
-use proof::load::{Load, Spec};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use test_support::wait::until;
+use workload::check::{Limits, Verdict};
+use workload::load::{Load, Spec};
 
 use crate::corruption::data_dir::used_offsets;
 use e2e::local_cluster::{TIMEOUT, TestCluster, scrub, start, wait_for_writes};

@@ -13,8 +13,8 @@ use ctl::local::LocalCluster;
 use e2e::local_cluster::{
     TIMEOUT, TestCluster, assert_no_lost_writes, spec, status_of, wait_for_writes,
 };
-use proof::load::{Load, Spec as LoadSpec};
 use test_support::wait::until;
+use workload::load::{Load, Spec as LoadSpec};
 
 const ONE_WAY: Duration = Duration::from_millis(100);
 const CLIENTS: usize = 8;

@@ -1,7 +1,7 @@
 //! Compares direct clients with clients that use the gateway.
 
-use proof::delivery::Record;
-use proof::routes::{Incident, IncidentKind, Route, Routes};
+use workload::delivery::Record;
+use workload::routes::{Incident, IncidentKind, Route, Routes};
 
 use super::report::{ComparisonRow, Problem};
 

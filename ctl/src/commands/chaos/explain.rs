@@ -1,10 +1,10 @@
 //! Explains a consistency violation to readers who do not know the Redis commands.
 
 use api::format::grouped;
-use proof::check::{self, Verdict};
-use proof::history::{Action, Operation, Outcome, Response};
-use proof::load::Finished;
-use proof::verify::{READER, Verification};
+use workload::check::{self, Verdict};
+use workload::history::{Action, Operation, Outcome, Response};
+use workload::load::Finished;
+use workload::verify::{READER, Verification};
 
 use super::report::Problem;
 
@@ -53,7 +53,7 @@ pub fn wrong_delivery(verdict: &Verdict) -> Option<Problem> {
 }
 
 /// Explains why the replies to these operations cannot all be correct. `operations` comes from
-/// [`proof::check::contradiction`].
+/// [`workload::check::contradiction`].
 fn contradiction(operations: &[Operation]) -> Problem {
     let mut keys: Vec<String> =
         operations.iter().flat_map(Operation::steps).map(|(key, _)| text(key)).collect();

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::status::{NodeStatus, leader};
-use proof::stats::{Counts, Stats};
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
+use workload::stats::{Counts, Stats};
 
 use super::report::Sample;
 use crate::local::status;

@@ -7,7 +7,7 @@ use api::format::{grouped, millis};
 use api::status::{self, NodeStatus, Role};
 use config::Listen;
 use deploy::remote::ssh::quote;
-use proof::stats::{Counts, Stats};
+use workload::stats::{Counts, Stats};
 
 use crate::commands::chaos::SERVERS_MIN;
 use crate::local::LocalCluster;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proof::speed::Workload;
+use workload::speed::Workload;
 
 use super::plot::Scale;
 use super::servers::Layout::Distant;

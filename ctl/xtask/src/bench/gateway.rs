@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use api::format::grouped;
-use proof::speed::{Workload, Write};
 use serde_json::json;
+use workload::speed::{Workload, Write};
 
 use super::rows::{Row, Table, or_dash};
 use super::servers::{BASELINE_GATEWAY, GATEWAY, HAPROXY, PAXOS, PAXOSCTL, Server};

@@ -7,9 +7,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use deploy::poll::Poll;
-use proof::speed::{self, succeeded};
 use redis_client::Connection;
 use serde_json::json;
+use workload::speed::{self, succeeded};
 
 use ctl::error::{Error, Kind, Result};
 use ctl::error::{file_error, internal};

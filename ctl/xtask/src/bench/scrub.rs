@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use api::format::grouped;
-use proof::speed::Workload;
 use serde_json::json;
+use workload::speed::Workload;
 
 use super::rows::{Row, Table};
 use super::servers::PAXOS;

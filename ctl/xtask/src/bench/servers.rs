@@ -13,9 +13,9 @@ use api::admin::Request;
 use bench::relay::Relay;
 use config::{Members, PeerSecurity};
 use monitoring::metrics::{JOURNAL_SYNC_DURATION, SNAPSHOT_SLOT};
-use proof::speed::{self, Wait, succeeded};
 use redis_client::resp::Reply;
 use redis_client::{Connection, Target};
+use workload::speed::{self, Wait, succeeded};
 
 use super::Args;
 use super::processes::{self, REQUEST_TIMEOUT, START_TIMEOUT, haproxy, start_process, until_ready};

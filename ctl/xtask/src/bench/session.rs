@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use ::bench::queues::{self, Scenario};
 use ::bench::{commands, etcd, jobs};
-use proof::latencies::Latencies;
-use proof::speed::{self, Length, Measured, Wait, Workload};
 use serde::Serialize;
+use workload::latencies::Latencies;
+use workload::speed::{self, Length, Measured, Wait, Workload};
 
 use super::Args;
 use super::servers::{Product, Running, Server};

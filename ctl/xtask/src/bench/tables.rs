@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ::bench::jobs::Kind;
 use api::format::grouped;
-use proof::speed::{Workload, Write};
 use serde_json::json;
+use workload::speed::{Workload, Write};
 
 use super::rows::{Row, Table, or_dash};
 use super::servers::Layout::{Plain, Spread, Tls};

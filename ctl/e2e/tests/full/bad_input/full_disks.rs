@@ -6,10 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use ctl::local::{LocalCluster, Spec, last_lines};
-use proof::load::{Load, Spec as LoadSpec};
 use redis_client::resp::Reply;
 use redis_client::{Client, CommandResult};
 use tempfile::TempDir;
+use workload::load::{Load, Spec as LoadSpec};
 
 use crate::{show, skipped};
 use e2e::local_cluster::{

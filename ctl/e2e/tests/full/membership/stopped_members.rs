@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::status::Role;
 use config::PeerSecurity;
 use ctl::local::last_lines;
-use proof::load::Load;
+use workload::load::Load;
 
 use super::{
     LAG_SLOTS_MAX, add, assert_stops_permanently, change, fill, start_another, start_load, verify,

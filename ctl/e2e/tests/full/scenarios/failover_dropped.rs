@@ -17,10 +17,10 @@ use e2e::local_cluster::{
     TIMEOUT, assert_no_lost_writes, assert_within, is_strict, number_from_env, show_times,
     wait_for_writes,
 };
-use proof::load::{Load, Spec as LoadSpec};
 use redis_client::Target;
 use serde_json::Value;
 use test_support::wait::blocking::eventually;
+use workload::load::{Load, Spec as LoadSpec};
 
 /// The client timeout. It is short, because otherwise the test would measure how long clients wait
 /// for the unreachable node. Commands that time out have an unknown outcome, which the consistency

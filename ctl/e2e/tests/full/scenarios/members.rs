@@ -13,11 +13,11 @@ use std::time::Duration;
 use crate::lab_harness::{CommandOutput, HEALTHY, Site};
 use crate::show;
 use e2e::local_cluster::{TIMEOUT, light_load};
-use proof::check::{Limits, Verdict};
-use proof::load::{Finished, Load, Spec as LoadSpec};
 use redis_client::Target;
 use test_support::wait::blocking::eventually;
 use test_support::wait::until;
+use workload::check::{Limits, Verdict};
+use workload::load::{Finished, Load, Spec as LoadSpec};
 
 /// A cluster on lab hosts. The tests edit its inventory as an operator would.
 struct Cluster {

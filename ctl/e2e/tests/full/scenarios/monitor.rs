@@ -17,10 +17,10 @@ use crate::skipped;
 use e2e::binaries::paxosctl_binary;
 use e2e::local_cluster::light_load;
 use monitoring::monitor::grafana::{DETAILS, OVERVIEW};
-use proof::load::Load;
 use redis_client::Target;
 use serde_json::Value;
 use test_support::wait::blocking::eventually;
+use workload::load::Load;
 
 #[path = "../../../../../monitoring/tests/rules/panels.rs"]
 mod panels;

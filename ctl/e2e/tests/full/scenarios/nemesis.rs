@@ -1,7 +1,7 @@
 //! The nemesis test: real nodes on separate hosts (network namespaces, each with an sshd) serve all
 //! kinds of clients, data types and scripts, while all kinds of faults are injected in random
 //! order. At the end, the clients' history must be linearizable, and all nodes must have the same
-//! state. Blocked clients and subscribers must pass the check in `proof::delivery`. Every fault and
+//! state. Blocked clients and subscribers must pass the check in `workload::delivery`. Every fault and
 //! every command must show evidence that it had an effect. Otherwise the result is *unknown*, and
 //! the test fails (PITFALLS 53).
 //!
@@ -45,17 +45,17 @@ use ctl::verification::faults::{Deck, Fault};
 use e2e::local_cluster::number_from_env;
 use fleet::Fleet;
 use guardian::Guardian;
-use proof::check::{Limits, Verdict, linearizable};
-use proof::delivery::{Actors, Record};
-use proof::history::{History, Operation, Outcome};
-use proof::mixed_load::{Clients, Shared};
-use proof::routes::{Route, Routes};
-use proof::stats::Stats;
-use proof::verify;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use redis_client::{Client, CommandResult, Target};
 use test_support::wait::blocking::within;
+use workload::check::{Limits, Verdict, linearizable};
+use workload::delivery::{Actors, Record};
+use workload::history::{History, Operation, Outcome};
+use workload::mixed_load::{Clients, Shared};
+use workload::routes::{Route, Routes};
+use workload::stats::Stats;
+use workload::verify;
 
 const VOTERS: u32 = 5;
 const HOSTS: usize = 7;

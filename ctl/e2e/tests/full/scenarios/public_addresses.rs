@@ -117,7 +117,7 @@ impl Cloud {
                 "/api/v1/query?query=up%7Bnode!=%22%22%7D==1",
                 Duration::from_secs(10),
             );
-            let targets = proof::speed::block_on(get).ok()?.text;
+            let targets = workload::speed::block_on(get).ok()?.text;
             (targets.matches(r#""node":"#).count() == 3).then_some(())
         });
     }

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use crate::lab_harness::{SMALL_FILES, Site};
 use crate::{show, skipped};
 use e2e::local_cluster::{assert_no_lost_writes, writes_per_second};
-use proof::load::{Load, Spec as LoadSpec};
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 use redis_client::{Client, CommandResult, Target};
@@ -19,6 +18,7 @@ use serde_json::Value;
 use test_support::wait::blocking::eventually;
 use test_support::wait::{until, wait_timeout};
 use tokio::task::JoinHandle;
+use workload::load::{Load, Spec as LoadSpec};
 
 const LINK_BYTES_PER_S: u64 = 2_000_000;
 const VALUE_BYTES: usize = 8 << 10;

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use deploy::artifacts::certificates::Trust;
-use proof::load::{Load, Spec};
 use redis_client::Target;
 use test_support::wait;
+use workload::load::{Load, Spec};
 
 use super::issue;
 use crate::lab_harness::{CommandOutput, Site};

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use ctl::local;
 use monitoring::metrics::gateway::SHARED_COMMANDS;
-use proof::speed::{Result, succeeded};
 use redis_client::resp::Reply;
 use redis_client::{Client, Command, CommandResult, Connection, Target, command};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
+use workload::speed::{Result, succeeded};
 
 use super::cases::{Case, Route};
 

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use ctl::local::LocalGateway;
 use ctl::verification::faults::Fault;
 use gateway::Options;
-use proof::routes::{IncidentKind, Route, Routes};
 use test_support::wait::blocking::within;
+use workload::routes::{IncidentKind, Route, Routes};
 
 use super::faults::Evidence;
 use super::fleet::{Fleet, SOON};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use proof::check::{Limits, Verdict, linearizable};
-use proof::history::{Action, History, Operation, Outcome, Response};
-use proof::verify::READER;
+use workload::check::{Limits, Verdict, linearizable};
+use workload::history::{Action, History, Operation, Outcome, Response};
+use workload::verify::READER;
 
 /// Returns how many operations of each kind have succeeded.
 pub(crate) fn succeeded(history: &History) -> BTreeMap<&'static str, usize> {

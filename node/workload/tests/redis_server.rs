@@ -11,18 +11,18 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use proof::check::{Limits, Verdict, linearizable};
-use proof::commands;
-use proof::delivery::{Actors, Effect};
-use proof::encodings::{COUNTERS, REGISTERS};
-use proof::history::{Action, History, Operation, Outcome};
-use proof::load::{Load, Mix, Spec};
-use proof::routes::Routes;
-use proof::stats::Stats;
-use proof::transactions;
-use proof::verify::{Verification, read_back};
 use redis_client::resp::Reply;
 use redis_client::{Client, CommandResult, Target};
+use workload::check::{Limits, Verdict, linearizable};
+use workload::commands;
+use workload::delivery::{Actors, Effect};
+use workload::encodings::{COUNTERS, REGISTERS};
+use workload::history::{Action, History, Operation, Outcome};
+use workload::load::{Load, Mix, Spec};
+use workload::routes::Routes;
+use workload::stats::Stats;
+use workload::transactions;
+use workload::verify::{Verification, read_back};
 
 struct Redis {
     child: Child,
