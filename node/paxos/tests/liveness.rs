@@ -3,7 +3,7 @@
 //! test counts ballots.
 //!
 //! Each fault starts while n1 is leader, and runs both with and without leases. The scripts named
-//! `partial_partition_…`, `full_leader_yields` and `lease_survives_a_paused_follower` show some of
+//! `partial_partition_…`, `leader_with_full_disk_transfers_leadership` and `lease_survives_a_paused_follower` show some of
 //! these cases step by step.
 
 use crate::harness::script::{parse, play};
