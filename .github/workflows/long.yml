@@ -31,7 +31,7 @@ jobs:
           - cargo xtask compat
           - cargo xtask compat --gateway
           - cargo xtask failover --check
-          - cargo xtask move
+          - cargo xtask migrate
           - make run PROFILE=release CLIENTS=256 DURATION=10m STEADY=1
           - cargo xtask measures
     steps:

@@ -367,7 +367,7 @@ fn a_node_that_is_down_needs_usable_directories() {
     assert_plan_rejected(
         &world,
         &["n2", "/data is mounted with the option `ro`"],
-        "remount,rw FOLDER",
+        "remount,rw DIR",
     );
 }
 

@@ -24,7 +24,7 @@ const EXIT_NO_NODE: i32 = 4;
 /// The nodes compare their states at this interval, in slots.
 const SLOTS: u64 = 64;
 /// A node that wrote to the log and is no longer running.
-const FORMER_MEMBER: NodeId = NodeId(9);
+const REMOVED_MEMBER: NodeId = NodeId(9);
 
 /// Simulates a node that had a corrupt byte in memory when it wrote its log. Its files are valid,
 /// but its state differs from that of the other two nodes.
@@ -33,7 +33,7 @@ const FORMER_MEMBER: NodeId = NodeId(9);
 fn diverged_node_stops_and_refuses_to_restart() {
     let site = Site::format();
     for config in &site.configs {
-        write_log(config, FORMER_MEMBER, if config.id == 3 { b"wrong" } else { b"right" });
+        write_log(config, REMOVED_MEMBER, if config.id == 3 { b"wrong" } else { b"right" });
     }
     let _others = [site.start(1, &[]), site.start(2, &[])];
     // Both nodes must be running, because n3 waits only one second for a majority with the same
@@ -91,10 +91,10 @@ fn skip_first_write(config: &NodeConfig, node: NodeId) {
 fn another_release_does_not_load_the_incorrect_snapshot_of_a_diverged_node() {
     let site = Site::format();
     for config in &site.configs {
-        write_log(config, FORMER_MEMBER, b"right");
+        write_log(config, REMOVED_MEMBER, b"right");
     }
     let config = &site.configs[2];
-    skip_first_write(config, FORMER_MEMBER);
+    skip_first_write(config, REMOVED_MEMBER);
     let alone = site.start(3, &[]);
     until("a snapshot starts", || {
         site.run_command(3, &["admin", "snapshot", "65"]).status.success()

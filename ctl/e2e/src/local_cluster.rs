@@ -24,7 +24,7 @@ use workload::load::{Finished, Load, Spec as LoadSpec};
 /// cores with other processes.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 /// Path of the node preset with long timeouts.
-pub const LONG_TIMEOUTS_PRESET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/patient.toml");
+pub const LONG_TIMEOUTS_PRESET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/long-timeouts.toml");
 
 /// A cluster on this machine. Dropping it kills its processes and removes its directory.
 pub struct TestCluster {

@@ -229,7 +229,7 @@ impl ChaosResult {
             let [direct, behind_gateway] = row.counts.map(|count| grouped(count as u64));
             vec![row.title.into(), direct.into(), behind_gateway.into()]
         };
-        view.table(&["CLIENTS", "DIRECT", "BEHIND THE GATEWAY"], &[], comparison.iter().map(cells));
+        view.table(&["CLIENTS", "DIRECT", "VIA THE GATEWAY"], &[], comparison.iter().map(cells));
         view.empty_line();
         view.facts(numbers);
         for problem in problems {

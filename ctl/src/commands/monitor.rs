@@ -142,7 +142,7 @@ async fn run_up(args: &Args, dir: &Path, context: &Context) -> Result<()> {
     let _lock = lock_dir(dir).await?;
     let statuses = read_nodes(&inventory).await;
     write_files(&inventory, &statuses, args, dir, context).await?;
-    let settings = program_settings(&inventory, args);
+    let settings = component_settings(&inventory, args);
     let prometheus = monitor::prometheus_command(dir, &settings);
     if prometheus.find_binary().is_none() {
         return Err(Error::usage("Prometheus is not installed").hint(prometheus.install_hint));
@@ -206,7 +206,7 @@ async fn alerts_page(prometheus: &CommandLine) -> &'static str {
     if page.is_ok_and(|page| page.code == 200) { CLASSIC } else { "/alerts" }
 }
 
-fn program_settings(inventory: &Inventory, args: &Args) -> ComponentSettings {
+fn component_settings(inventory: &Inventory, args: &Args) -> ComponentSettings {
     ComponentSettings {
         prometheus: ([127, 0, 0, 1], args.prometheus_port).into(),
         grafana: ([127, 0, 0, 1], args.grafana_port).into(),
@@ -238,7 +238,7 @@ async fn write_files(
     let members = status::newest_configuration(statuses.iter());
     let nodes = targets(inventory, members, &routes_for(dir, inventory).await);
 
-    let settings = program_settings(inventory, args);
+    let settings = component_settings(inventory, args);
     let mut files = Vec::from_iter(owner.uuid_file());
     files.extend(monitor::render(dir, &settings, &inventory.cluster.name, &nodes));
     files.push(gateways_file(dir, inventory));

@@ -31,6 +31,7 @@ pub enum Fault {
     FullAll,
     SlowLeader,
     SlowFollower,
+    /// Corrupts a journal segment. It keeps this name because `-o json` prints variant names.
     DamagedDisk,
     Clock,
     Transfer,

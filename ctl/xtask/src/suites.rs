@@ -103,7 +103,7 @@ pub enum Suite {
         idle: Option<u32>,
     },
     /// Migrate job queues from Redis and Valkey and back, under faults.
-    Move {
+    Migrate {
         /// Source servers such as redis-8.8, or `speed` to measure throughput [default: all
         /// servers].
         names: Vec<String>,
@@ -188,8 +188,8 @@ impl Suite {
                 option(&mut failover, "--faults", faults);
                 run(option(&mut failover, "--idle", idle).args(names))
             }
-            Suite::Move { names, jobs, keys, base_port } => {
-                let mut migration = script("move");
+            Suite::Migrate { names, jobs, keys, base_port } => {
+                let mut migration = script("migrate");
                 option(migration.arg(compile_release()?), "--jobs", jobs);
                 option(&mut migration, "--keys", keys);
                 run(option(&mut migration, "--base-port", base_port).args(names))

@@ -33,7 +33,7 @@ pub(crate) fn explain(name: &str, path: &Path, problem: &DirectoryProblem) -> Di
     // A host must not be able to influence a command that root will run, so a suggested command
     // names only the configured directory or one of its ancestors.
     let mut above = path.ancestors().filter_map(Path::to_str);
-    let safe_path = above.find(|above| *above == place).unwrap_or("FOLDER");
+    let safe_path = above.find(|above| *above == place).unwrap_or("DIR");
     let as_root = |command: String| message!("run `{command}` as root on the host");
     let or_relocate = ", or choose another directory in the inventory";
     let (cause, remedy) = match problem.cause {
@@ -179,7 +179,7 @@ mod tests {
         };
         assert!(remedy("/opt").contains("`chmod go-w /opt`"));
         for forged in ["/etc/shadow", "/opt; reboot", "/op"] {
-            assert!(remedy(forged).contains("`chmod go-w FOLDER`"), "{forged}");
+            assert!(remedy(forged).contains("`chmod go-w DIR`"), "{forged}");
         }
     }
 }

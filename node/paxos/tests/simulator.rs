@@ -33,7 +33,7 @@ fn seeds() {
 /// Regression seeds, each of which once failed in a long run. Changing the simulator may make them
 /// take a different path.
 #[test]
-fn regression_seeds_pass() {
+fn regression_runs_pass() {
     for (seed, scenario) in [
         (179_877_006_800_040, "a snapshot is ahead of the journal, and the configuration changes"),
         (179_877_006_800_508, "a pause delays the notification of a closed connection"),

@@ -154,11 +154,14 @@ async fn accept(listener: Arc<UnixListener>, requests: mpsc::Sender<AdminRequest
         let failure = "cannot accept a connection on the admin socket";
         let (stream, _) = sockets::accept(|| listener.accept(), failure).await;
         // Ignore errors: the client disconnected, or is not reading the reply.
-        let _ = response(stream, &requests).await;
+        let _ = serve_connection(stream, &requests).await;
     }
 }
 
-async fn response(mut stream: UnixStream, requests: &mpsc::Sender<AdminRequest>) -> io::Result<()> {
+async fn serve_connection(
+    mut stream: UnixStream,
+    requests: &mpsc::Sender<AdminRequest>,
+) -> io::Result<()> {
     let (read, mut write) = stream.split();
     let mut line = String::new();
     let mut read = tokio::io::BufReader::new(read.take(LINE_LEN_MAX));

@@ -215,6 +215,14 @@ fn scripts_that_create_a_cluster_are_tested_in_their_order() {
 }
 
 #[test]
+fn inventory_in_the_readme_is_valid() {
+    let readme = Guide::read(checkout().join("README.md"));
+    let text = readme.blocks().find_map(|block| block.strip_prefix("toml\n")).unwrap();
+    let parsed = hosts::parse(text, "hosts.toml", &checkout());
+    parsed.unwrap_or_else(|problems| panic!("{problems}"));
+}
+
+#[test]
 fn make_knows_every_command_of_the_guides() {
     let tests = tests();
     for call in calls_of("make") {

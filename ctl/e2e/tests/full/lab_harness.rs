@@ -337,7 +337,7 @@ impl Site {
     pub(crate) fn open_inventory_with(&self, behaviour: &str) -> PathBuf {
         let inventory = self.lab.dir().join("open.toml");
         if !inventory.exists() {
-            let preset = self.path("patient.toml");
+            let preset = self.path("long-timeouts.toml");
             fs::write(&preset, fs::read_to_string(LONG_TIMEOUTS_PRESET).unwrap() + behaviour)
                 .unwrap();
             let text = fs::read_to_string(self.lab.inventory()).unwrap();

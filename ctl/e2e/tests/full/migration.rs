@@ -1,5 +1,5 @@
 //! Tests `paxosctl import` and `export` between real servers and a `paxosctl run` cluster.
-//! `cargo xtask move` does the same with real job queues.
+//! `cargo xtask migrate` does the same with real job queues.
 
 mod assumptions;
 mod connections;

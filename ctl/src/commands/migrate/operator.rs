@@ -115,6 +115,7 @@ impl Operator for Terminal<'_> {
             }
             Event::StopApplications { expected_pause } => {
                 self.enter.replace(Some(ui.next_line()));
+                // Cutover scripts wait for the words "stop your programs" and "start your programs".
                 ui.say_wrapped(format!(
                     "==> ready ({}). When convenient, stop your programs, then press Enter",
                     describe_pause(expected_pause)

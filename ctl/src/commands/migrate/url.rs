@@ -21,7 +21,7 @@ pub(super) struct TlsOptions {
     #[arg(long, visible_alias = "redis-ca", value_name = "FILE", help_heading = HEADING)]
     cacert: Option<PathBuf>,
     /// Directory of CA certificates in PEM format.
-    #[arg(long, value_name = "FOLDER", help_heading = HEADING)]
+    #[arg(long, value_name = "DIR", help_heading = HEADING)]
     cacertdir: Option<PathBuf>,
     /// Client certificate, as a PEM file. Redis requires one by default.
     #[arg(long, value_name = "FILE", help_heading = HEADING)]

@@ -38,7 +38,7 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
             "id": host.id,
             "address": host.address,
             "facts": facts.get(&host.id),
-            "changed": facts.get(&host.id).and_then(Facts::modified_part),
+            "changed": facts.get(&host.id).and_then(Facts::modified_part).map(json_name),
             "error": error.map(ToString::to_string),
         })
     };
@@ -60,6 +60,15 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
         text: format!("\n{}", context.ui.table(&COLUMNS, rows)),
         hints: hints.chain(hosts.iter().flat_map(problem_hints)).collect(),
     })
+}
+
+/// Returns the name of a modified part in the JSON output, whose values must stay compatible.
+fn json_name(part: &str) -> &str {
+    match part {
+        "binary" => "program",
+        "agent" => "watcher",
+        other => other,
+    }
 }
 
 /// Returns the cells of a host in the order of `COLUMNS`. `facts` is `None` if it could not be read.

@@ -1,4 +1,4 @@
-"""Runs the clients in programs/, and restarts any that exit or get stuck."""
+"""Runs the clients in applications/, and restarts any that exit or get stuck."""
 
 import os
 import sys
@@ -9,7 +9,7 @@ from pathlib import Path
 
 from processes import Failure, Process, happens_within
 
-CLIENTS_DIR = Path(__file__).parent / "programs"
+CLIENTS_DIR = Path(__file__).parent / "applications"
 # A client is stuck if it makes no progress for this long while the store is healthy.
 STUCK_AFTER_SECONDS = 20
 

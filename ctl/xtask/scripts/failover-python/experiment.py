@@ -8,7 +8,7 @@ from itertools import pairwise
 
 from clients import QUEUES, WRITERS, Clients
 from processes import Failure, happens_within, wait_until
-from sickness import Slowdown
+from slowness import Slowdown
 
 
 @dataclass
@@ -48,7 +48,7 @@ class Round:
     ended: float
     # The impact on each library.
     impact: dict
-    # Only the faults in sickness.py measure this.
+    # Only the faults in slowness.py measure this.
     slowdown: Slowdown | None
     # Client connections that the gateway closed. Libraries can hide this by reconnecting.
     closed: int = 0

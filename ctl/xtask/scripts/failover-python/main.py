@@ -18,7 +18,7 @@ import network
 import promises
 import report
 import sentinel
-import sickness
+import slowness
 from clients import LIBRARIES
 from cluster import Cluster
 from gateway import ClusterWithGateway
@@ -41,9 +41,9 @@ FAULTS = {
     "planned": ("planned failover", faults.planned_failover),
     "restart": ("rolling restart", faults.rolling_restart),
     "own": ("clients' node killed", faults.kill_node_of_clients),
-    "delayed": ("leader delayed by 25 ms", sickness.delay_leader),
-    "starved": ("leader at 2 % of a core", sickness.starve_leader),
-    "lossy": ("20 % loss to the leader", sickness.lose_packets),
+    "delayed": ("leader delayed by 25 ms", slowness.delay_leader),
+    "starved": ("leader at 2 % of a core", slowness.starve_leader),
+    "lossy": ("20 % loss to the leader", slowness.lose_packets),
     "outage": ("no quorum, busy workers", faults.outage),
     "idle-outage": ("no quorum, idle workers", faults.outage_with_idle_workers),
     "update": ("gateway upgraded", faults.upgrade_gateway),

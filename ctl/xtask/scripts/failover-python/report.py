@@ -2,7 +2,7 @@
 
 from clients import LIBRARIES, QUEUES, WRITERS
 from promises import KILL_PAUSE_SECONDS, OTHER_PAUSE_SECONDS
-from sickness import REACTION_SECONDS
+from slowness import REACTION_SECONDS
 
 COLUMNS = "{:<25}{:<29}{:>7}{:>7}{:>6}{:>7}{:>7}{:>9}{:>9}{:>8}{:>9}{:>9}"
 HEADINGS = [

@@ -20,7 +20,7 @@ class Store(ABC):
     fixed_host = None
     # The clients' password, available after `create`.
     password: str
-    # After the last fault, Celery and BullMQ get this long to retry unfinished jobs. See programs/common.py.
+    # After the last fault, Celery and BullMQ get this long to retry unfinished jobs. See applications/common.py.
     recovery_seconds = 15
 
     def __init__(self, directory):
@@ -62,7 +62,7 @@ class Store(ABC):
         """Runs the command for a planned failover."""
 
     def addresses_for_clients(self):
-        """Returns the environment variable for programs/common.py."""
+        """Returns the environment variable for applications/common.py."""
         if self.fixed_host:
             return {"HOST": self.fixed_host.address}
         return {"SENTINELS": " ".join(f"{host.address}:{self.sentinel_port}" for host in self.voters)}

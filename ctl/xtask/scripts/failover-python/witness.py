@@ -1,6 +1,6 @@
 """Reads the witness: a file outside the store in which all clients record their operations.
 
-Each line is a JSON list with the fields of `Event`. `programs/common.py` writes them.
+Each line is a JSON list with the fields of `Event`. `applications/common.py` writes them.
 """
 
 import json

@@ -265,10 +265,10 @@ fn commands_suggest_the_same_fix_for_a_shared_directory() {
     on_all(share);
     assert_ne!(suggests_the_fix(ctl("check")).code, 0);
     suggests_the_fix(ctl("up")).prints("No changes");
-    let settings = fs::read_to_string(site.path("patient.toml")).unwrap();
-    fs::write(site.path("patient.toml"), format!("{settings}hold_ms = 4000\n")).unwrap();
+    let settings = fs::read_to_string(site.path("long-timeouts.toml")).unwrap();
+    fs::write(site.path("long-timeouts.toml"), format!("{settings}hold_ms = 4000\n")).unwrap();
     suggests_the_fix(ctl("up")).expect(4);
-    fs::write(site.path("patient.toml"), settings).unwrap();
+    fs::write(site.path("long-timeouts.toml"), settings).unwrap();
     suggests_the_fix(ctl("status")).prints("3/3 up");
     suggests_the_fix(ctl("backup saved.paxos")).expect(0);
     ctl("logs").expect(0).prints("n1");

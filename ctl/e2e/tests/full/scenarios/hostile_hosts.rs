@@ -59,7 +59,7 @@ fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
     let source =
         concat!(env!("CARGO_MANIFEST_DIR"), "/tests/full/scenarios/hostile_hosts/posing_node.c");
     let mut compiler = Command::new("cc");
-    compiler.args([&format!("-DFOLDER=\"{POSE}\""), source, "-o"]).arg(&binary);
+    compiler.args([&format!("-DSTATUS_DIR=\"{POSE}\""), source, "-o"]).arg(&binary);
     CommandOutput::of(compiler.output().unwrap()).expect(0);
     let digest = deploy::digest::of_file(&binary).unwrap();
     let (name, directory) = (deploy::digest::name(&digest), disk.join("opt/paxos"));

@@ -241,7 +241,7 @@ fn pitfall_97_command_that_would_lose_quorum_or_data_is_rejected() {
     // A setting changed, so `up` has to restart n2, which is rejected because n1 is down. If all
     // nodes are in a crash loop, only `stop --all` helps, so the hint must mention it.
     fs::write(
-        site.path("patient.toml"),
+        site.path("long-timeouts.toml"),
         fs::read_to_string(LONG_TIMEOUTS_PRESET).unwrap() + "hold_ms = 4000\n",
     )
     .unwrap();

@@ -85,7 +85,7 @@ impl Cluster {
 }
 
 fn one_small_memory_limit_rejects_all_writes(cluster: &Cluster) {
-    let settings = cluster.site.path("patient.toml");
+    let settings = cluster.site.path("long-timeouts.toml");
     let without_limit = fs::read_to_string(&settings).unwrap();
     assert!((0..20).all(|key| cluster.write(key, 100_000)));
     fs::write(&settings, format!("{without_limit}{SMALL_LIMIT}")).unwrap();

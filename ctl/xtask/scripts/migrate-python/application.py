@@ -1,4 +1,4 @@
-"""Runs the clients in programs/, and counts their jobs using the witness file."""
+"""Runs the clients in applications/, and counts their jobs using the witness file."""
 
 import os
 import signal
@@ -10,7 +10,7 @@ from pathlib import Path
 from processes import Failure, Process, happens_within, wait_until
 from witness import Witness
 
-CLIENTS_DIR = Path(__file__).parent / "programs"
+CLIENTS_DIR = Path(__file__).parent / "applications"
 # The key of each library's list of waiting jobs.
 WAITING = {"celery": "celery", "bullmq": "bull:jobs:wait"}
 # A library would later retry the jobs in these keys.

@@ -19,7 +19,7 @@ SIZE_MIN = 1000
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="move", description=__doc__)
+    parser = argparse.ArgumentParser(prog="migrate", description=__doc__)
     parser.add_argument("directory", type=Path, help="for data and logs; existing content is deleted")
     parser.add_argument("bin_dir", type=Path, help="the directory with paxosctl and paxos-node")
     parser.add_argument("--jobs", type=int, default=50_000, help="the backlog size per library")
