@@ -206,7 +206,7 @@ mod tests {
         check(
             &[CaughtUp, NotQueried, CannotAccept("disk full".into()), CaughtUp, CaughtUp],
             &[1],
-            Err("n2 could not be asked; n3 cannot accept proposals (disk full); \
+            Err("n2 could not be queried; n3 cannot accept proposals (disk full); \
                  stopping n1 leaves 2 caught-up voters of 5, but a quorum needs 3"),
         );
     }
@@ -273,7 +273,7 @@ mod tests {
             &[CaughtUp, Unresponsive, CaughtUp],
             &[1],
             Err(
-                "n2 runs but does not answer; stopping n1 leaves 1 caught-up voter of 3, but a quorum \
+                "n2 is running but not responding; stopping n1 leaves 1 caught-up voter of 3, but a quorum \
                  needs 2",
             ),
         );

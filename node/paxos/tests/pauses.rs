@@ -43,7 +43,7 @@ const ENTRY_POINTS: [EntryPoint; 15] = [
     }),
     ("disconnected", |replica, now, output| replica.disconnected(now, OTHER, output)),
     ("connected", |replica, now, output| replica.connected(now, OTHER, output)),
-    ("give_up_store", Replica::discard_store),
+    ("discard_store", Replica::discard_store),
     ("install", |replica, now, output| {
         replica.install(now, Slot::FIRST, Configuration::default(), output);
     }),
@@ -90,7 +90,7 @@ fn first_call_after_a_pause_suspects_no_other_node() {
                 "{name} at {id}: an expired lease is valid again"
             );
             // These methods are meant to end the leadership, so the check below skips them.
-            let ends = ["take_over", "transfer_leadership", "give_up_store"];
+            let ends = ["take_over", "transfer_leadership", "discard_store"];
             if id == LEADER && !ends.contains(&name) {
                 assert!(replica.leading().is_some(), "{name}: the leader stepped down");
                 replica.tick(now, &mut output);
