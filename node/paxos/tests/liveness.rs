@@ -149,7 +149,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "the leader's disk is full or slow",
         cluster: "nodes=3",
-        fault_commands: "grey 1",
+        fault_commands: "disable_accepts 1",
         settles_ms: 1_000,
         ballots_max: 3,
         non_leaders: &["n1"],
@@ -157,7 +157,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "a follower's disk is full or slow",
         cluster: "nodes=3",
-        fault_commands: "grey 2",
+        fault_commands: "disable_accepts 2",
         settles_ms: 500,
         ballots_max: 0,
         non_leaders: &["n2", "n3"],
@@ -165,7 +165,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "two of five disks are full, including the leader's",
         cluster: "nodes=5",
-        fault_commands: "grey 1\ngrey 4",
+        fault_commands: "disable_accepts 1\ndisable_accepts 4",
         settles_ms: 1_000,
         ballots_max: 4,
         non_leaders: &["n1", "n4"],

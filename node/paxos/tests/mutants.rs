@@ -362,7 +362,7 @@ fn play_scripts(
         .collect();
     // Short scripts come first, because they take less time. Scripts with large values on slow
     // links come last, because they take longest.
-    recorded.sort_by_key(|(_, text)| (text.contains(" line="), text.len()));
+    recorded.sort_by_key(|(_, text)| (text.contains(" bandwidth="), text.len()));
     let mut scripts = Scripts::default();
     for (name, text) in recorded {
         match play_one(&text, bug) {

@@ -313,7 +313,7 @@ impl Cluster {
             self.nodes_with_log_gap.insert(id);
         }
         self.trace
-            .line(|| format!("{id}'s newest snapshot is spoiled, the one below {below} is left"));
+            .line(|| format!("{id}'s newest snapshot is corrupt; the one below {below} remains"));
     }
 
     /// Exchanges supported store versions between a new process and the running ones.
@@ -466,7 +466,7 @@ impl Cluster {
 
     /// Simulates an operator telling node `id` to fetch newer log entries from `peer`.
     pub fn request_catch_up(&mut self, id: NodeId, peer: NodeId) {
-        self.trace.line(|| format!("{id} is told to ask {peer} for entries"));
+        self.trace.line(|| format!("{id} catches up from {peer} at an operator's request"));
         self.call(id, |replica, _, output| replica.catch_up_from(peer, output));
     }
 

@@ -24,7 +24,7 @@ pub fn value(value: &Value) -> String {
 /// Describes the lease terms and the store version of a configuration, if it sets them.
 fn settings(configuration: &Configuration) -> String {
     let terms = configuration.lease_terms.map_or(String::new(), |terms| {
-        format!(" leases of {} ms, drift {} %", terms.lease_us / 1_000, terms.drift_percent)
+        format!(" leases of {} ms, drift {}%", terms.lease_us / 1_000, terms.drift_percent)
     });
     match configuration.store_version {
         0 | 1 => terms,
@@ -45,7 +45,7 @@ pub fn accepted(accepted: Accepted) -> String {
 
 fn entries(list: &[PromisedEntry]) -> String {
     let entry = |entry: &PromisedEntry| {
-        let held = entry.value.as_ref().map_or("(you hold it)".to_owned(), value);
+        let held = entry.value.as_ref().map_or("(held by candidate)".to_owned(), value);
         format!("{}:{held}@{}", entry.slot, accepted(entry.accepted))
     };
     list.iter().map(entry).collect::<Vec<_>>().join(", ")
@@ -87,7 +87,7 @@ pub fn message(message: &Message) -> String {
             });
             let happy = heartbeat
                 .working_leader
-                .map_or(String::new(), |node| format!(" happy_with={node}"));
+                .map_or(String::new(), |node| format!(" working_leader={node}"));
             let grey = if heartbeat.can_accept { "" } else { " cannot accept" };
             let full = if heartbeat.full { " full" } else { "" };
             let quorum = if heartbeat.quorum_connected { "" } else { " no quorum" };
@@ -112,7 +112,7 @@ pub fn message(message: &Message) -> String {
         }
         Message::ReadIndex { read } => format!("ReadIndex {read}"),
         Message::ReadFrom { read, slot: Some(slot), .. } => format!("ReadFrom {read} slot {slot}"),
-        Message::ReadFrom { read, slot: None, .. } => format!("ReadFrom {read} not here"),
+        Message::ReadFrom { read, slot: None, .. } => format!("ReadFrom {read} not the leader"),
         Message::Forward { .. } | Message::AcceptHeld { .. } | Message::ChosenBelow { .. } => {
             message.kind().to_owned()
         }
@@ -147,24 +147,24 @@ pub fn note(note: &Note) -> String {
         Note::Following { leader: Some(leader), ballot } => {
             format!("follows {leader} under {ballot}")
         }
-        Note::Following { leader: None, .. } => "follows nobody".to_owned(),
-        Note::Rejected { ballot, promised } => format!("refuses {ballot}, promised {promised}"),
+        Note::Following { leader: None, .. } => "has no leader".to_owned(),
+        Note::Rejected { ballot, promised } => format!("rejects {ballot}, promised {promised}"),
         Note::RepliedBehind { to } => format!("tells {to} that it is behind"),
         Note::MarkedChosen { count } => format!("marks {count} chosen by hint"),
-        Note::Tallied { slot, .. } => format!("tallies {slot}"),
-        Note::Queued { ballot } => format!("has granted a lease: {ballot} waits"),
-        Note::Leased { ballot } => format!("holds the lease of {ballot}"),
-        Note::Released { ballot, to } => format!("lets go of {ballot}, {to} is to lead"),
+        Note::Tallied { slot, .. } => format!("has a quorum for slot {slot}"),
+        Note::Queued { ballot } => format!("defers {ballot} until its lease grant expires"),
+        Note::Leased { ballot } => format!("acquires the lease for {ballot}"),
+        Note::Released { ballot, to } => format!("releases {ballot} and asks {to} to take over"),
         Note::Slow { to, .. } => format!("is much slower than {to}"),
         Note::BetterConnected { to } => format!("reaches fewer members than {to}"),
-        Note::TransferTimedOut { to } => format!("waits no longer for {to}"),
+        Note::TransferTimedOut { to } => format!("times out waiting for {to} to take over"),
         Note::ConfigurationKnown { number, slot } => {
             format!("knows configuration {number}, in effect above {slot}")
         }
         Note::ConfigurationAdopted { number, slot } => {
             format!("adopts configuration {number} in slot {slot} and proposes nothing above")
         }
-        Note::TallyVoided { ballot } => format!("counts no more answers to {ballot}"),
+        Note::TallyVoided { ballot } => format!("discards the votes for {ballot}"),
         Note::UnknownConfiguration { ballot } => {
             format!("does not know the configuration of {ballot}")
         }
@@ -176,13 +176,13 @@ pub fn note(note: &Note) -> String {
 
 fn reason_text(reason: Deposed) -> &'static str {
     match reason {
-        Deposed::Nacked => "refused by a higher promise",
-        Deposed::OwnPromise => "its own acceptor promised higher",
-        Deposed::Superseded => "a slot of its own went to another batch",
+        Deposed::Nacked => "a peer promised a higher ballot",
+        Deposed::OwnPromise => "its own acceptor promised a higher ballot",
+        Deposed::Superseded => "superseded",
         Deposed::LostQuorum => "lost its quorum",
-        Deposed::HigherId => "a higher id is there",
-        Deposed::GaveUp => "gave up",
+        Deposed::HigherId => "a node with a higher id is available",
+        Deposed::GaveUp => "ballot abandoned",
         Deposed::NewConfiguration => "a newer configuration is known",
-        Deposed::TransferredLeadership => "handed over",
+        Deposed::TransferredLeadership => "leadership transferred",
     }
 }

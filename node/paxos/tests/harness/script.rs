@@ -7,20 +7,21 @@
 //! ```text
 //! cluster nodes=3 learners=1 spares=1 strategy=highest-id window=4 chunk=1 disk=manual leader=1
 //!   lease=100 speeds=890000,1110000     100 ms leases; each node's clock speed in ppm
-//!   plain=2,3                           nodes that do not participate in leases
-//!   stays=1                             nodes that remain leader even when they are slow
+//!   no_lease=2,3                        nodes that do not participate in leases
+//!   stay_if_slow=1                      nodes that remain leader even when they are slow
 //!   highest-id=2,3                      only these nodes use the highest-id strategy
-//!   files=100,50,50 can=1,1,2           each node's configured lease length; its newest store version
+//!   node_leases=100,50,50               each node's configured lease length, in ms
+//!   max_store_version=1,1,2             the newest store version that each node supports
 //!   priority=2:5                        priority of n2; the other nodes have 0
 //!   timing=wan delay=100 slow=3:150     longer timeouts; message delay in `run`, in ms; extra delay
 //!                                       for messages to and from n3, in ms
-//!   line=12500                          bandwidth of each link in bytes per ms; applies to large
+//!   bandwidth=12500                     bandwidth of each link in bytes per ms; applies to large
 //!                                       messages, which are sent one at a time
 //! campaign 2               n2 starts phase 1
 //! propose 1 x              a client writes x at n1
 //! propose 1 x bytes=9000   a client writes x, padded to this many bytes
 //! read 1                   a client reads at n1
-//! change 1 add 4 name=a for=2 | promote 4 | remove 4 | replace 1 4 | voters 3,4    at leader n1
+//! change 1 add 4 name=a replaces=2 | promote 4 | remove 4 | replace 1 4 | voters 3,4  at leader n1
 //! change 1 settings lease=60 drift=25 store=2
 //! deliver accept from=1 to=2,3      deliver the matching messages, in order
 //! deliver accepted twice            deliver each matching message twice
@@ -36,30 +37,34 @@
 //! starve 1 98              n1 gets no CPU for 98 of every 100 ms
 //! work 1 900 5000          every ms, n1 uses 900 µs of CPU time and sends 5000 bytes
 //! crash 1 keep=0 | start 1          keep: number of unsynced groups that survive
-//! start 1 can=2                     start a binary that supports store version 2
-//! snapshot 1 | spoil 1     n1 writes a snapshot and trims | its newest snapshot is corrupted
-//! make_room 1              n1 drops its store before it loads a peer's snapshot
-//! grey 2 | able 2          n2 cannot accept entries (a gray failure) | can accept them again
+//! start 1 max_store_version=2       start a binary that supports store version 2
+//! snapshot 1               n1 writes a snapshot and trims its log
+//! corrupt_snapshot 1       n1's newest snapshot becomes unreadable
+//! discard_store 1          n1 drops its store before it loads a peer's snapshot
+//! disable_accepts 2        n2 cannot accept entries, as if its disk were full or stalled
+//! enable_accepts 2         n2 can accept entries again
 //! pause 1 | resume 1 | disconnect 2 1
-//! tell 3 1                 n1 asks n3 for the entries that it is missing
+//! send_missing 3 1         n1 asks n3 for the entries that it is missing, and n3 sends them
 //! forge 3 1                an attacker with n3's key tells n1 that a forged write is chosen
-//! ask 1 4                  an operator tells n1 to catch up from n4, which need not be a member
+//! catch_up 1 4             an operator tells n1 to catch up from n4, which need not be a member
 //! run 300ms                advance time with ticks, messages (1 ms) and fsyncs; show only events
-//! pass 30ms | tick 1       advance only the clocks | n1 handles a tick
-//! look 1 | check 1         the two steps of a leased read: read the store, check the lease
-//! follow 3                 a client reads at a follower, which asks the leader
+//! advance_time 30ms        advance only the clocks
+//! tick 1                   n1 handles a tick
+//! read_store 1             the first step of a leased read: n1 reads its store
+//! check_lease 1            the second step: n1 checks that it still holds the lease
+//! follower_read 3          a client reads at a follower, which asks the leader
 //! transfer 1 2             n1 transfers leadership to n2 (if omitted: to the best node)
 //! status                   show each node's promise, entries and chosen slots
 //! expect leader 3          report a violation unless n3 is the only leader
 //! expect follower 1        ... unless there is exactly one leader, and it is not n1
-//! expect nobody            ... unless there is no leader
+//! expect no_leader         ... unless there is no leader
 //! expect ballots 2         ... unless at most 2 ballots have been started so far
-//! expect done 4            ... unless 4 batches are acknowledged and none is lost
-//! expect runs 1            ... unless n1 is running, because it is still needed
+//! expect acknowledged 4    ... unless 4 batches are acknowledged and none is lost
+//! expect running 1         ... unless n1 is running, because it is still needed
 //! expect removed 1         ... unless n1 has stopped, because it was removed
 //! expect waiting 1 2       ... unless at most 2 of n1's batches are waiting for a reply
 //! expect failovers 2 1     ... unless n2 has counted 1 unplanned election since it started
-//! expect level             ... unless all members have applied all chosen entries
+//! expect converged         ... unless all members have applied all chosen entries
 //! ```
 
 mod expect;
@@ -253,7 +258,7 @@ impl Interpreter {
             },
             "read" => match self.cluster().read(node(1)) {
                 Some(Ok(read)) if self.cluster().is_read_pending(node(1), read) => {
-                    self.print_line(format!("{} begins read {}", node(1), read.0));
+                    self.print_line(format!("{} starts read {}", node(1), read.0));
                 }
                 Some(Ok(_)) => {}
                 Some(Err(rejection)) => self.print_rejection(node(1), rejection),
@@ -294,7 +299,7 @@ impl Interpreter {
             }
             "start" => {
                 if let Some(can) = words.get(2) {
-                    let newest = number(can, "can=") as u32;
+                    let newest = number(can, "max_store_version=") as u32;
                     self.cluster().node(node(1)).settings.store_version_newest = newest;
                 }
                 self.cluster().start(node(1));
@@ -303,15 +308,15 @@ impl Interpreter {
                 let snapshot = self.cluster().snapshot(node(1)).expect("a running node");
                 self.cluster().snapshot_synced(node(1), snapshot);
             }
-            "make_room" => self.cluster().give_up_store(node(1)),
-            "spoil" => self.cluster().corrupt_newest_snapshot(node(1)),
-            "grey" => self.cluster().set_can_accept(node(1), false),
-            "able" => self.cluster().set_can_accept(node(1), true),
+            "discard_store" => self.cluster().give_up_store(node(1)),
+            "corrupt_snapshot" => self.cluster().corrupt_newest_snapshot(node(1)),
+            "disable_accepts" => self.cluster().set_can_accept(node(1), false),
+            "enable_accepts" => self.cluster().set_can_accept(node(1), true),
             "pause" => drop(self.paused.insert(node(1))),
             "resume" => drop(self.paused.remove(&node(1))),
-            // `tell 3 1`: n1 asks n3 for the chosen entries that n1 is missing. A real node does
-            // this when it has learned no new entries for some time.
-            "tell" => {
+            // `send_missing 3 1`: n1 asks n3 for the chosen entries that n1 is missing. A real node
+            // does this when it has learned no new entries for some time.
+            "send_missing" => {
                 let first_unchosen =
                     self.cluster().replica(node(2)).expect("a running node").first_unchosen();
                 let message = Message::CatchUp { first_unchosen };
@@ -325,42 +330,48 @@ impl Interpreter {
                 let message = Message::Chosen { first, values };
                 self.cluster().deliver(Envelope { from: node(1), to: node(2), message });
             }
-            "ask" => {
+            "catch_up" => {
                 let (id, peer) = (node(1), node(2));
                 self.cluster().request_catch_up(id, peer);
             }
             "change" => self.change(node(1), &words[2..]),
             "disconnect" => self.cluster().disconnected(node(1), node(2)),
             "run" => self.run(number(words[1].trim_end_matches("ms"), "")),
-            "pass" => self.cluster().time_us += MS * number(words[1].trim_end_matches("ms"), ""),
+            "advance_time" => {
+                self.cluster().time_us += MS * number(words[1].trim_end_matches("ms"), "")
+            }
             "tick" => {
                 let id = node(1);
                 self.cluster().tick(id);
             }
-            "look" => match self.cluster().leased_read(node(1)) {
+            "read_store" => match self.cluster().leased_read(node(1)) {
                 Some(leased_read) => {
                     self.leased_reads.push(leased_read);
-                    self.print_line(format!("{} has read its store", node(1)));
+                    self.print_line(format!("{} reads its store", node(1)));
                 }
-                None => self.print_line(format!("{} reads under no lease", node(1))),
+                None => self.print_line(format!("{} cannot start a leased read", node(1))),
             },
-            "check" => {
+            "check_lease" => {
                 let of_node = |leased_read: &mut LeasedRead| leased_read.node == node(1);
                 for leased_read in self.leased_reads.extract_if(.., of_node).collect::<Vec<_>>() {
                     self.cluster().finish_leased_read(leased_read);
                 }
             }
-            "follow" => match self.cluster().read_at_follower(node(1)) {
-                Some(Ok(read)) => self.print_line(format!("{} asks for read {}", node(1), read.0)),
+            "follower_read" => match self.cluster().read_at_follower(node(1)) {
+                Some(Ok(read)) => {
+                    self.print_line(format!("{} starts follower read {}", node(1), read.0))
+                }
                 Some(Err(rejection)) => self.print_rejection(node(1), rejection),
                 None => self.print_line(format!("{} is down", node(1))),
             },
             "transfer" => {
                 let to = words.get(2).map(|_| node(2));
                 match self.cluster().transfer_leadership(node(1), to) {
-                    Some(Ok(to)) => self.print_line(format!("{} hands over to {to}", node(1))),
+                    Some(Ok(to)) => {
+                        self.print_line(format!("{} starts a leadership transfer to {to}", node(1)))
+                    }
                     Some(Err(rejection)) => {
-                        self.print_line(format!("{} does not hand over: {rejection:?}", node(1)));
+                        self.print_line(format!("{} rejects the transfer: {rejection:?}", node(1)));
                     }
                     None => self.print_line(format!("{} is down", node(1))),
                 }
@@ -384,14 +395,14 @@ impl Interpreter {
                 let is_own = |node: &str| number(node, "") == u64::from(id.0);
                 option(name).is_some_and(|list| list.split(',').any(is_own))
             };
-            settings.takes_part_in_leases = !is_listed("plain=");
-            settings.leave_slow_leader = !is_listed("stays=");
+            settings.takes_part_in_leases = !is_listed("no_lease=");
+            settings.leave_slow_leader = !is_listed("stay_if_slow=");
             let own = |name: &str, default: u64| {
                 let of_each = option(name).and_then(|list| list.split(',').nth(id.0 as usize - 1));
                 of_each.map_or(default, |text| number(text, ""))
             };
-            settings.lease_terms.lease_us = MS * own("files=", value("lease=", 0));
-            settings.store_version_newest = own("can=", 1) as u32;
+            settings.lease_terms.lease_us = MS * own("node_leases=", value("lease=", 0));
+            settings.store_version_newest = own("max_store_version=", 1) as u32;
             if option("timing=") == Some("wan") {
                 settings.timing = WAN;
             }
@@ -434,7 +445,7 @@ impl Interpreter {
         }
         self.syncs_automatically = option("disk=") != Some("manual");
         self.delay_us = MS * value("delay=", 0);
-        self.bandwidth_bytes_per_ms = option("line=").map(|bytes| number(bytes, ""));
+        self.bandwidth_bytes_per_ms = option("bandwidth=").map(|bytes| number(bytes, ""));
         let slow = option("slow=").and_then(|text| text.split_once(':'));
         self.slow_us
             .extend(slow.map(|(node, ms)| (NodeId(number(node, "") as u32), MS * number(ms, ""))));
@@ -451,11 +462,11 @@ impl Interpreter {
     fn change(&mut self, id: NodeId, words: &[&str]) {
         let node = |at: usize| NodeId(number(words[at], "") as u32);
         let change = match words[0] {
-            // `add 4 name=n2 for=2`: the new node 4 is called n2 and will replace node 2.
+            // `add 4 name=n2 replaces=2`: the new node 4 is called n2 and will replace node 2.
             "add" => {
                 let option = |prefix| words.iter().find_map(|word| word.strip_prefix(prefix));
                 let name = option("name=").unwrap_or_default().to_owned();
-                let in_place_of = option("for=").map(|id| NodeId(number(id, "") as u32));
+                let in_place_of = option("replaces=").map(|id| NodeId(number(id, "") as u32));
                 let member = Member { name, ..Member::default() };
                 let newest = self.cluster().node(node(1)).settings.store_version_newest;
                 let store_version = Some(newest);
@@ -483,7 +494,7 @@ impl Interpreter {
         match self.cluster().change(id, &change) {
             Some(Ok(_)) => {}
             Some(Err(rejection)) => {
-                self.print_line(format!("{id} refuses the change: {rejection}"))
+                self.print_line(format!("{id} rejects the change: {rejection}"))
             }
             None => self.print_line(format!("{id} is down")),
         }
@@ -491,11 +502,11 @@ impl Interpreter {
 
     fn print_rejection(&mut self, id: NodeId, rejection: Rejection) {
         let why = match rejection {
-            Rejection::NotLeading { leader: Some(leader) } => format!("ask {leader}"),
+            Rejection::NotLeading { leader: Some(leader) } => format!("the leader is {leader}"),
             Rejection::NotLeading { leader: None } => "no leader known".to_owned(),
             Rejection::WindowFull => "the window is full".to_owned(),
         };
-        self.print_line(format!("{id} takes nothing: {why}"));
+        self.print_line(format!("{id} rejects the request: {why}"));
     }
 
     fn status(&mut self) {

@@ -229,7 +229,7 @@ impl Cluster {
         process.ready = waiting;
         for read in rejected {
             self.coverage.count(Rare::ReadRejected);
-            self.trace.line(|| format!("{id} refuses read {}", read.0));
+            self.trace.line(|| format!("{id} rejects read {}", read.0));
         }
         for (read, slot) in served {
             let process = self.node(id).process.as_mut().expect("the process is running");

@@ -31,7 +31,7 @@ impl Interpreter {
                     "the leaders are {leading:?}, expected: exactly one, other than n{node}"
                 )),
             },
-            ["nobody"] => must_lead(&[]),
+            ["no_leader"] => must_lead(&[]),
             ["ballots", most] => {
                 let begun = cluster.checker.started_ballot_count() as u64;
                 match begun <= number(most, "") {
@@ -39,7 +39,7 @@ impl Interpreter {
                     false => Err(format!("{begun} ballots were started, expected: at most {most}")),
                 }
             }
-            ["done", count] => {
+            ["acknowledged", count] => {
                 let done = cluster.checker.acknowledged_count() as u64;
                 let lost = cluster.checker.lost_count();
                 match (done == number(count, ""), lost) {
@@ -49,7 +49,7 @@ impl Interpreter {
                     )),
                 }
             }
-            ["runs", node] => match cluster.is_up(NodeId(number(node, "") as u32)) {
+            ["running", node] => match cluster.is_up(NodeId(number(node, "") as u32)) {
                 true => Ok(()),
                 false => Err(format!("n{node} stopped, but it is still needed")),
             },
@@ -75,7 +75,7 @@ impl Interpreter {
                     false => Err(format!("n{node} counted {counted} failovers, expected: {count}")),
                 }
             }
-            ["level"] => match cluster.has_converged() {
+            ["converged"] => match cluster.has_converged() {
                 true => Ok(()),
                 false => Err("not all members have applied all chosen entries".to_owned()),
             },

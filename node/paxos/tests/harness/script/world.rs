@@ -216,7 +216,9 @@ impl Interpreter {
         let lines = &mut self.cluster().trace.lines;
         let events: Vec<String> = lines.drain(shown..).collect();
         let is_event = |line: &String| {
-            !line.contains(" → ") && !line.contains(" writes: ") && !line.contains(" tallies ")
+            !line.contains(" → ")
+                && !line.contains(" writes: ")
+                && !line.contains(" has a quorum for ")
         };
         lines.extend(events.into_iter().filter(is_event));
     }
