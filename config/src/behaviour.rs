@@ -48,10 +48,11 @@ settings!(Behaviour {
     /// Memory limit for all client connections combined. If 0, the node derives the limit from the
     /// machine's memory.
     clients_bytes_max: u64 = 0, integer(0..=1 << 50);
-    /// Memory limit for the data. Above it, the leader rejects writes that add data. If 0, the node
-    /// derives the limit from the machine's memory.
+    /// Memory limit for the data. Above it, the leader rejects writes that increase the data size.
+    /// If 0, the node derives the limit from the machine's memory.
     store_bytes_max: u64 = 0, integer(0..=1 << 50);
-    /// Maximum work, in steps, for one command, transaction or script.
+    /// Maximum work for one command, transaction or script, in steps (a deterministic unit of work,
+    /// such as four Lua instructions).
     steps_max: u64 = STEPS_MAX_DEFAULT, integer(1_000..=1 << 40);
     /// A node takes a snapshot when its journal has grown by this much since the last snapshot.
     snapshot_every_bytes: u64 = 256 << 20, integer(1 << 20..=1 << 40);
@@ -65,7 +66,8 @@ fn is_true(value: &bool) -> bool {
 }
 
 impl Behaviour {
-    /// Returns `command_bytes_max`, or the lowest limit that a node would derive if it is 0.
+    /// Returns `command_bytes_max`. If that is 0 (derived from the machine's memory), returns the
+    /// lowest value that a node would derive.
     pub fn command_bytes(&self) -> u64 {
         if self.command_bytes_max == 0 { 8 << 20 } else { self.command_bytes_max }
     }

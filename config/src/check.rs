@@ -99,7 +99,8 @@ pub(crate) fn behaviour(behaviour: &Behaviour, table: &Spanned, findings: &Findi
     };
     let check = |key: &str, bound_name: &str, bound: u64, why: &str| {
         let value = number(key);
-        // 0 means that the node derives the value, so there is nothing to compare.
+        // A value of 0 means that the node derives the setting at startup, so there is nothing to
+        // check.
         if (1..bound).contains(&value) {
             let message = format!("{key} = {value} is below {bound_name} = {bound}");
             about(key, message, format!("{why}: use {bound} or more"));
@@ -117,7 +118,8 @@ pub(crate) fn behaviour(behaviour: &Behaviour, table: &Spanned, findings: &Findi
     check("command_bytes_max", "the lowest useful limit", 1 << 10, "ordinary commands must fit");
     let why = "the limit must accommodate a few clients that each send a maximum-size command";
     check("clients_bytes_max", "four times command_bytes_max", 4 * behaviour.command_bytes(), why);
-    // Larger commands are written to the journal in 1 MiB parts.
+    // Cap the command size at 1 MiB, because larger commands are written to the journal in 1 MiB
+    // parts.
     let why = "a segment must have room for its checkpoint and a batch";
     check("segment_bytes", "two batches", 2 * behaviour.command_bytes().min(1 << 20), why);
     if uses_leases {

@@ -35,6 +35,6 @@ pub use tls::{ClientTls, hide_private_keys};
 
 /// The Unix socket for clients, in a gateway's data directory.
 pub const GATEWAY_SOCKET: &str = "redis.sock";
-/// The environment variable that selects which of a gateway's processes `paxos-node get /status`
-/// queries.
+/// When a gateway runs as several processes, this environment variable holds the pid of the one
+/// that `paxos-node get /status` should query.
 pub const ASKED_PID_VARIABLE: &str = "PAXOS_ASKED_PID";

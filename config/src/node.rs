@@ -13,7 +13,8 @@ use crate::{validate, words};
 
 /// In a generated `node.toml`, the reloadable settings (see [`NodeConfig::reloaded_from`]) follow
 /// this line. If the file ends with this line, [`NodeConfig::load`] reads them from the
-/// [`ACCESS_FILE`] next to it. This lets a rollback on a host preserve these settings.
+/// [`ACCESS_FILE`] in the same directory. Because they are in a separate file, rolling back
+/// `node.toml` does not revert them.
 pub const RELOADED_BELOW: &str =
     "# The node reloads the next settings without a restart. If none follow, access.toml has them.";
 pub const ACCESS_FILE: &str = "access.toml";
@@ -38,7 +39,7 @@ pub struct NodeConfig {
     pub listen: Listen,
     pub behaviour: Behaviour,
     pub trace: Trace,
-    // These two fields must come last, so that they follow `RELOADED_BELOW`.
+    // These two fields must come last, so that they are serialized after the `RELOADED_BELOW` line.
     pub security: Security,
     /// `None` if the client port has no TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -130,9 +131,9 @@ pub struct Members {
     /// its own `node.toml`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drift_percent: Option<u32>,
-    /// The store version at the first log slot. If unset, the node uses the newest version of its
-    /// release and records it in its copy of `members.toml`. A restored cluster keeps its backup's
-    /// version instead, but no older than the version before this one.
+    /// The store version at the first log slot. If unset, the node uses the newest version that its
+    /// release supports, and records it in its copy of `members.toml`. A restored cluster instead
+    /// keeps its backup's version, raised if necessary to one below that newest version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_version: Option<u32>,
     #[serde(rename = "member")]
@@ -190,8 +191,8 @@ words!(Role { Voter = "voter", Learner = "learner" });
 settings!(Security {
     peers: PeerSecurity = PeerSecurity::Tls, word();
     clients: ClientSecurity = ClientSecurity::Auth, word();
-    /// Address ranges (CIDR) that may access all HTTP endpoints, in addition to this machine and
-    /// the members.
+    /// Address ranges (CIDR) that may access all HTTP endpoints. This machine and the cluster
+    /// members always may.
     scrape_from: Vec<String> = Vec::new(), list(validate::cidr);
 });
 
@@ -206,7 +207,7 @@ words!(PeerSecurity { Tls = "tls", Plain = "plain" });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientSecurity {
-    /// Every client must authenticate. If the cluster has no users, none can.
+    /// Every client must authenticate. If the cluster has no users, no client can get access.
     Auth,
     /// Unauthenticated clients have full permissions.
     Open,

@@ -14,10 +14,11 @@ const STICKY: u32 = 0o1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exposure {
-    /// The path component is owned by this account, and only root can have assigned that owner.
+    /// The path component is owned by the non-root account `uid`, and only root can have assigned
+    /// that owner.
     OwnedBy { uid: u32 },
-    /// The path component is owned by an account that may have created it itself, in a shared
-    /// directory such as `/tmp`.
+    /// The path component is owned by a non-root account and lies in a shared directory such as
+    /// `/tmp`, so the account may have created it without root's involvement.
     OwnedInSharedDir,
     /// Other accounts can write to the path component.
     WritableByOthers,
@@ -29,13 +30,15 @@ pub fn find_exposure(path: &Path) -> Option<(PathBuf, Exposure)> {
     walk(path)?.err()
 }
 
-/// Returns whether `path` exists and only root can replace it. [`find_exposure`] reports nothing
-/// for a missing path, but another account may create it at any time, for example in `/tmp`.
+/// Returns whether `path` exists and only root can replace it. A missing path is not safe even
+/// though [`find_exposure`] reports nothing for it, because another account may create it at any
+/// time, for example in `/tmp`.
 pub fn is_controlled_by_root(path: &Path) -> bool {
     walk(path) == Some(Ok(()))
 }
 
-/// Returns `None` if a component of the path does not exist.
+/// Checks each component of `path` and returns the first exposure as an `Err`. Returns `None` if a
+/// component does not exist.
 fn walk(path: &Path) -> Option<Result<(), (PathBuf, Exposure)>> {
     let parts = |path: &Path| Vec::from_iter(path.iter().rev().map(PathBuf::from));
     let (mut above, mut left, mut symlinks) = (PathBuf::from("/"), parts(path), 0);

@@ -29,7 +29,7 @@ pub struct Problem {
     /// Text under the marked part of the line. May be empty.
     label: String,
     /// A second location to show, with its label. For example, if two hosts have the same id, this
-    /// points at the first one.
+    /// points at the first host's id.
     conflict: Option<(Span, String)>,
     hint: Option<String>,
 }
@@ -76,8 +76,8 @@ pub struct Problems {
 
 impl Problems {
     pub fn new(file: &str, text: &str, mut list: Vec<Problem>) -> Problems {
-        // A file from a compromised host could have a huge number of syntax errors, and each one
-        // takes time to render.
+        // Cap the number of problems: a file from a compromised host could have a huge number of
+        // syntax errors, and each one takes time to render.
         list.truncate(2 * KEPT_MAX);
         list.sort_by_key(|problem| problem.span.start);
         Problems { file: file.to_owned(), text: text.to_owned(), list }
@@ -152,7 +152,8 @@ impl Problems {
             report = report.element(Origin::path(&self.file));
         }
         if let Some(hint) = &problem.hint {
-            // The renderer escapes control characters only in the title and the source lines.
+            // Escape control characters in the hint ourselves, because the renderer escapes them
+            // only in the title and the source lines.
             let hint = normalize_untrusted_str(hint);
             report = report.element(Level::HELP.with_name("hint").message(hint));
         }

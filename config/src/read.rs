@@ -44,7 +44,7 @@ impl Members {
     }
 
     /// Parses the member list exported by a running node. Unlike [`Members::parse`], it accepts two
-    /// members with the same address, which happens while a new node replaces the old one on the
+    /// members with the same address, which happens while a new node is replacing an old one on the
     /// same machine.
     pub fn parse_exported(text: &str, origin: &str) -> Result<Members, Problems> {
         parse(text, origin, "members.toml", |root| Some(members(root)), |_, _, _| ())

@@ -254,7 +254,8 @@ impl<'a> Section<'a> {
     }
 }
 
-/// Overwrites `value` if the file sets it. Otherwise `value` keeps its default.
+/// Overwrites `value` with `written` if the file contains the setting. Otherwise `value` keeps its
+/// default.
 pub fn set<T>(value: &mut T, written: Option<T>) {
     if let Some(written) = written {
         *value = written;

@@ -19,8 +19,8 @@ pub struct StoreVersions {
     pub newest: u32,
 }
 
-/// The alignment also holds for the marker's file offset, so a search only has to check a few
-/// positions.
+/// The marker embedded in a node binary. Its file offset is also a multiple of 256, so a search has
+/// to check only those offsets.
 #[repr(C, align(256))]
 pub struct Marker {
     prefix: [u8; 24],
@@ -52,8 +52,8 @@ impl Marker {
         Some(index * align_of::<Marker>() + PREFIX.len())
     }
 
-    /// Returns whether a binary is a node with test hooks: environment variables can make it break
-    /// the protocol or crash.
+    /// Returns whether a node binary was built with test hooks, which let environment variables
+    /// make it violate the protocol or crash.
     pub fn has_test_hooks(binary: &[u8]) -> bool {
         let field = |numbers: usize| numbers - PREFIX.len() + offset_of!(Marker, test_hooks);
         Marker::find(binary).is_some_and(|at| binary[field(at)..].starts_with(&TEST_HOOKS))

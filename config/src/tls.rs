@@ -49,7 +49,7 @@ impl fmt::Debug for ClientTls {
 pub fn hide_private_keys(text: &str) -> String {
     let mut hidden = String::with_capacity(text.len());
     let mut is_key = false;
-    // Five dashes enclose each label, such as `BEGIN RSA PRIVATE KEY`.
+    // Split at the five dashes that enclose each PEM label, such as `BEGIN RSA PRIVATE KEY`.
     for part in text.split_inclusive("-----") {
         if is_key {
             hidden +=

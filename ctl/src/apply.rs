@@ -68,8 +68,8 @@ pub trait Change {
         run.execute().await
     }
 
-    /// Records locally that the nodes are done. Called before the services stage, which the user
-    /// may interrupt at any point.
+    /// Records on this machine that the nodes have been changed. Called before the services stage,
+    /// because the user may interrupt that stage at any point.
     fn record_nodes(&self, _context: &Context) {}
 }
 
@@ -92,8 +92,8 @@ pub fn request<'a>(
     }
 }
 
-/// Connects to all nodes, because unselected nodes count toward the quorum too. An operation that
-/// only affects services connects to the nodes only if it needs the member list.
+/// Connects to all nodes, because unselected nodes count toward the quorum too. If only services
+/// are selected, connects to the nodes only if the operation needs the member list.
 pub async fn connect_nodes(context: &Context, request: &Request<'_>) -> Fleet {
     if request.selected_nodes().is_empty() && !request.operation.sends_members() {
         return Fleet::default();
@@ -127,8 +127,8 @@ pub async fn apply<'a>(
     Ok(applied)
 }
 
-/// Returns the inventory used to configure services. It omits hosts that the nodes do not report as
-/// members, unless that would omit every host.
+/// Returns the inventory used to configure services. Hosts that are not in the cluster's current
+/// member list are omitted, unless that would leave no hosts.
 async fn inventory_for_services(request: &Request<'_>, nodes: &Fleet) -> Inventory {
     let mut inventory = request.desired.inventory.clone();
     if request.operation.sends_members()
@@ -161,7 +161,8 @@ struct Planned<'a> {
     facts: AllFacts,
     /// One error for each host that could not be reached or read.
     host_errors: Vec<Error>,
-    /// True after [`Plan::postpone_start`].
+    /// True if starting or restarting the service was removed from the plan (see
+    /// [`Plan::postpone_start`]).
     is_postponed: bool,
 }
 
@@ -235,8 +236,8 @@ impl<'a, C: Change> Driver<'a, C> {
         Ok(plans)
     }
 
-    /// Builds the plan that is shown to the user. With `--lock-wait`, first waits for the command
-    /// that holds the operator lock, whose changes would make the plan outdated.
+    /// Builds the plan that is shown to the user. With `--lock-wait`, first waits for any command
+    /// that holds the operator lock to finish, because its changes would make the plan outdated.
     async fn plan_without_lock(&self, group: Group<'a>) -> Result<Planned<'a>> {
         let Driver { context, lock_wait, .. } = self;
         let fleet = self.connect(group).await?;
@@ -285,9 +286,9 @@ impl<'a, C: Change> Driver<'a, C> {
         Ok(Planned { group, plan, facts, host_errors, is_postponed: false })
     }
 
-    /// Returns the plans to execute, given the user's decision on the risks of each. A plan without
-    /// consent is either dropped or stripped of its start or restart. Records declined and
-    /// postponed plans in `applied`.
+    /// Returns the plans to execute, given the user's decision on each plan's risks. If the user
+    /// did not accept the risks, the plan is either dropped or executed without its start or
+    /// restart step. Records declined and postponed plans in `applied`.
     fn plans_to_execute(
         &self,
         decisions: Vec<(Planned<'a>, Consent)>,
@@ -299,7 +300,8 @@ impl<'a, C: Change> Driver<'a, C> {
                 Consent::Given => {}
                 Consent::Declined(error) => {
                     applied.fail(planned.group, error)?;
-                    // Keep a declined plan only if it can still reload the running process.
+                    // If the user declined the risks, skip the plan, unless it may still reload the
+                    // running process without restarting it.
                     if !planned.plan.may_reload_despite_risks() {
                         continue;
                     }
@@ -335,9 +337,10 @@ impl<'a, C: Change> Driver<'a, C> {
         }
     }
 
-    /// Executes plans for different machines in parallel. Restarts run afterwards, one at a time,
-    /// so that a bad release affects only one machine. Plans for the same machine run sequentially,
-    /// because its accounts and crontabs allow only one change at a time.
+    /// Executes plans for different machines in parallel. Plans that restart a process run
+    /// afterwards, one at a time, so that a bad release affects only one machine. Plans for the
+    /// same machine run sequentially, because concurrent edits to its accounts or crontabs would
+    /// conflict.
     async fn execute_all(&self, plans: &[Planned<'a>]) -> Vec<(Group<'a>, Executed<'a>)> {
         let mut queue_of_machine: BTreeMap<&str, Vec<&Planned<'a>>> = BTreeMap::new();
         let mut one_by_one = Vec::new();
@@ -382,8 +385,8 @@ impl<'a, C: Change> Driver<'a, C> {
         results
     }
 
-    /// Takes the lock, replans, and executes the new plan. Fails if it would do more than the
-    /// `shown` plan, which means that the hosts changed while the user was at the prompt.
+    /// Takes the operator lock, replans, and executes the new plan. Fails if the new plan does more
+    /// than the `shown` plan, which means that the hosts changed while the user was at the prompt.
     async fn execute(&self, shown: &Planned<'a>) -> Executed<'a> {
         let (group, inventory) = (shown.group, self.request.desired.inventory);
         let progress = self.progress(group);

@@ -49,8 +49,7 @@ pub struct Global {
     /// Timeout for the whole command, such as `30s` or `2m` [default: none].
     #[arg(long, global = true, value_name = "TIME", value_parser = duration)]
     pub timeout: Option<Duration>,
-    /// Output format for stdout. With `finish_u128` or `wide-json`, `status` also shows members and
-    /// hosts.
+    /// Output format for stdout. With `wide` or `wide-json`, `status` also shows members and hosts.
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Table)]
     pub output: Format,
     /// Log each step to stderr. Use `-vv` for more detail.
@@ -75,8 +74,8 @@ pub enum Source {
     #[default]
     Option,
     Variable,
-    /// A running `paxosctl run`. Only some commands look for one, and only if the `make ssh_up`
-    /// cluster is not running.
+    /// The directory of a running `paxosctl run` cluster. Only some commands search for such a
+    /// cluster, and only if the `make ssh_up` cluster is not running.
     Run,
     Default,
 }

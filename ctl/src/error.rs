@@ -38,13 +38,14 @@ pub fn exit(kind: Kind) -> ! {
     std::process::exit(code_and_word(kind).0.into())
 }
 
-/// Returns a converter to an internal error, for failures not caused by the user's input.
+/// Returns a closure for `map_err` that wraps a cause in an internal error. Use it for failures not
+/// caused by the user's input.
 pub fn internal<Cause: Display>(doing: &str) -> impl Fn(Cause) -> Error + '_ {
     move |cause| Error::new(Kind::Internal, format!("cannot {doing}")).because(cause)
 }
 
-/// Returns a converter from a file error, such as a missing permission, to a usage error that the
-/// user can fix.
+/// Returns a closure for `map_err` that wraps a file error, such as a missing permission, in a
+/// usage error, because the user can fix it.
 pub fn file_error<Cause: Display>(doing: &str, path: &Path) -> impl Fn(Cause) -> Error {
     move |cause| Error::usage(format!("cannot {doing} {}", path.display())).because(cause)
 }

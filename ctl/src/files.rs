@@ -58,8 +58,8 @@ pub fn create_writable_dir(dir: &Path) -> Result<()> {
     access.map_err(io::Error::from).map_err(dir_error(dir))
 }
 
-/// Returns a converter for write errors under a command's working directory. The usual cause is an
-/// earlier run with `sudo`.
+/// Returns a closure for `map_err` that explains a write error under a command's working directory.
+/// The usual cause is that an earlier run with `sudo` left files owned by root.
 pub fn dir_error(dir: &Path) -> impl Fn(io::Error) -> Error {
     move |cause| {
         let is_denied = cause.kind() == io::ErrorKind::PermissionDenied;

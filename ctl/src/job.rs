@@ -93,7 +93,8 @@ async fn supervise(job: Job<'_>, name: &str, context: &Context) -> Result<ExitCo
             .hint("nothing was done; run the command without --dry-run"));
     }
     let timeout = global.timeout.unwrap_or(Duration::MAX);
-    // A dry run has no steps that need to finish.
+    // A dry run changes nothing, so it can be interrupted immediately instead of after the current
+    // step.
     let changes_in_steps = ctrl_c == CtrlC::AfterStep && !global.dry_run;
     let is_cooperative = changes_in_steps || ctrl_c == CtrlC::Cooperative;
     ui::watch_ctrl_c(interrupt.clone(), ui.clone(), changes_in_steps);

@@ -234,8 +234,9 @@ impl LocalCluster {
             let has_caught_up = |status: &NodeStatus| {
                 status.leader == Some(leader)
                     && status.applied_slot.saturating_add(slots_max) >= chosen_slot
-                    // Ignore a status older than this call, because it may be missing writes that
-                    // were acknowledged before the call. Add 1 ms because the age is rounded down.
+                    // Ignore a status that the node captured before this call began, because it may
+                    // be missing writes that were acknowledged before the call. Add 1 ms because
+                    // `age_ms` is rounded down.
                     && Duration::from_millis(status.age_ms + 1) <= waited
             };
             let mut started = nodes.iter().zip(statuses).filter(|(node, _)| node.is_started());
@@ -255,7 +256,8 @@ impl LocalCluster {
         self.wait(within, "the upgrade did not finish", |seen| {
             let Observation { nodes, leader, statuses, .. } = seen;
             if statuses.iter().flatten().all(|it| it.configuration.store_version < version) {
-                // The leader rejects this request until all members have connected.
+                // Ignore errors and retry on the next poll: the leader rejects this request until
+                // all members have connected.
                 let _ = nodes[leader as usize - 1].admin(&raise_version);
             }
             statuses.iter().all(|status| status.as_ref().is_some_and(is_finished))

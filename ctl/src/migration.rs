@@ -11,9 +11,10 @@
 //! 3. At cutover, the operator stops the applications. The final rounds handle the remaining keys
 //!    and all streams.
 //!
-//! `procedure.rs` implements these steps. The target is consistent only after the last one. It
-//! reports its changes too, so the migration detects an application that starts using it too early.
-//! `conditions.rs` checks the migration's assumptions, and `omissions.rs` lists what is not copied.
+//! `procedure.rs` implements these steps. The target is consistent only after the last step. The
+//! target also reports its changes, so that the migration can detect an application that starts
+//! using it too early. `conditions.rs` checks the migration's assumptions, and `omissions.rs` lists
+//! what is not copied.
 
 #![forbid(unsafe_code)]
 

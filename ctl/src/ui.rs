@@ -30,7 +30,8 @@ pub use live::Unit;
 use view::Space;
 pub use view::View;
 
-/// Row limit for one host's step, so that it cannot push the other hosts off the screen.
+/// Maximum number of terminal rows for one host's progress message, so that it cannot push the
+/// other hosts off the screen.
 const STEP_ROWS_MAX: usize = 5;
 
 /// Writes to the terminal and prompts the user. Messages appear above the live output. Call
@@ -211,7 +212,7 @@ impl Ui {
     /// Adds `-i` to those commands in a hint that need it and do not already have it.
     pub fn complete_hint(&self, hint: &str) -> String {
         let mut hint = hint.replace("`paxosctl ", &format!("`{} ", self.paxosctl));
-        // Undo this for commands that already specify an inventory or do not need one.
+        // Revert the replacement for commands that already specify an inventory or do not need one.
         for word in ["-i", "init", "gateway"] {
             hint =
                 hint.replace(&format!("`{} {word} ", self.paxosctl), &format!("`paxosctl {word} "));
@@ -262,8 +263,8 @@ impl Ui {
     /// Returns a channel that receives a message when the next line is read from stdin. At EOF, it
     /// closes without a message.
     pub fn next_line(&self) -> mpsc::Receiver<()> {
-        // Discard keys pressed before the prompt, so that they do not count as an answer. This
-        // fails without a terminal.
+        // Discard keys pressed before the prompt, so that they do not count as an answer. The call
+        // fails harmlessly if stdin is not a terminal.
         let _ = rustix::termios::tcflush(io::stdin(), rustix::termios::QueueSelector::IFlush);
         let (sender, receiver) = mpsc::channel();
         std::thread::spawn(move || {
@@ -274,7 +275,8 @@ impl Ui {
         receiver
     }
 
-    /// Confirms an action that cannot be undone. `--yes` is not sufficient; scripts use `flag`.
+    /// Confirms an irreversible action by making the user type `phrase`. `--yes` is not sufficient;
+    /// scripts must pass `flag`.
     pub fn confirm_phrase(&self, question: &str, phrase: &str, flag: &str) -> Result<(), Error> {
         if !self.is_interactive {
             return Err(cannot_prompt(question, flag));
@@ -371,8 +373,8 @@ impl Interrupt {
     }
 }
 
-/// The first Ctrl-C or SIGTERM asks the command to stop, and the second exits the process. At a
-/// prompt, the first one exits immediately.
+/// Handles Ctrl-C and SIGTERM. The first signal asks the command to stop, and the second exits the
+/// process. During a prompt, the first signal exits immediately.
 pub fn watch_ctrl_c(interrupt: Interrupt, ui: Ui, finishes_step: bool) {
     tokio::spawn(async move {
         wait_for_signal().await;

@@ -26,7 +26,7 @@ pub enum Kind {
     Outdated,
     /// Only part of the work was completed.
     Partly,
-    /// The command stopped between two steps on request. No step failed.
+    /// The command was asked to stop, and stopped between two steps. No step failed.
     Stopped,
     /// The outcome of the action is unknown, for example because the response was lost.
     Unknown,
@@ -110,7 +110,7 @@ impl Error {
         self.and_hint(hint)
     }
 
-    /// Adds a hint. Its subject defaults to the error's host.
+    /// Adds a hint. If the hint does not name the host that it is about, the error's host is used.
     pub fn and_hint(mut self, hint: impl Into<Message>) -> Self {
         let mut hint = hint.into();
         hint.subject = hint.subject.or(self.host.as_deref().map(str::to_owned));

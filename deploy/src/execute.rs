@@ -24,7 +24,8 @@ use crate::remote::fleet::{Fleet, Member};
 use crate::remote::lock::{self, Holder};
 
 /// Fails if the plan starts a service that cannot work: its ports are taken or its alert
-/// configuration is invalid. These checks need more than the host's facts.
+/// configuration is invalid. The planner cannot make these checks, because they need more than the
+/// host's facts.
 pub async fn ensure_can_start(member: &Member, facts: &Facts, plan: &HostPlan) -> Result<()> {
     let starts = plan.steps.contains(&Step::Start);
     if starts && facts.process.is_none() {
@@ -86,7 +87,7 @@ impl Run<'_> {
             }
             if let Err(mut error) = outcome {
                 // If the run was asked to stop, for example after losing the operator lock, that
-                // probably caused the error, so include the reason.
+                // probably caused the error, so add the stop reason as a cause.
                 if error.kind != Kind::Stopped
                     && let Some(why) = self.progress.stop_reason()
                 {
@@ -196,9 +197,9 @@ impl Run<'_> {
         }
     }
 
-    /// If waiting for nodes failed, adds the blocked peer ports that `paxosctl check` would report
-    /// to the error. The probe runs after the step so that it does not use up the time to confirm a
-    /// deployment.
+    /// If the step failed while waiting for nodes, probes the peer ports as `paxosctl check` does,
+    /// and adds any blocked ports to the error. The probe runs after the step so that it does not
+    /// consume the time available for confirming a deployment.
     async fn with_blocked_ports(&self, error: Error) -> Error {
         let is_failed_wait = |error: &Error| error.kind == Kind::Unavailable;
         if !is_failed_wait(&error) && !error.others.iter().any(is_failed_wait) {
@@ -211,8 +212,8 @@ impl Run<'_> {
             .fold(error, |error, finding| error.because_on(&finding.node, finding.message))
     }
 
-    /// Adds the number of completed steps and instructions for resuming to the error. `left` holds
-    /// the failed step and all later ones.
+    /// Extends the error with the number of completed steps and instructions for resuming. `left`
+    /// holds the failed step and all later ones.
     fn with_progress(&self, mut error: Error, left: &[Scheduled<'_>]) -> Error {
         let resume = self.resume.clone();
         let completed = match self.steps_done() {

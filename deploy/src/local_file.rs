@@ -32,8 +32,8 @@ pub fn create_temp_for(path: &Path, mode: u32) -> io::Result<NamedTempFile> {
     Ok(part)
 }
 
-/// Like [`create_temp_for`], but readable only by the owner, for client data. Also returns a handle
-/// for asynchronous writes.
+/// Like [`create_temp_for`], but the file is readable only by its owner, because it will hold
+/// client data. Also returns a handle for asynchronous writes.
 pub fn create_private(path: &Path) -> io::Result<(NamedTempFile, tokio::fs::File)> {
     let part = create_temp_for(path, PRIVATE)?;
     let file = part.as_file().try_clone()?;
@@ -46,8 +46,8 @@ pub fn persist(part: NamedTempFile, path: &Path) -> io::Result<()> {
     part.as_file().sync_all()?;
     part.persist(path)?;
     match File::open(parent_dir(path)).and_then(|directory| directory.sync_all()) {
-        // The user may not have read access to the directory, or the file system may not support
-        // fsync on directories.
+        // Ignore these errors: the user may not have read access to the directory, or the file
+        // system may not support fsync on directories.
         Err(error)
             if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput) =>
         {
@@ -83,7 +83,7 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
 /// Removes incomplete files left by killed commands, because such a file may be a large backup.
 fn remove_abandoned(directory: &Path) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-        // An empty file may belong to a running command that has not locked it yet.
+        // Skip empty files, because one may belong to a running command that has not locked it yet.
         if entry.file_name().to_string_lossy().ends_with(SUFFIX)
             && entry.metadata().is_ok_and(|file| file.len() > 0)
             && let Ok(file) = File::options().write(true).open(entry.path())

@@ -79,7 +79,8 @@ pub struct Plan {
     /// Why the quorum guard would currently reject a restart. See [`Plan::predict_quorum_risk`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum_risk: Option<String>,
-    /// `None` for plans that do not change the configuration in the log, such as `up` and `stop`.
+    /// The voters before and after the plan. `None` for plans that do not change the configuration
+    /// in the log, such as `up` and `stop`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<member::Change>,
     #[serde(skip)]
@@ -91,7 +92,8 @@ pub struct Plan {
     #[serde(skip)]
     pub has_services: bool,
     pub notes: Vec<Message>,
-    /// The store version that remains disabled after this plan, until `up --finish` enables it.
+    /// The newer store version that this plan makes available but does not enable. `up --finish`
+    /// enables it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unfinished_store_version: Option<u32>,
     /// Changes made by other operators that this plan undoes, oldest first. See
@@ -110,9 +112,10 @@ pub struct Plan {
 pub enum Goal {
     /// The hosts match the inventory in everything that this command changes.
     Inventory,
-    /// The settings that need no restart match the inventory.
+    /// The reloadable settings, which need no restart, match the inventory.
     Reloaded,
-    /// The cluster uses only the newest store version of its release.
+    /// The upgrade is finished: the cluster uses only the newest store version that its release
+    /// supports.
     Finished,
     Stopped,
     /// Like `Stopped`, but for explicitly selected nodes. Other commands prompt before starting
@@ -150,8 +153,8 @@ pub struct HostPlan {
     /// its disk is mounted).
     #[serde(skip)]
     pub will_auto_start: bool,
-    /// True if the node is running but the members cannot reach it until it restarts. It does not
-    /// contribute to the quorum, so it may always be stopped.
+    /// True if the node is running but the other members cannot reach it until it restarts. It does
+    /// not contribute to the quorum, so it may always be stopped.
     #[serde(skip)]
     pub is_isolated: bool,
     /// The unconfirmed deployment that an interrupted command left on the host.
@@ -164,11 +167,12 @@ pub struct HostPlan {
     pub steps: Vec<Step>,
     #[serde(skip)]
     pub release: Option<Release>,
-    /// The contents of the host's settings file, whatever its role.
+    /// The contents of the host's settings file. Despite the name, this is also used for gateways
+    /// and the monitor.
     #[serde(skip)]
     pub node_toml: String,
-    /// The host's values before and after the plan. Empty if the node is new or the plan does not
-    /// compare its values.
+    /// The host's settings and release before and after the plan. Empty if the node is new, or if
+    /// the plan does not compare them.
     #[serde(skip)]
     pub transition: Transition,
     /// The host's change history, which [`Step::Record`] appends to.
@@ -186,7 +190,7 @@ pub struct DesiredState<'a> {
 }
 
 impl DesiredState<'_> {
-    /// For operations that install nothing.
+    /// Returns a desired state without node binaries, for operations that install nothing.
     pub fn without_release(inventory: &Inventory) -> DesiredState<'_> {
         static NONE: BTreeMap<String, Release> = BTreeMap::new();
         DesiredState { inventory, releases: &NONE, fresh_uuid: "" }
@@ -241,8 +245,9 @@ pub fn stop(
     })
 }
 
-/// A node may need stopping even if it has no process: unless it is marked as stopped, its host
-/// restarts it after a crash and starts it at boot.
+/// Returns whether the host needs a `Stop` step. This can be true even if no node process is
+/// running: unless the node is marked as stopped, its host restarts it after a crash and starts it
+/// at boot.
 fn needs_stop(Facts { process, supervisor, .. }: &Facts) -> bool {
     let starts_at_boot = supervisor.boot != Boot::None && !supervisor.is_stopped;
     process.is_some() || supervisor.is_agent_running || starts_at_boot
@@ -265,8 +270,8 @@ impl Plan {
         stopped.filter_map(|host| inventory.host_by_id(host.id)).collect()
     }
 
-    /// Returns a plan with no hosts. With only one or two voters, it allows a temporary loss of
-    /// quorum, because otherwise no voter could ever be restarted.
+    /// Returns a plan with no hosts. If the cluster has only one or two voters, the plan allows a
+    /// temporary loss of quorum, because otherwise no voter could ever be restarted.
     fn new(inventory: &Inventory, facts: &AllFacts, goal: Goal) -> Plan {
         let live = newest_configuration(facts);
         let voters = live.map_or(inventory.voters().count(), |live| live.voters().count());
@@ -297,8 +302,9 @@ impl Plan {
         names.into_iter().filter(has_changed).cloned().collect()
     }
 
-    /// Returns whether this plan has a step or a change that is not in `shown`. Ignores starting a
-    /// crashed node with unchanged release and settings, because its host restarts it anyway.
+    /// Returns whether this plan has a step or a change that is not in `shown`, the plan that the
+    /// operator saw. An extra step that starts a crashed node with unchanged release and settings
+    /// does not count, because the host would restart that node anyway.
     pub fn exceeds(&self, shown: &Plan) -> bool {
         let is_expected = |host: &HostPlan, step: &Step| {
             let shown_host = shown.hosts.iter().find(|it| it.id == host.id);
@@ -403,7 +409,8 @@ impl HostPlan {
         self.activation() == Some(Activation::Rollback)
     }
 
-    /// Returns the unconfirmed deployment that this plan's start or restart begins.
+    /// Returns the unconfirmed deployment that begins when this plan starts or restarts the node,
+    /// if there is one.
     pub(crate) fn new_unconfirmed_deployment(&self) -> Option<UnconfirmedDeployment> {
         let is_tried = self.activation()? != Activation::Immediate;
         let deployment = self.deployment.clone().filter(|_| is_tried)?;

@@ -19,8 +19,8 @@ use hosts::{Host, Inventory, Role};
 use crate::artifacts::{certificates, render};
 use crate::error::Result;
 
-/// Gateways get a shorter timeout: they load no data, and applications have to wait while the
-/// deployment is unconfirmed.
+/// The health check timeout for gateways. It is shorter than for nodes, because gateways load no
+/// data, and applications have to wait while the deployment is unconfirmed.
 const GATEWAY_HEALTH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns a host's settings file and `access.toml` as one string. Only a node has a
@@ -53,7 +53,7 @@ pub fn healthy_within(role: Role, asked: Duration) -> Duration {
 /// Returns whether a restart would close connections that no other process takes over.
 pub(crate) fn restart_disconnects(role: Role, status: Option<&Status>) -> bool {
     match role {
-        // An unresponsive gateway may have clients.
+        // Assume that an unresponsive gateway has clients.
         Role::Gateway => status.is_none_or(|it| it.client_count > 0 || !it.siblings.is_empty()),
         Role::Node | Role::Monitor => false,
     }

@@ -1,4 +1,4 @@
-//! Tests the plans for `[backup]`.
+//! Tests the plans for the inventory's `[backup]` table.
 
 use std::fs;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use tempfile::NamedTempFile;
 use crate::risks::risks_of_up;
 use crate::world::{UUID, World, steps_of, text};
 
-/// Adds `[backup]` to the inventory and returns its environment file.
+/// Adds a `[backup]` table to the inventory and returns the environment file that the table refers
+/// to.
 fn add_backup_table(world: &mut World) -> NamedTempFile {
     let file = NamedTempFile::new().unwrap();
     fs::write(&file, "# a comment\nKEY=hunter2\n").unwrap();

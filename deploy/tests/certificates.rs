@@ -26,7 +26,7 @@ struct Site {
 }
 
 impl Site {
-    /// The inventory names a CA, but the nodes have no certificates yet.
+    /// Returns a cluster whose inventory names a CA, but whose nodes have no certificates yet.
     fn plain() -> Site {
         let mut site = Site { world: World::running(), directory: tempfile::tempdir().unwrap() };
         let (ca, ca_key) = (site.path("ca.pem"), site.path("ca.key"));
@@ -43,7 +43,8 @@ impl Site {
         site
     }
 
-    /// The inventory names the operator's own files, and the nodes have no certificates yet.
+    /// Returns a cluster whose inventory names certificate files supplied by the operator. They are
+    /// not installed on the nodes yet.
     fn with_own_files() -> Site {
         let mut site = Site::plain();
         for id in 1..=3 {
@@ -295,7 +296,7 @@ fn certificate_has_both_addresses_and_exactly_the_names_of_the_inventory() {
         trust.verify(&chain.unwrap(), names, SystemTime::now()).is_ok()
     };
     site.world.inventory.hosts[0].address = "192.0.2.1".to_owned();
-    // This ssh alias is not a valid name in a certificate.
+    // The address `web.2` is an ssh alias, which is not a valid name in a certificate.
     site.world.inventory.hosts[1].address = "web.2".to_owned();
     assert_eq!(reloaded(&site.up("ann")), [1]);
     site.world.inventory.tls.as_mut().unwrap().names.push("db.example.com".to_owned());

@@ -12,8 +12,8 @@ use deploy::protocol::{Boot, Cause, Deployment};
 const SETTINGS: &str = "data_dir = \"/var/lib/paxos\"\n[listen]\nclient = \"0.0.0.0:6379\"\n\
                         [behaviour]\nlease_ms = 100\n";
 
-/// Returns a cluster of three running nodes. Each node's string has two letters: its current
-/// release, and the release it ran before the last change.
+/// Returns a cluster of three running nodes. `releases` has two letters per node: for example,
+/// `"ba"` means that the node runs release b and previously ran release a.
 fn changed(releases: [&str; 3]) -> World {
     let mut world = World::running();
     for (id, pair) in (1..).zip(releases) {
@@ -69,15 +69,15 @@ fn rollback_restarts_only_upgraded_nodes() {
     world.of(1).previous.as_mut().unwrap().deployment.agent = "older".to_owned();
     world.of(3).current.as_mut().unwrap().agent = "new".to_owned();
     assert_eq!(rolled_back_nodes(&world), ["n3"]);
-    // All nodes run the same release, but n2 has new settings.
+    // All nodes run the same release, but n2 has new settings, so only n2 is rolled back.
     let mut world = changed(["ac", "aa", "ac"]);
     edit_settings(world.of(2), "100", "200");
     assert_eq!(rolled_back_nodes(&world), ["n2"]);
 }
 
-/// Only n1 had the new release b. Its rollback was interrupted, so n1 is running release a
-/// unconfirmed. The next rollback must only confirm it, and must not roll n2 and n3 back to release
-/// c.
+/// Only n1 was upgraded to release b. Its rollback was interrupted, so n1 is running release a as
+/// an unconfirmed deployment. The next `rollback` must only confirm that deployment, and must not
+/// roll n2 and n3 back to their previous release c.
 #[test]
 fn second_rollback_finishes_the_interrupted_one() {
     let mut world = changed(["ab", "ac", "ac"]);
@@ -97,8 +97,8 @@ fn second_rollback_finishes_the_interrupted_one() {
     ~ n1  confirm the release and settings that the node is running
     ~ n2  restart the node
     ");
-    // An unconfirmed deployment is undone when its process exits, so the host has selected release
-    // b again.
+    // If the node exits while its deployment is unconfirmed, the host reverts the deployment. Here,
+    // n1 has exited, so release b is selected again.
     world = changed(["ba", "ac", "ac"]);
     world.of(1).process = None;
     insta::assert_snapshot!(steps(&world), @r"
@@ -110,8 +110,8 @@ fn second_rollback_finishes_the_interrupted_one() {
     ");
 }
 
-/// `rollback` was interrupted after it had selected the previous releases of stopped nodes. The
-/// next `rollback` must start these nodes.
+/// `rollback` was interrupted after it had switched stopped nodes to their previous release, but
+/// before it had started them. The next `rollback` must start these nodes.
 #[test]
 fn second_rollback_starts_stopped_nodes() {
     let mut world = changed(["aa", "aa", "ba"]);
@@ -145,7 +145,8 @@ fn rollback_compares_releases_across_architectures() {
 
 #[test]
 fn rollback_to_different_releases_is_rejected() {
-    // After a rollback, n1 has no previous release, and the other nodes' previous release is older.
+    // n1 was already rolled back, so it has no previous release. n2 and n3 would roll back to the
+    // older release c.
     let mut world = changed(["aa", "ac", "ac"]);
     world.of(1).previous = None;
     for world in [world, changed(["ba", "ba", "bc"]), changed(["ab", "ba", "ba"])] {
@@ -171,8 +172,9 @@ fn rollback_shows_its_steps_or_is_rejected() {
     ~ n2        restart the node
     Plan: 3 hosts to update, 0 hosts to add, 2 nodes to restart, 0 leadership transfers. The quorum is kept at every step (at least 2 of 3 voters running).
     ");
-    // The log contains n1's new port. A rollback to its previous settings must be rejected, because
-    // n1 would listen on the old port, where the other nodes could not reach it.
+    // The replicated log already records n1's new port. Rolling back n1's settings must be
+    // rejected, because n1 would then listen on the old port, where the other nodes could not reach
+    // it.
     let mut moved = changed(["ba", "ba", "ba"]);
     edit_settings(moved.of(1), "6379", "7479");
     let error = roll_back(&moved).unwrap_err().to_string();
@@ -189,7 +191,7 @@ fn a_start_uses_what_is_installed() {
         "No changes. All of these nodes are already running."
     );
     world.of(2).process = None;
-    // n1 returns its status, but n3 does not.
+    // n1 responds to the status query, but n3 does not.
     world.of(1).status = Some(api::status::NodeStatus::default());
     insta::assert_snapshot!(text(&start(&world).unwrap()), @r"
     + n2  start the node

@@ -12,8 +12,8 @@ use deploy::{Kind, Result};
 
 const LEADER: u32 = 2;
 
-/// Returns a cluster whose members n1 to n3 are running. n4 is in the inventory, but has no files
-/// yet.
+/// Returns a cluster whose members n1 to n3 are running. n4 is in the inventory, but nothing is
+/// installed on it yet.
 pub(crate) fn serving() -> World {
     let mut world = World::running();
     let n4 = "[[host]]\nname = \"n4\"\nid = 4\naddress = \"10.0.0.14\"\n";
@@ -34,7 +34,7 @@ fn rewrite(world: &mut World, change: impl Fn(&str) -> String) {
     }
 }
 
-/// Sets the members that every running node reports.
+/// Sets the membership that every running node reports in its status.
 fn members(world: &mut World, roles: &[(u32, MemberRole)]) {
     let member = |(id, role): &(u32, MemberRole)| Member {
         id: *id,
@@ -180,8 +180,8 @@ fn interrupted_addition_continues_with_the_remaining_steps() {
     assert_eq!(text(&add(&world, "n4").unwrap()), "No changes. The voters are n1, n2, n3, n4.");
 }
 
-/// A member that is down would still trust a stolen key when it restarts, so the operator must be
-/// warned.
+/// A member that is down misses the removal, so after a restart it would still trust the removed
+/// node's key, which may have been stolen. The plan must warn the operator.
 #[test]
 fn removal_names_the_members_that_will_miss_it() {
     let mut world = serving();
@@ -295,8 +295,9 @@ fn host_with_the_name_of_a_member_can_only_replace_it() {
     let plan = text(&replace(&world, "n3", "n3").unwrap());
     assert!(plan.contains("replace n3 (id 3) as voter, in one step"), "{plan}");
 
-    // An earlier run stopped after adding the node as a learner. A command for a different change
-    // must not finish the interrupted one.
+    // An earlier `member replace` was interrupted after adding the new node as a learner.
+    // `member promote` requests a different change, so it must not be used to finish the
+    // replacement.
     let voter = MemberRole::Voter;
     start_n4_as(&mut world, "n3");
     members(&mut world, &[(1, voter), (2, voter), (3, voter), (4, MemberRole::Learner)]);
@@ -377,8 +378,8 @@ fn unsafe_change_is_rejected_with_a_hint() {
     );
 }
 
-/// An interrupted `up` left n3's deployment unconfirmed, so its host may restart it soon. Until
-/// then, the quorum must not depend on n3.
+/// An interrupted `up` left n3's deployment unconfirmed, so its host may soon roll back and restart
+/// it. While the deployment is unconfirmed, the quorum must not depend on n3.
 #[test]
 fn unconfirmed_node_does_not_count_toward_the_quorum() {
     let mut world = serving();
@@ -425,8 +426,8 @@ fn settings_change_takes_one_request_to_the_leader() {
     assert_eq!(settings(&world, same).unwrap_err().kind, Kind::Unavailable);
 }
 
-/// The new port must be written to the log before the node restarts, so that the other nodes can
-/// connect to it as soon as the node is back.
+/// A node's new port must be recorded in the replicated log before the node restarts, so that the
+/// other nodes can connect to it as soon as it is back.
 #[test]
 fn new_port_is_written_to_the_log_before_the_restart() {
     let mut world = serving();
@@ -456,8 +457,8 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leadership transfers.
     ");
 
-    // `paxosctl` was killed after it had changed the log, and the host rolled back to the previous
-    // ports.
+    // `paxosctl` was killed after it had recorded the new port in the log, and the host then rolled
+    // back to the previous ports.
     configure(world.of(1), &wanted.replace(":7479", ":6379"));
     for status in world.facts.values_mut().filter_map(|facts| facts.status.as_mut()) {
         status.configuration.members[0].client = "10.0.0.11:7479".to_owned();
@@ -487,7 +488,8 @@ fn hostile_node_cannot_have_another_host_removed_in_its_place() {
     assert_eq!(plan.change.unwrap().leaves.unwrap().id, 2);
 }
 
-/// n2 is malicious and claims to be the leader. It has invented a member whose name is n2's id.
+/// n2 is malicious and claims to be the leader. It reports a fake member named "2", so that
+/// removing id 2 might remove the fake member instead of n2.
 #[test]
 fn hostile_node_cannot_have_an_invented_member_removed_in_its_place() {
     let mut world = serving();
@@ -501,7 +503,8 @@ fn hostile_node_cannot_have_an_invented_member_removed_in_its_place() {
     assert_eq!(hint, "run the command again with `n2` or `99` instead of `2`");
 }
 
-/// The operator repeats the removal of an earlier member named n3.
+/// An earlier member named n3 has already been removed, and the operator repeats that command. The
+/// name "n3" must not match the member with id 3.
 #[test]
 fn name_that_looks_like_an_id_selects_no_other_member() {
     let mut world = serving();
@@ -511,7 +514,7 @@ fn name_that_looks_like_an_id_selects_no_other_member() {
     assert_eq!(remove(&world, "3").unwrap().change.unwrap().leaves.unwrap().name, "c");
 }
 
-/// Makes n3 reject n1 because its data directory is stale. n1 still follows the leader.
+/// Makes n3 reject n1 as a peer because n1's data directory is stale. n1 still follows the leader.
 fn reject_n1(world: &mut World) {
     let rejected =
         RejectedPeer { name: "n1".into(), why: String::new(), stale_disk: Some("n1".into()) };

@@ -25,7 +25,8 @@ use crate::world::{UUID, World, configure, deployment, identity, process};
 
 const UP: Operation<'_> = Operation::Up { saved_pins: None };
 
-/// A running system. `world` holds the facts for the group that `host` belongs to.
+/// A running cluster and the host under test. `world` holds the facts for the group that `host`
+/// belongs to.
 struct Case {
     world: World,
     host: Host,
@@ -79,7 +80,8 @@ impl Case {
         self.world.of(self.host.id)
     }
 
-    /// Gives the host the settings from a modified inventory. Returns its values before and after.
+    /// Gives the host the settings from an inventory modified by `edit`. Returns the host's setting
+    /// values before and after the change.
     fn install_settings(&mut self, edit: impl Fn(&mut hosts::Inventory, &mut Host)) -> [Values; 2] {
         let (mut inventory, mut host) = (self.world.inventory.clone(), self.host.clone());
         edit(&mut inventory, &mut host);
@@ -118,7 +120,8 @@ impl Case {
                 stop(self.facts());
                 self.facts().data = Data::Blank;
             }
-            // Only nodes record their volume. A stale copy is left underneath the mount point.
+            // Only nodes record which volume holds their data. Here, the volume is unmounted, and
+            // the directory underneath the mount point holds a stale copy of the data.
             RiskKind::UnmountedVolume if self.host.is_node() => {
                 stop(self.facts());
                 self.facts().data_volume = Volume::NotMounted { mount_point: "/var".into() };
@@ -133,7 +136,8 @@ impl Case {
             RiskKind::OtherCluster if self.host.is_node() => {
                 self.install_settings(|inventory, _| inventory.cluster.name = "other".to_owned());
             }
-            // Our addresses are prefixes of the other cluster's addresses.
+            // This cluster's addresses are string prefixes of the other cluster's (port 6379 versus
+            // 63790), and must not be mistaken for them.
             RiskKind::OtherCluster => {
                 self.install_settings(|inventory, _| {
                     for node in &mut inventory.hosts {
@@ -182,7 +186,8 @@ impl Case {
                 .iter()
                 .chain([&self.host].into_iter().filter(|it| !it.is_node()))
                 .collect(),
-            // A rollback includes the services only with an explicit selection, such as `-l`.
+            // A rollback includes gateways and the monitor only if hosts are selected explicitly,
+            // for example with `-l`.
             has_selection: matches!(operation, Operation::RollBack),
             named: &[],
             operator: "ann".to_owned(),
@@ -243,8 +248,8 @@ fn development_build_is_uploaded_only_to_this_machine_for_each_role() {
     }
 }
 
-/// `QUERIES`: the plan has this risk. `-`: it does not. `no`: the plan is rejected. `.`: the
-/// operation does not apply to the role.
+/// Table legend: `ASKS` means that the plan has this risk and asks for confirmation, `-` that it
+/// does not, `no` that the plan is rejected, and `.` that the operation does not apply to the role.
 #[test]
 fn each_operation_asks_about_each_risk_of_each_role() {
     let file = &BackupFile { path: "demo.paxos".into(), bytes: 1, digest: "b".repeat(64) };
@@ -357,7 +362,8 @@ fn running_gateway_keeps_its_agent_and_the_plan_converges() {
     assert_eq!(plan.hosts[0].deployment.as_ref().unwrap().agent, "c".repeat(12));
 }
 
-/// `keeps`: no connection is closed. `QUERIES`: the plan has the disconnect risk.
+/// Table legend: `keeps` means that no client connection is closed. `ASKS` means that the plan has
+/// the disconnect risk and asks for confirmation.
 #[test]
 fn gateway_upgrade_keeps_its_clients_or_asks_for_confirmation() {
     let row = |name: &str, edit: fn(&mut Case)| {

@@ -10,7 +10,7 @@ use deploy::discovery::history::{Author, History};
 use deploy::plan::{DesiredState, Plan, Step, member};
 use hosts::{ClientSecurity, Inventory};
 
-/// The plan line for [`open`].
+/// The line that a plan prints for the change made by [`open`].
 const OPENED: &str = r#"~ security.clients: "auth" -> "open""#;
 
 fn open(world: &mut World) {
@@ -101,14 +101,15 @@ fn outdated_inventory_names_all_changes_of_others_that_it_undoes() {
     let older = world.inventory.clone();
     open(&mut world);
     up(&mut world, "ann");
-    // These two changes cancel out, so they reveal nothing about how recent an inventory is.
+    // These two changes cancel out, so an inventory that lacks them does not count as outdated.
     allow(&mut world, "10.0.7.0/24");
     up(&mut world, "ann");
     world.inventory.security.scrape_from.clear();
     up(&mut world, "ann");
     allow(&mut world, "10.0.1.0/24");
     up(&mut world, "ci");
-    // The operators use the same `paxosctl`, so a new release reveals nothing about the inventory.
+    // All operators use the same `paxosctl` and therefore the same release, so this upgrade does
+    // not make anyone's inventory outdated.
     use_release(&mut world, "b");
     up(&mut world, "ci");
     world.inventory = older;
@@ -118,7 +119,8 @@ fn outdated_inventory_names_all_changes_of_others_that_it_undoes() {
     assert_eq!(undone(&world, "ci"), [format!("ann: {OPENED}")]);
     let line = &format!("! this plan undoes what ann changed at 2026-01-02T03:04:05Z: {OPENED}");
     assert!(text(&plan_of(&world, "bob").unwrap()).contains(line));
-    // Editing the most recently changed setting does not hide the earlier change.
+    // Bob gives `scrape_from`, the most recently changed setting, a new value. Ann's earlier change
+    // must still be reported as undone.
     allow(&mut world, "10.0.2.0/24");
     assert_eq!(undone(&world, "bob"), [format!("ann: {OPENED}")]);
 }
@@ -133,8 +135,8 @@ fn ordinary_edits_undo_nothing() {
         ("ci-2", |world| allow(world, "10.0.2.0/24")),
         // ci-2 reverts its own change.
         ("ci-2", |world| allow(world, "10.0.1.0/24")),
-        // This reverts the first change, but the inventory includes all later ones, so it is not
-        // outdated.
+        // This edit reverts the first change. The inventory includes all later changes, so the
+        // revert is deliberate and not a sign of an outdated inventory.
         ("ci-3", close),
         ("ann", |world| use_release(world, "b")),
         ("bob", |world| use_release(world, "c")),
@@ -172,8 +174,8 @@ fn failed_change_of_a_colleague_is_not_undone() {
     assert_eq!(undone(&world, "bob"), [""; 0]);
 }
 
-/// Ann changes the cluster while Bob is reviewing his plan. His new plan has the same steps as
-/// before.
+/// Ann changes the cluster while Bob is reviewing his plan. When his plan is recomputed under the
+/// lock, it has the same steps, but would now undo Ann's change.
 #[test]
 fn plan_under_the_lock_must_not_undo_a_change_that_was_not_shown() {
     let mut world = World::running();
@@ -229,8 +231,8 @@ fn history_from_a_hostile_host_is_bounded_and_hides_nothing() {
     let older = world.inventory.clone();
     open(&mut world);
     up(&mut world, "ann");
-    // n1 claims a newer change that the plan preserves, made by an operator whose name imitates a
-    // hint.
+    // n1 forges its history in two ways: it gives the author a name that imitates a hint, and it
+    // appends a newer change that the plan would not undo.
     let mut forged: serde_json::Value =
         serde_json::from_str(&world.of(1).history.to_json()).unwrap();
     forged["changes"][0]["author"]["who"] = "x\nhint: `reboot`".into();

@@ -104,8 +104,8 @@ fn a_running_node_that_is_marked_as_stopped_is_set_up_again() {
 }
 
 /// `paxosctl` computes the plan twice: before the operator confirms it, and again after taking the
-/// operator lock. The second plan must contain only confirmed steps. It may have fewer, because
-/// another operator may already have executed some.
+/// operator lock. The second plan must contain only steps that the operator confirmed. It may have
+/// fewer steps, because another operator may already have executed some.
 #[test]
 fn plan_with_an_extra_step_exceeds_the_confirmed_plan() {
     let mut world = World::running();
@@ -212,7 +212,7 @@ fn destroy_names_old_data_and_leaves_none_in_a_previous_data_directory() {
         let hosts: Vec<_> = world.inventory.hosts.iter().collect();
         plan::stop(&world.inventory, &hosts, &world.facts, Quorum::MayBeLost, true)
     };
-    // Nothing else is left of these nodes.
+    // Old data and backups are all that is left of these nodes.
     world.of(1).old_data.push("/var/lib/paxos/replaced-20260102T030405Z".to_owned());
     world.of(2).backup = Some("backup-0123456789ab".to_owned());
     world.of(3).backup = Some("backup-of-the-operator".to_owned());
@@ -275,8 +275,8 @@ fn a_host_that_lost_its_deploy_dir_is_reinstalled() {
     ~ n2  save the inventory on the host
     Plan: 1 host to update, 0 hosts to add, 0 nodes to restart, 0 leadership transfers.
     ");
-    // n2's node is still running although its directory was removed. `up` must stop it before
-    // starting the newly installed node.
+    // n2's node is still running although its deploy directory was removed. `up` must stop that
+    // process before starting the newly installed node.
     let mut running = World { facts: world.facts.clone(), ..World::running() };
     running.of(2).process = World::running().of(2).process.clone();
     let steps = running.plan().unwrap().lines();
@@ -319,7 +319,7 @@ fn pitfall_52_a_wipe_removes_only_what_is_known_to_be_ours() {
         facts.get_mut(&2).unwrap().data = data;
         let rejected = down(&facts, true).unwrap_err();
         assert_eq!((rejected.kind, rejected.host.as_deref()), (deploy::Kind::Guard, Some("n2")));
-        // `stop` stops the nodes but removes no data, so it is allowed.
+        // `stop` removes no data, so it is allowed even if the data is not ours.
         down(&facts, false).unwrap();
     }
 }
@@ -449,8 +449,8 @@ fn stopped_node_is_deployed_unconfirmed_only_if_it_can_roll_back() {
     assert_eq!(activation(|facts| drop(facts.files.remove("access.toml"))), Activation::Immediate);
 }
 
-/// The executor follows `Plan::schedule`. n1 is the leader, and an interrupted `up` left n3
-/// unconfirmed.
+/// The displayed plan must match `Plan::schedule`, which is the order that the executor follows. n1
+/// is the leader. In the second case, an interrupted `up` left n3's deployment unconfirmed.
 #[test]
 fn plan_is_shown_in_execution_order_and_the_leader_restarts_last() {
     let mut world = World::running();

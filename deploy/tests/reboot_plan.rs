@@ -13,7 +13,7 @@ fn machine(boot_id: &str, processes: &str) -> Machine {
     Machine { boot_id: boot_id.to_owned(), processes: processes.to_owned(), ..Machine::default() }
 }
 
-/// Returns three machines. n1 is the leader.
+/// Returns a running cluster on three separate machines. n1 is the leader.
 fn world() -> World {
     let voter = |id| {
         let [name, peer, client, http] = [(); 4].map(|()| format!("n{id}"));

@@ -93,8 +93,8 @@ fn interrupted_restore_is_finished_by_the_next_one() {
     world.plan().unwrap();
 }
 
-/// A cluster that has lost a majority of its disks. n1 is a new host with the old id, n2 has lost
-/// only its data, and n3 still has its data. No node is running.
+/// Returns a cluster that has lost a majority of its disks. n1 is a fresh host that reuses the old
+/// id, n2 has lost only its data, and n3 still has its data. No node is running.
 fn majority_lost() -> World {
     let mut world = World::running();
     world.facts.values_mut().for_each(|facts| facts.process = None);
@@ -161,8 +161,8 @@ fn simulate_step(step: &Step, planned: &HostPlan, uuid: &str, world: &mut World)
     }
 }
 
-/// Executes the first `count` steps of the plan. Returns true if steps remain. If `is_reversed` is
-/// true, each step starts with the last host.
+/// Simulates the first `count` steps of the plan, and returns true if steps remain. If
+/// `is_reversed` is true, each step visits its hosts in reverse order.
 fn simulate_steps(plan: &Plan, mut count: usize, is_reversed: bool, world: &mut World) -> bool {
     for mut scheduled in plan.schedule() {
         if is_reversed {
@@ -191,7 +191,8 @@ fn interrupted_recover_is_finished_by_the_next_one() {
             let is_interrupted = simulate_steps(&plan, count, is_reversed, &mut world);
             let all_run = world.facts.values().all(|facts| facts.process.is_some());
             if world.facts.values().all(|facts| facts.replaced_by.is_empty()) {
-                // No data has been set aside yet, so `recover` reads the disk again.
+                // No data has been set aside yet, so the next `recover` starts over by reading n3's
+                // disk.
                 assert_eq!(plan::interrupted_restore(&world.facts), None);
                 assert_eq!(ids(&read_disks(&world).unwrap()), [3]);
             } else if !all_run {
@@ -238,8 +239,9 @@ fn recover_keeps_the_data_of_a_new_cluster_that_has_started() {
     }
 }
 
-/// The last disk with data is on a host that has lost the node binary. `up` cannot install the
-/// binary, because other members have blank disks, so `recover` must install it to read the disk.
+/// The only disk that still has data is on a host that has lost the node binary. `up` refuses to
+/// run because other members have blank disks, so `recover` itself must install the binary in order
+/// to read that disk.
 #[test]
 fn recover_installs_the_binary_that_reads_a_disk() {
     let mut world = majority_lost();
@@ -329,8 +331,9 @@ fn recover_rejects_disks_that_do_not_belong_together() {
     assert_rejected(&runs, "a node is running on this host");
 }
 
-/// The inventory may omit some members of the old cluster, but the hosts still have copies of the
-/// previous inventory that list them. `restore` must check whether they are still running.
+/// The inventory may omit some members of the old cluster. They are still listed in the hosts'
+/// copies of the previous inventory, so `restore` must find them there and check whether they are
+/// still running.
 #[test]
 fn old_members_outside_the_inventory_are_found() {
     let mut world = World::running();

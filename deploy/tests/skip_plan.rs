@@ -13,7 +13,8 @@ fn crash(position: Position) -> Option<Crash> {
     Some(Crash { position, command: "LREM".into(), time_ms: TIME_MS, cause: Cause::OutOfMemory })
 }
 
-/// Returns a cluster in which the request crashes n1 and n2, while n3 is lagging.
+/// Returns a cluster in which the request at `POSITION` crashes n1 and n2. n3 is lagging and has
+/// not reached that request.
 fn crashing() -> World {
     let mut world = World::running();
     for (id, applied_slot, crash) in
@@ -38,8 +39,8 @@ fn skipping_nodes(plan: &Plan, position: Position) -> Vec<u32> {
     (1..=3).filter(|id| steps_of(plan, *id).contains(&Step::SkipRequest { position })).collect()
 }
 
-/// Returns the hosts after a run that stopped all nodes, but recorded the skip only on those in
-/// `done`.
+/// Returns the cluster after an interrupted `paxosctl skip` that stopped all nodes, but recorded
+/// the skip only on the nodes in `done`.
 fn interrupted(done: &[u32]) -> World {
     let mut world = crashing();
     for id in 1..=3 {
@@ -67,7 +68,8 @@ Plan: skip one request on 3 nodes. All other writes are kept.";
 
 #[test]
 fn node_that_has_applied_the_request_prevents_the_skip() {
-    // n1 applied the request before its restart, and now crashes during replay.
+    // In the first case, n1 applied the request once before it restarted, and now crashes while
+    // replaying it.
     for (id, name) in [(1, "n1"), (3, "n3")] {
         let mut world = crashing();
         report(&mut world, id).applied_slot = POSITION.slot;

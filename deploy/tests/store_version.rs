@@ -8,7 +8,7 @@ use deploy::{Kind, Result};
 use crate::member_plan::{serving, stop, with};
 use crate::world::{World, leave_unconfirmed, steps_of, text};
 
-/// Returns a cluster whose nodes support store version 3.
+/// Returns a cluster that runs at store version `in_effect`, and whose nodes support versions up to 3.
 fn cluster(in_effect: u32) -> World {
     let mut world = serving();
     for id in 1..=3 {
@@ -24,7 +24,8 @@ fn status(world: &mut World, id: u32) -> &mut NodeStatus {
     world.of(id).status.as_mut().unwrap()
 }
 
-/// Gives the operator another release, which supports store version `newest` and the one before it.
+/// Replaces the release that `paxosctl` would deploy with one that supports store versions
+/// `newest - 1` and `newest`.
 fn offer(world: &mut World, newest: u32) {
     let release = world.releases.get_mut("x86_64").unwrap();
     release.digest = "b".repeat(64);

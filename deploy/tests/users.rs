@@ -15,7 +15,7 @@ enum Fault {
     Hangs,
     Unreachable,
     NoQuorum,
-    /// The node changes only its own copy of the users.
+    /// The node applies a change only to its local copy of the user list, without replicating it.
     FakesChanges,
     RejectsChanges,
     InAnotherCluster,
@@ -24,7 +24,7 @@ enum Fault {
     /// The next change takes effect, but the node reports an error.
     LosesResponse,
     Stopped,
-    /// The node does not count connections.
+    /// The node runs an old release, which does not report connection counts.
     OldRelease,
 }
 
@@ -56,7 +56,7 @@ impl Node for FakeNode {
     }
 
     async fn run(&self, arguments: Vec<String>) -> Result<Output> {
-        // Other nodes may act between two requests to this node.
+        // Yield, so that requests to other nodes can run between two requests to this node.
         tokio::task::yield_now().await;
         let words = Vec::from_iter(arguments[2..].iter().map(String::as_str));
         let mut list = self.list.borrow_mut();
@@ -83,7 +83,8 @@ impl Node for FakeNode {
     }
 }
 
-/// Applies a request to `list`. Returns false if the request specifies a different revision.
+/// Applies the request in `words` to `list`. Returns false if the request expects a revision other
+/// than the list's current one.
 fn apply(list: &mut UserList, words: &[&str]) -> bool {
     if words[1] != list.revision.to_string() {
         return false;

@@ -45,7 +45,8 @@ pub(crate) fn identity(id: u32) -> Identity {
     }
 }
 
-/// Returns a deployment of the release whose name repeats `letter`.
+/// Returns a deployment with the settings in `node_toml`. Its release name is `letter` repeated 12
+/// times.
 pub(crate) fn deployment(letter: &str, node_toml: &str) -> Deployment {
     let settings = digest::of_bytes(config::split_node_toml(node_toml).0.as_bytes());
     let settings = digest::name(&settings).to_owned();
@@ -56,7 +57,8 @@ pub(crate) fn process(pid: u32, deployment: Deployment) -> Process {
     Process { pid, uptime_seconds: 60, release: deployment.release.clone(), deployment }
 }
 
-/// Gives the host these settings. If its node is running, it uses them too.
+/// Installs the settings from `node_toml` on the host. If the host's node is running, it switches
+/// to them too.
 pub(crate) fn configure(facts: &mut Facts, node_toml: &str) {
     let (settings, access) = config::split_node_toml(node_toml);
     facts.set_node_toml(node_toml);
@@ -68,8 +70,8 @@ pub(crate) fn configure(facts: &mut Facts, node_toml: &str) {
     }
 }
 
-/// Gives the host the release whose name repeats `letter`. If its node is running, it uses this
-/// release too.
+/// Selects a release on the host, whose name is `letter` repeated 12 times. If the host's node is
+/// running, it switches to this release too.
 pub(crate) fn select_release(facts: &mut Facts, letter: &str) {
     let current = facts.current.as_mut().unwrap();
     current.release = letter.repeat(12);

@@ -29,7 +29,8 @@ impl<'a> HostWithSpans<'a> {
         self.table.get(key).or_else(|| self.defaults?.get(key))
     }
 
-    /// Returns the position of a value, or of the host's table if the value is a default.
+    /// Returns the position of a value in the inventory, or of the host's table if the inventory
+    /// does not set the value.
     fn span(&self, key: &str) -> &'a Span {
         &self.written(key).unwrap_or(self.table).span
     }

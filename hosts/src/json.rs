@@ -5,7 +5,8 @@ use config::spanned::{Key, Spanned, Value};
 
 /// Parses JSON into a tree that records the position of each value.
 pub(crate) fn parse(text: &str) -> Result<Spanned, Vec<Problem>> {
-    // serde_json checks the syntax and limits the nesting depth, because `JsonScan` does not.
+    // Let serde_json check the syntax and limit the nesting depth first, because `JsonScan` does
+    // neither.
     if let Err(error) = serde_json::from_str::<serde_json::Value>(text) {
         let line_start: usize =
             text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();

@@ -19,7 +19,7 @@ pub struct Inventory {
     pub hosts: Vec<Host>,
     /// The gateway hosts, followed by the monitor host.
     pub services: Vec<Host>,
-    /// The defaults for a `[[gateway]]` table. Has no name or address.
+    /// The default settings for a `[[gateway]]` table. The name and address are empty.
     pub default_gateway: Host,
     pub guard: Guard,
     pub security: Security,
@@ -88,7 +88,8 @@ pub struct Host {
     pub supervisor: Supervisor,
     pub ssh: Ssh,
     pub limits: Limits,
-    /// Gateways and monitors use only the ports that [`Host::ports`] returns.
+    /// The settings specific to a node, gateway or monitor. Of the port fields above, gateways and
+    /// monitors use only those that [`Host::ports`] returns.
     pub role_settings: RoleSettings,
 }
 
@@ -154,8 +155,8 @@ pub struct Ssh {
     pub known_hosts: PathBuf,
     pub host_keys: HostKeys,
     pub connect_timeout: Duration,
-    /// Whether a non-root login uses sudo. If `None`, it uses sudo only when it neither owns nor
-    /// can create the node's directories.
+    /// Whether a non-root login uses sudo. If `None`, sudo is used only if the login account
+    /// neither owns the node's directories nor can create them.
     pub sudo: Option<bool>,
 }
 
@@ -301,8 +302,8 @@ impl Inventory {
 
 impl Host {
     /// The `id` of every gateway and monitor. No node has this id, and `paxos-node identity` prints
-    /// it on their hosts. It still works as a unique key for facts and plans, because each service
-    /// is inspected and planned separately.
+    /// it on their hosts. Services can share it without ambiguity, because `paxosctl` inspects each
+    /// service and plans its changes separately.
     pub const NO_ID: u32 = 0;
 
     pub fn role(&self) -> Role {
@@ -350,8 +351,8 @@ impl Host {
         }
     }
 
-    /// Returns the listen address of the HTTP port. A gateway's is not limited to loopback, because
-    /// Prometheus scrapes it over the network.
+    /// Returns the listen address of the HTTP port. A gateway's HTTP port is not limited to
+    /// loopback, because Prometheus scrapes it over the network.
     pub fn http_listen(&self) -> IpAddr {
         match self.role_settings {
             RoleSettings::Node => self.listen,
@@ -419,8 +420,9 @@ pub fn is_loopback(address: &str) -> bool {
     address == "localhost" || address.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Returns the default listen address of a node: `advertise` if it is a loopback address, otherwise
-/// all addresses, because `advertise` may belong to a router that forwards the connections.
+/// Returns a node's default listen address. If `advertise` is a loopback address, that is used.
+/// Otherwise the node listens on all addresses, because `advertise` may belong to a router that
+/// forwards the connections.
 pub(crate) fn listen_for(advertise: &str) -> IpAddr {
     match advertise.parse::<IpAddr>() {
         Ok(ip) if ip.is_loopback() => ip,

@@ -30,9 +30,11 @@ pub(crate) struct Draft<'a> {
 
 const PORT: RangeInclusive<i128> = 1..=65_535;
 
-/// Limits the memory and validation time that a maliciously crafted inventory can consume.
+/// Maximum number of hosts. Bounds the memory and validation time that a maliciously crafted
+/// inventory can consume.
 const HOSTS_MAX: usize = 100;
-/// The number of gateways whose heartbeats a node can reply to without delay.
+/// Maximum number of gateways. A node can reply to the heartbeats of this many gateways without
+/// delay.
 const GATEWAYS_MAX: usize = 250;
 
 /// Reads all tables and fills in the defaults. Relative paths are resolved against `directory`.
@@ -174,7 +176,7 @@ fn default_host(directory: &Path) -> Host {
 }
 
 /// Returns the defaults for a gateway or monitor. It inherits `ssh` and `supervisor` from
-/// `[defaults]`, and its directories are siblings of a node's.
+/// `[defaults]`, and its directories are siblings of the default node directories.
 fn default_service(defaults: &Host, cluster: &str, kind: &str) -> Host {
     let beside = |path: &Path| {
         let name = path.file_name().unwrap_or_default().display();
@@ -275,8 +277,8 @@ fn read_gateway(table: &Section<'_>, defaults: &Host, directory: &Path) -> Optio
     }
     let mut host = read_gateway_or_monitor(table, host, directory)?;
     if host.name.is_empty() {
-        // Use the address, because an index would change when another gateway is removed from the
-        // list.
+        // Derive the default name from the address. A name based on the list index would change
+        // when another gateway is removed.
         let is_special = |c: char| !c.is_ascii_alphanumeric() && c != '.';
         host.name = format!("gw-{:.60}", host.address.to_lowercase().replace(is_special, "-"));
     }

@@ -55,8 +55,8 @@ impl Inventory {
     }
 
     /// Returns the selected hosts, or all hosts if `selection` is empty. Returns an error if no
-    /// host matches, so that a command with a misspelled name does not do nothing and report
-    /// success.
+    /// host matches, because a command with a misspelled host name would otherwise succeed without
+    /// doing anything.
     pub fn select_all(&self, selection: &Selection) -> Result<Vec<&Host>, SelectionError> {
         let known: Vec<&str> = self.all_hosts().map(|host| host.name.as_str()).collect();
         for name in &selection.names {

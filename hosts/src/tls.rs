@@ -16,13 +16,13 @@ pub struct Tls {
     pub names: Vec<String>,
 }
 
-/// All paths refer to PEM files on the operator's machine.
+/// Where the nodes' certificates come from. All paths refer to PEM files on the operator's machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Certificates {
     /// `paxosctl` issues and renews the certificates with this CA.
     Issued { ca: PathBuf, ca_key: PathBuf },
     /// Certificates supplied by the operator. In `certificate` and `key`, `{name}` stands for the
-    /// host name. Without `ca`, they must be signed by a CA that this machine trusts.
+    /// host name. Without `ca`, the certificates must be signed by a CA that this machine trusts.
     Files { ca: Option<PathBuf>, certificate: PathBuf, key: PathBuf },
 }
 

@@ -35,8 +35,8 @@ pub(crate) fn address(text: &str) -> Parsed<String> {
             Ok(text.to_owned())
         };
     }
-    // ssh and other tools parse `10.0.0.013` as octal, and `10.1` as `10.0.0.1`, so they could
-    // connect to a machine that the operator did not intend.
+    // Reject nonstandard numeric addresses. ssh and other tools parse `10.0.0.013` as octal, and
+    // `10.1` as `10.0.0.1`, so they could connect to a machine that the operator did not intend.
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     let is_hex = |part: &str| part.starts_with("0x") || part.starts_with("0X");
     if text.contains('.') && text.split('.').all(|part| is_number(part) || is_hex(part)) {

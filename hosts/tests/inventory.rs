@@ -401,8 +401,9 @@ fn hosts_are_selected_by_name_and_label() {
     );
 }
 
-/// Each host gets a copy of the defaults, and each message searches the input for its line, so
-/// without limits a short crafted input could take gigabytes or hours.
+/// Without size limits, a short crafted inventory could consume gigabytes of memory or hours of CPU
+/// time, because each host gets a copy of the defaults, and each error message scans the input for
+/// its line.
 #[test]
 fn crafted_inventory_uses_bounded_memory_and_time() {
     let copy = |jumps: usize, hosts: usize| {

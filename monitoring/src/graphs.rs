@@ -1,6 +1,6 @@
 //! The last hour of leader changes, chosen slots and replication lag, for the graphs on the status
-//! page. Each node records its own history ([`Recorder`]). [`merge`] uses the other nodes'
-//! histories to fill in periods when a node was down or partitioned.
+//! page. Each node records its own history ([`Recorder`]). [`merge`] fills the gaps in one node's
+//! history, from when it was down or partitioned, with the other nodes' data.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 pub const STEP_MS: u64 = 5_000;
 const POINTS_MAX: usize = 720;
 
-/// The maximum values during one step. All of them are cluster-wide.
+/// One point of the graphs: the maximum of each value during one [`STEP_MS`] interval. The values
+/// describe the whole cluster, not a single node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "[Option<u64>; 3]", into = "[Option<u64>; 3]")]
 pub struct Point {
@@ -63,7 +64,7 @@ impl From<Point> for [Option<u64>; 3] {
 pub struct Recorder {
     /// Newest first.
     points: VecDeque<Point>,
-    /// The number of steps from node startup to the newest point.
+    /// The number of [`STEP_MS`] intervals between node startup and the newest point.
     newest_step: u64,
 }
 
@@ -73,8 +74,8 @@ impl Recorder {
         self.points.iter().copied().collect()
     }
 
-    /// Adds an empty point for each step that has started since the last call, and merges `status`
-    /// into the newest point.
+    /// Adds an empty point for each [`STEP_MS`] interval that has started since the last call, and
+    /// merges `status` into the newest point.
     pub fn observe(&mut self, status: &NodeStatus) {
         // Use the uptime, because the wall clock may jump.
         let step = (status.uptime_ms + status.age_ms) / STEP_MS;
@@ -91,8 +92,8 @@ impl Recorder {
     }
 }
 
-/// Returns the maximum across all nodes for each step, newest first. Points are matched by
-/// position, so the nodes' clocks need not agree.
+/// Merges the nodes' histories by taking the maximum for each interval, newest first. Points are
+/// matched by index rather than by timestamp, so the nodes' clocks need not agree.
 pub fn merge(histories: &[Vec<Point>]) -> Vec<Point> {
     let mut merged: Vec<Point> = Vec::new();
     for points in histories {

@@ -77,24 +77,25 @@ pub struct ClusterStatus {
     /// read.
     pub voters_missing: usize,
     pub leader: Option<Leader>,
-    /// True if writes that add data are rejected, because disks are full or a node is at its memory
-    /// limit.
+    /// True if the cluster rejects writes that would grow the dataset, because disks are full or a
+    /// node is at its memory limit.
     #[serde(rename = "refuses_writes")]
     pub rejects_writes: bool,
     /// Number of leader changes since the cluster was created.
     pub leader_changes: u64,
     #[serde(with = "api::status::string")]
     pub chosen_slot: u64,
-    /// Memory used by the data.
+    /// Memory used by the dataset.
     #[serde(default, with = "api::status::string")]
     pub store_bytes: u64,
     /// The lowest data size limit of any member, or 0 if there is no limit.
     #[serde(default, with = "api::status::string")]
     pub store_limit_bytes: u64,
-    /// True if some nodes could not be read. The slots and the headroom may then be too low.
+    /// True if the status of some nodes could not be read. `chosen_slot` and `headroom` may then be
+    /// underestimates.
     pub partial: bool,
     pub insecure: Vec<String>,
-    /// `None` if none of the nodes that were read sends backups.
+    /// `None` if none of the nodes whose status was read has scheduled backups.
     pub backup: Option<Backups>,
     pub rows: Vec<Row>,
     pub hints: Vec<Hint>,
@@ -127,7 +128,7 @@ pub struct Row {
     pub sync_p99_us: Option<u64>,
     pub disk_used_percent: Option<u64>,
     pub version: Option<String>,
-    /// True if most nodes run a different version or build.
+    /// True if this node's version or build differs from the most common one in the cluster.
     pub version_drift: bool,
     pub via: Option<Via>,
 }
@@ -160,14 +161,16 @@ pub enum State {
 }
 
 impl ClusterStatus {
-    /// Replaces the hint to start node `name` with `hint`, for a node that cannot start.
+    /// Replaces the hint that suggests starting node `name` with `hint`. Used when the node is
+    /// known to be unable to start.
     pub fn replace_start_hint(&mut self, name: &str, hint: Hint) {
         if let Some(own) = self.hints.iter_mut().find(|it| it.suggests_starting(name)) {
             *own = hint;
         }
     }
 
-    /// Replaces all hints about the symptoms of a node's problem with its `root_cause`.
+    /// Replaces all hints about node `name`, which only describe symptoms, with the single hint
+    /// `root_cause`.
     pub fn replace_hints_about(&mut self, name: &str, root_cause: Hint) {
         let first = self.hints.iter().position(|it| it.is_about(name)).unwrap_or(self.hints.len());
         self.hints.retain(|it| !it.is_about(name));
@@ -197,8 +200,8 @@ impl fmt::Display for Health {
 
 /// Evaluates the health of the cluster. The rows are in the order of `samples`.
 pub fn evaluate(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
-    // Do this before dropping nodes of other clusters, so that a compromised host cannot hide a
-    // modified binary.
+    // Check for modified binaries before discarding nodes of other clusters. Otherwise a
+    // compromised host could hide a modified binary by claiming to belong to another cluster.
     let changed_binaries = samples.iter().filter_map(findings::modified_binary);
     let samples = reject_other_clusters(samples, expect);
     let view = View::new(&samples, expect);
@@ -231,7 +234,7 @@ pub fn evaluate(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
     let mut hints: Vec<Hint> = contradictions.into_iter().map(Hint::from).collect();
     hints.extend(view.hints(&samples, &rows, verdict, &findings));
     hints.extend(changed_binaries.map(|finding| finding.hint()));
-    // Count a non-member only if its node responds.
+    // A node that is not a member counts towards the total only if it responds.
     let is_expected = |sample: &&Sample| sample.outcome.is_ok() || view.is_member(sample.target.id);
     let total = samples.iter().filter(is_expected).count();
     let unreadable = samples.iter().filter(|sample| view.is_alive_but_unread(sample)).count();

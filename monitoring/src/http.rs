@@ -27,16 +27,16 @@ pub async fn get(address: &str, path: &str, within: Duration) -> io::Result<Resp
     send(TcpStream::connect(address), request_for(path)?, within).await
 }
 
-/// Like [`get`], for an address of this machine. The request is also sent from that address,
-/// because the node may not recognize its machine's other addresses.
+/// Like [`get`], for a node on this machine. Also uses the IP of `address` as the source address,
+/// because the node may not recognize the machine's other addresses as local.
 pub async fn get_local(address: SocketAddr, path: &str, within: Duration) -> io::Result<Response> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.bind((address.ip(), 0).into())?;
     send(socket.connect(address), request_for(path)?, within).await
 }
 
-/// Uses HTTP/1.0, which needs no `Host` header. A node would reject a host name that it does not
-/// know.
+/// Builds an HTTP/1.0 request, so that we can omit the `Host` header. A node rejects requests whose
+/// `Host` is a name that it does not recognize.
 fn request_for(path: &str) -> io::Result<Request<String>> {
     Request::get(path).version(Version::HTTP_10).body(String::new()).map_err(io::Error::other)
 }
@@ -80,7 +80,8 @@ async fn exchange(
     }
 }
 
-/// Drops the connection as soon as it finishes, so that no request keeps waiting on it.
+/// Runs `connection` and drops it as soon as it finishes, so that a pending request fails instead
+/// of waiting on a closed connection.
 async fn drive<F: Future>(connection: F) -> F::Output {
     connection.await
 }

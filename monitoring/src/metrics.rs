@@ -10,7 +10,7 @@ pub enum Kind {
     Counter,
     /// A counter with fractional values, such as a number of seconds.
     CounterF64,
-    /// A current value.
+    /// A value that can go up and down.
     Gauge,
     /// Durations or sizes, counted in buckets with these upper bounds.
     Histogram(&'static [f64]),

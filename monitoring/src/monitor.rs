@@ -44,7 +44,7 @@ pub struct CommandLine {
     pub install_hint: &'static str,
 }
 
-/// The state of a component that has been started.
+/// The state of a component process (Prometheus, Grafana or Alertmanager) after it was spawned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     NotReady,
@@ -61,7 +61,8 @@ impl CommandLine {
     /// Returns the command that starts the component in `dir`. The caller decides where its output
     /// goes, and whether it outlives the caller.
     pub fn prepare(&self, dir: &Path) -> io::Result<Command> {
-        // Another process listening on this port would make ours appear ready.
+        // Fail if the port is already in use. Otherwise the other process would pass the readiness
+        // check in place of ours.
         TcpListener::bind(self.listen)?;
         let mut command = Command::new(self.find_binary().ok_or(io::ErrorKind::NotFound)?);
         command.args(&self.args).envs(self.environment.clone()).current_dir(dir);
@@ -83,11 +84,12 @@ impl CommandLine {
 /// Returns the absolute path of the first of `binaries` that exists, searching in PATH.
 pub(crate) fn find_binary(binaries: &[&str]) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    // cron runs its jobs with a PATH that does not include this directory.
+    // Also search `/usr/local/bin`, which is not in the PATH of cron jobs.
     let directories = || std::env::split_paths(&path).chain(["/usr/local/bin".into()]);
-    // If `program` is an absolute path, `join` ignores the directory and returns that path.
+    // If a binary is given as an absolute path, `join` ignores the directory and returns that path.
     let mut candidates = binaries.iter().flat_map(|it| directories().map(move |dir| dir.join(it)));
-    // The component runs in a different directory, and PATH may have relative entries.
+    // Make the path absolute, because PATH may have relative entries and the component runs in a
+    // different working directory.
     std::path::absolute(candidates.find(|file| file.is_file())?).ok()
 }
 
@@ -145,7 +147,8 @@ pub fn render(
     files
 }
 
-/// Applies the replacements, in order, to `files`, which are pairs of path and contents.
+/// Applies each (old, new) string replacement, in order, to the contents of `files`, which are
+/// (path, contents) pairs.
 pub(crate) fn replace_settings(
     files: &[(&str, &str)],
     replacements: &[(&str, String)],
@@ -182,7 +185,8 @@ pub fn gateways_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
     }
 }
 
-/// Returns the target file that makes Prometheus scrape the monitor that runs it.
+/// Returns the target file that makes Prometheus scrape the metrics of its parent process, the
+/// monitor.
 pub fn monitor_file(cluster: &str, address: SocketAddr) -> File {
     let groups = json!([{ "targets": [local(address)], "labels": { "cluster": cluster } }]);
     File { path: MONITOR_TARGET.to_owned(), text: format!("{groups:#}\n") }
@@ -202,8 +206,9 @@ fn target_groups_json(cluster: &str, name_label: &str, targets: &[ScrapeTarget])
     format!("{groups:#}\n")
 }
 
-/// Returns the file that lists where Prometheus sends alerts. It is not part of [`render`], so that
-/// alerts are still delivered after a later command that specifies no Alertmanager.
+/// Returns the file that lists where Prometheus sends alerts. [`render`] does not produce this
+/// file, so that a later `paxosctl` command that specifies no Alertmanager does not overwrite the
+/// list and stop alert delivery.
 pub fn alertmanagers_file(all: &[Alertmanager]) -> File {
     File { path: ALERTMANAGERS.to_owned(), text: alertmanager::to_json(all) }
 }
@@ -219,7 +224,8 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
     for directory in ["prometheus/data", grafana::DATA_DIR, "prometheus/targets"] {
         fs::create_dir_all(dir.join(directory))?;
     }
-    // The Prometheus configuration refers to these three lists. Create any missing ones empty.
+    // The Prometheus configuration refers to these three target files, so create each missing one
+    // as an empty list.
     let gateways = File {
         path: "prometheus/gateways.yml".to_owned(),
         text: include_str!("../prometheus/gateways.yml").to_owned(),
@@ -256,8 +262,8 @@ pub fn commands(dir: &Path, settings: &MonitorSettings) -> [CommandLine; 3] {
 pub fn prometheus_command(dir: &Path, settings: &ComponentSettings) -> CommandLine {
     let dir = dir.join("prometheus");
     let url = format!("http://{}", settings.prometheus);
-    // How long a sample counts as current. With the default of 5 minutes, a node that died while
-    // Prometheus was down would still appear to be the leader.
+    // How long Prometheus queries keep returning the last sample of a series. With the default of 5
+    // minutes, a leader that died while Prometheus was down would still appear to be the leader.
     let lookback = 2 * settings.scrape_interval + Duration::from_secs(10);
     CommandLine {
         name: PROMETHEUS,
@@ -268,7 +274,8 @@ pub fn prometheus_command(dir: &Path, settings: &ComponentSettings) -> CommandLi
             format!("--storage.tsdb.retention.time={RETENTION}"),
             format!("--query.lookback-delta={}ms", lookback.as_millis()),
             format!("--web.listen-address={}", settings.prometheus),
-            // By default, any website can read the metrics through the user's browser.
+            // Disable CORS. By default, any website can read the metrics through the user's
+            // browser.
             "--web.cors.origin=^$".to_owned(),
         ],
         environment: Vec::new(),
@@ -279,7 +286,8 @@ pub fn prometheus_command(dir: &Path, settings: &ComponentSettings) -> CommandLi
     }
 }
 
-/// Without `config`, Alertmanager reads [`ALERTMANAGER_CONFIG`].
+/// Returns the command line for Alertmanager. If `config` is `None`, it reads
+/// [`ALERTMANAGER_CONFIG`].
 pub fn alertmanager_command(dir: &Path, listen: SocketAddr, config: Option<&Path>) -> CommandLine {
     let own_config = dir.join(ALERTMANAGER_CONFIG);
     CommandLine {
@@ -289,7 +297,8 @@ pub fn alertmanager_command(dir: &Path, listen: SocketAddr, config: Option<&Path
             format!("--config.file={}", config.unwrap_or(&own_config).display()),
             format!("--storage.path={}", dir.join("alertmanager/data").display()),
             format!("--web.listen-address={listen}"),
-            // By default, it also listens for other Alertmanagers, on all addresses.
+            // Disable clustering. By default, Alertmanager also listens on all addresses for other
+            // Alertmanagers.
             "--cluster.listen-address=".to_owned(),
         ],
         environment: Vec::new(),

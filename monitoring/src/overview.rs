@@ -23,7 +23,8 @@ pub struct Overview {
     pub verdict: Health,
     /// What the verdict means for clients.
     pub meaning: &'static str,
-    /// The other parts of the first line of `paxosctl status`.
+    /// The parts of the first line of `paxosctl status`, except for the cluster name and the
+    /// verdict.
     pub facts: Vec<String>,
     /// What to do, most urgent first.
     pub hints: Vec<String>,
@@ -55,7 +56,8 @@ pub struct Node {
 pub struct Stat {
     pub name: &'static str,
     pub text: String,
-    /// The highest value among the other nodes, if this node's value is much higher.
+    /// Set only if this node is an outlier: the highest value among the other nodes, for
+    /// comparison.
     pub others: Option<String>,
 }
 
@@ -64,10 +66,11 @@ pub struct Graph {
     pub name: &'static str,
     /// The current value, as in `paxosctl status`.
     pub text: String,
-    /// The last hour, newest value first. A value is `None` if none of the nodes that were read
-    /// knew a leader at that time.
+    /// The last hour, newest value first. A value is `None` if none of the responding nodes had a
+    /// leader at that time.
     pub values: Vec<Option<u64>>,
-    /// False for a running total, whose axis starts at its lowest value.
+    /// Whether the y-axis starts at zero. False for a running total, whose axis starts at its
+    /// lowest value.
     pub begins_at_zero: bool,
 }
 
@@ -152,7 +155,8 @@ pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Ov
     let mut meaning = cluster_status.verdict.meaning();
     if let Some(isolation_hint) = seen_from.and_then(|status| status.isolation.clone()) {
         meaning = "This node is isolated: it cannot reach any other node.";
-        // If the other nodes are known to be down, the first step is to start them.
+        // Show the isolation hint first only if the cluster's health is unknown. If the other nodes
+        // are known to be down, starting them is more urgent.
         let is_most_urgent = cluster_status.verdict == Health::Unknown;
         hints.insert(if is_most_urgent { 0 } else { hints.len() }, isolation_hint);
     }

@@ -55,8 +55,8 @@ pub enum Failure {
     Loading(String),
     /// ssh shows that the node crashes on the same request every time it starts.
     Crashing(String),
-    /// The node is running, but this machine is not allowed to read its endpoints (`scrape_from` in
-    /// the inventory).
+    /// The node is running, but this machine is not on the allowlist for its HTTP endpoints
+    /// (`scrape_from` in the inventory).
     Forbidden(String),
     /// A different node or other software responded, or the response cannot be parsed.
     Unexpected(String),
@@ -92,7 +92,8 @@ impl Reading {
             let what = format!("responds as {name} (id {id}), not as id {}", target.id);
             return Err(unexpected(what));
         }
-        // Hints use this name in commands, and a compromised node could send another node's name.
+        // Use the name from the inventory, not the reported one. Hints put this name into suggested
+        // commands, and a compromised node could report another node's name.
         status.name.clone_from(&target.node);
         Ok(Reading { status, via })
     }

@@ -1,5 +1,6 @@
 //! Fetches `/status` from all nodes concurrently, so that dead nodes add no extra time and all
-//! responses come from nearly the same moment (PITFALLS 51). `health` tolerates small differences.
+//! responses come from nearly the same moment (PITFALLS 51). The `health` module tolerates the
+//! small skew that remains.
 
 use std::io;
 use std::pin::Pin;
@@ -11,8 +12,8 @@ use tokio::time::{Instant, timeout_at};
 use crate::http::{self, Response};
 use crate::sample::{Failure, Reading, Sample, Target, Via};
 
-/// Maximum size of a `/status` response. Nodes fetch their peers' statuses, and maliciously crafted
-/// JSON can take a hundred times its size in memory.
+/// Maximum size of a `/status` response. The limit also protects nodes, which fetch their peers'
+/// statuses: maliciously crafted JSON can take a hundred times its size in memory once parsed.
 const STATUS_BYTES_MAX: usize = 128 << 10;
 
 /// Fetches a node's `/status` over ssh, after HTTP has failed. It needs no timeout of its own,

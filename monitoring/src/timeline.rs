@@ -16,7 +16,8 @@ pub struct History {
     /// Ids of the peers that have disconnected and not yet reconnected.
     disconnected: BTreeSet<u32>,
     events: VecDeque<Event>,
-    /// The last leader change before `events`. It identifies the leader at the start of the hour.
+    /// The most recent leader change that was dropped from `events`. It shows who was the leader
+    /// before the oldest retained event.
     earlier_leader: Option<Event>,
 }
 
@@ -27,8 +28,8 @@ impl History {
 
     /// Compares this status with the previous one, and records the differences.
     pub fn observe(&mut self, status: NodeStatus) {
-        // The first status is compared with an empty one, but its `can_accept` must not count as a
-        // change.
+        // On the first call, compare against a default status. Copy `can_accept` into it, so that
+        // the initial value is not recorded as a change.
         let previous = self.previous.take().unwrap_or_else(|| NodeStatus {
             can_accept: status.can_accept,
             ..NodeStatus::default()
@@ -57,7 +58,8 @@ impl History {
 
     /// Records an event if the leader's ballot differs from the last recorded one.
     fn observe_leader(&mut self, status: &NodeStatus) {
-        // A node can promise a higher ballot while it still follows the leader of a lower one.
+        // Skip a status whose ballot is not the leader's: a node can promise a higher ballot while
+        // it still follows the leader of a lower one.
         let Some(leader) = status.leader.filter(|id| *id == status.ballot.node) else { return };
         let ballot = status.ballot.to_string();
         let mut known_events = self.earlier_leader.iter().chain(&self.events);
@@ -87,7 +89,8 @@ impl History {
     }
 }
 
-/// An event and its age. Using ages means that the nodes' clocks need not agree.
+/// An event and its age. Events from different nodes are ordered by age rather than by timestamp,
+/// so the nodes' clocks need not agree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PastEvent {
     pub ago_ms: u64,
@@ -97,8 +100,8 @@ pub struct PastEvent {
 /// Combines the events of all nodes whose status was read, newest first. `own_id` is the id of the
 /// calling node.
 pub fn merge(statuses: &[&NodeStatus], own_id: u32) -> Vec<PastEvent> {
-    // Each node observes its own connections. Show only the leader's view, because its connections
-    // determine whether a node counts toward the quorum.
+    // Every node records connection events from its own point of view. Show only the leader's,
+    // because a node counts toward the quorum only while it is connected to the leader.
     let observer = leader(statuses.iter().copied()).map_or(own_id, |leader| leader.id);
     let mut election_by_ballot: BTreeMap<String, PastEvent> = BTreeMap::new();
     let mut merged = Vec::new();
@@ -113,8 +116,8 @@ pub fn merge(statuses: &[&NodeStatus], own_id: u32) -> Vec<PastEvent> {
             let ago_ms = status.time_ms.saturating_sub(event.time_ms);
             let past = PastEvent { ago_ms, event: event.clone() };
             match event.kind {
-                // Several nodes report the same leader. The earliest report is closest to the
-                // election.
+                // Several nodes report the same election. Keep the earliest report, whose time is
+                // closest to the actual election.
                 EventKind::Leads => {
                     let earliest = election_by_ballot
                         .entry(event.detail.clone())
@@ -243,7 +246,7 @@ mod tests {
         assert_eq!(summarize(&merged), [(1_000, Leads, "n2"), (10_000, Leads, "n1")]);
     }
 
-    /// A newer release may report events that this one does not know.
+    /// A node on a newer release may report event kinds that this release does not know.
     #[test]
     fn unknown_kind_of_event_is_accepted() {
         let text = r#"{"time_ms":1,"kind":"moved-to-mars","node":"n1"}"#;

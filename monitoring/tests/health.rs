@@ -220,7 +220,7 @@ golden! {
             status(s, id).build = build.to_owned();
         }
     };
-    /// A release's builds have the same name on all architectures.
+    /// Builds of the same release have the same `build` string on all architectures.
     different_architecture_is_not_drift: 3, |s| {
         for (id, arch, build) in
             [(1, "x86_64", "eb9f2c31aabb"), (2, "x86_64", "eb9f2c31aabb"), (3, "aarch64", "eb9f2c31aabb")]
@@ -268,8 +268,8 @@ golden! {
         kill(s, 3);
         failed(s, 3, Failure::LoginFailed);
     };
-    /// The host reports that the process has exited. The leader may not have noticed this yet, so
-    /// trust the host.
+    /// The host reports that the node's process has exited. The leader may still list the node as
+    /// connected, so the host's report takes precedence.
     a_node_that_has_just_stopped: 3, |s| failed(s, 3, Failure::Stopped);
     /// A deposed leader may still report that it throttles its writers. `status` must ignore this
     /// report.
@@ -392,7 +392,8 @@ golden! {
             status(s, id).configuration.removed = vec![3];
         }
     };
-    /// A host that is only in the inventory does not reduce the redundancy of the members.
+    /// A host that is in the inventory but not yet a member does not reduce the cluster's reported
+    /// redundancy.
     host_that_is_not_a_member_yet: 4, |s| {
         for id in 1..=4 {
             status(s, id).configuration.members.pop();
@@ -549,7 +550,8 @@ fn forged_status_cannot_hide_a_modified_binary_on_another_node() {
         hints_of(&evaluate_demo(&samples)).concat().contains("the node binary on n2 was modified")
     );
 
-    // Only two statuses are read, and n2 appears to belong to another cluster.
+    // Now evaluate only n2 and n3. The UUID forged by n3 wins the tie, so n2 appears to belong to
+    // another cluster.
     status(&mut samples, 3).cluster_uuid = "z".to_owned();
     let judged = evaluate_demo(&samples[1..]);
     assert_eq!(judged.rows[0].state, State::Unexpected);

@@ -150,7 +150,8 @@ fn every_alert_is_explained_and_tested_both_ways() {
         }
         let own = || cases.iter().filter(|case| case.lines().next() == Some(alert));
         let silent = own().filter(|case| case.contains("exp_alerts: []")).count();
-        // The module `outages` tests when critical alerts stay silent.
+        // A critical alert needs no test here in which it stays silent, because the `outages`
+        // module covers that.
         let is_critical = block.contains("severity: critical");
         assert!(silent > 0 || is_critical, "{alert} has no test in which it stays silent");
         assert!(own().count() > silent, "{alert} has no test in which it fires");
@@ -219,7 +220,8 @@ fn alert_about_a_dead_node_links_to_the_runbook_on_a_running_node() {
     let settings =
         ComponentSettings { prometheus, grafana, scrape_interval: Duration::from_secs(5) };
     write(dir.path(), &render(dir.path(), &settings, "demo", &[])).unwrap();
-    // promtool shows the text of an alert only if the test did not expect the alert.
+    // This test deliberately expects no alert, because promtool prints an alert's text only when
+    // the alert is unexpected.
     let test = dir.path().join("prometheus/test.yml");
     let text = r#"
 rule_files: [rules/alerts.yml]
@@ -309,7 +311,8 @@ fn both_dashboards_open_with_graphs_of_leader_changes_slots_and_lag() {
     }
 }
 
-/// With a range query, a panel that shows the current state would also show series that have ended.
+/// Panels that show the current state must use instant queries. With a range query, they would also
+/// show series that no longer exist.
 #[test]
 fn only_panels_with_a_time_axis_use_range_queries() {
     for panel in [OVERVIEW, DETAILS].into_iter().flat_map(panels::of) {
@@ -327,7 +330,8 @@ fn only_panels_with_a_time_axis_use_range_queries() {
     }
 }
 
-/// With threshold-based colors, Grafana merges a timeline's values and ignores its mappings.
+/// A state timeline must use fixed colors. With threshold-based colors, Grafana merges its values
+/// and ignores its value mappings.
 #[test]
 fn timelines_give_each_state_its_own_color() {
     for panel in [OVERVIEW, DETAILS].into_iter().flat_map(panels::of) {

@@ -21,7 +21,7 @@ fn main() {
     cc::Build::new().file("c/sandbox.c").include(lua.include_dir()).opt_level(2).compile("sandbox");
 }
 
-/// The environment is the only way to pass flags through `lua_src`.
+/// Sets `CFLAGS`. The environment is the only way to pass compiler flags through `lua_src`.
 fn set_flags(flags: &str) {
     // SAFETY: No other thread is running.
     unsafe { env::set_var("CFLAGS", flags) };

@@ -1,5 +1,5 @@
-//! `paxos-node backup job`: passes one backup to the operator's command when it is this host's
-//! turn.
+//! `paxos-node backup job`: sends one backup through the operator's backup command, such as restic.
+//! The voters send backups in rotation.
 //!
 //! The job runs as a separate process alongside the node. It waits for its turn ([`rotation`]),
 //! requests a fresh snapshot from the node, verifies the file, and feeds it to the [`command`]. It
@@ -90,8 +90,9 @@ fn prepare_process() -> Result<()> {
 }
 
 impl Job<'_> {
-    /// Waits until this host must send a backup. While waiting, copies the latest success of any
-    /// voter into the local report, so that it is not forgotten if that voter fails.
+    /// Waits until this host must send a backup. While waiting, copies the latest successful backup
+    /// of any voter into the local report, so that the cluster still knows of that backup if the
+    /// voter fails.
     async fn await_turn(&mut self) -> Result<()> {
         loop {
             if let Some(own) = self.fetch_local_status().await {
@@ -204,8 +205,8 @@ impl Job<'_> {
         bail!("the node did not finish its snapshot; its disk may be full")
     }
 
-    /// Waits until the node serves clients, and returns its status. Only then is its data current:
-    /// the node can reach a quorum or a leader, and lags by a few seconds at most.
+    /// Waits until the node is ready to serve clients, and returns its status. Only a ready node
+    /// has up-to-date data: it can reach a quorum or a leader, and lags by a few seconds at most.
     fn await_ready(&self) -> Result<NodeStatus> {
         let began = Instant::now();
         loop {
@@ -227,8 +228,8 @@ impl Job<'_> {
     }
 }
 
-/// Returns the backup reports of the other voters. Voters that do not respond are omitted, which at
-/// worst causes an extra backup.
+/// Fetches the other voters' reports on their latest backups. Voters that do not respond are
+/// omitted, which at worst causes an extra backup.
 async fn reports_of_others(own: &NodeStatus) -> Vec<Report> {
     let target = |voter: &Member| Target {
         node: voter.name.clone(),

@@ -19,8 +19,8 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    /// Returns `None` if TLS is disabled. Accepts an expired certificate, because the other nodes
-    /// still need this node's vote.
+    /// Returns `None` if TLS is disabled. Accepts an expired certificate, because refusing to start
+    /// would cost the cluster this node's vote.
     pub fn of(config: &NodeConfig) -> Result<Option<ClientTls>> {
         let tls = config.tls.as_ref().map(ClientTls::new).transpose();
         tls.context("cannot use the certificate and key under [tls] in node.toml")

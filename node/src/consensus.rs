@@ -53,11 +53,13 @@ pub struct Effects {
     /// `position`.
     pub records: Vec<Record>,
     pub position: Position,
-    /// A confirmed state hash, written to the journal after `records`.
+    /// A state hash that a majority has confirmed. It is written to the journal after `records`.
     pub confirmed: Option<State>,
-    /// The records of a marker (`marker.rs`), written to the journal last. Usually empty.
+    /// The records that make up a marker, which summarizes all earlier records (`marker.rs`). They
+    /// are written to the journal last. Usually empty.
     pub marker: Vec<Record>,
-    /// The slots that turn `checkpoint` into a marker.
+    /// Slot bounds that are written with `checkpoint`, so that the checkpoint also serves as a
+    /// marker (`marker.rs`).
     pub marker_slots: Option<Marker>,
     /// The replica's state before the first of `records`, encoded as records. If `records` start a
     /// new journal segment, this checkpoint is written first.
@@ -67,8 +69,8 @@ pub struct Effects {
     pub snapshot_for: Vec<NodeId>,
     pub journal_reads: Vec<JournalRead>,
     pub notes: Vec<Note>,
-    /// Whether to wake the data thread. Slots that no local client is waiting for wake it only once
-    /// per tick, because waking a thread costs more than applying a slot.
+    /// Whether to wake the data thread. If no local client is waiting for the chosen slots, the
+    /// thread is woken only once per tick, because waking it costs more than applying a slot.
     pub wakes_data: bool,
     /// Whether work is already pending, so that the next iteration should run without waiting for
     /// an event.
@@ -82,8 +84,8 @@ impl Effects {
     }
 }
 
-/// A cached result of [`Replica::checkpoint`]. Every group of records needs it, but it rarely
-/// changes.
+/// A cached result of [`Replica::checkpoint`]. Every journal write needs the checkpoint in case it
+/// starts a new segment, but the checkpoint rarely changes.
 pub struct Checkpoint {
     records: Vec<Record>,
     pub encoded: Bytes,
@@ -113,30 +115,31 @@ pub struct Consensus {
     output: Output,
     /// The journal position after the replica's last record, which may not be fsynced yet.
     position: Position,
-    /// The replica's checkpoint as of `position`. The consensus thread also writes its own records,
-    /// about the peers' disks. If one of those starts a new journal segment, this checkpoint is
-    /// written first.
+    /// The replica's checkpoint as of `position`. It is exposed because the consensus thread also
+    /// writes records about the peers' disks. If such a record starts a new journal segment, this
+    /// checkpoint must be written first.
     pub checkpoint: Checkpoint,
-    /// When the next marker is due. `None` if a marker already covers the latest records.
+    /// When the next marker (a summary of the journal, see `marker.rs`) is due. `None` if a marker
+    /// already covers the latest records.
     marker_due_us: Option<u64>,
     pub to_data: ToData,
     /// See [`Effects::wakes_data`].
     wakes_data: bool,
-    /// The latest report from the data side.
+    /// The data side's latest report on its progress and memory usage.
     pub report: Report,
     log: ChosenLog,
     own: OwnBatches,
     rounds: ReadRounds,
     leading: Leading,
     throttle: Option<WriteThrottle>,
-    /// The state for a pending snapshot, and whether the data side has delivered its copy of the
-    /// store.
+    /// The contents of the snapshot being prepared, and whether the data side has delivered its
+    /// copy of the store for it.
     copy: Option<(RestoredState, bool)>,
-    /// Whether memory is too full for more writes until this node finishes its snapshot or catches
-    /// up.
+    /// Whether memory is so full that further writes must wait until this node finishes its
+    /// snapshot or catches up.
     pub waits_for_memory: bool,
     lag: Lag,
-    /// When this node last had a leader that could complete its writes.
+    /// When this node was last in contact with a leader that could commit this node's writes.
     contact_us: u64,
     is_stopping: bool,
     /// Outcomes of this node's proposals that the caller has not collected yet.
@@ -152,8 +155,8 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// `output` holds the chosen slots after `loaded`. They become the first events for the data
-    /// side.
+    /// `loaded` is the state restored from a snapshot, and `output` holds the chosen slots that
+    /// follow it. Those slots become the first events for the data side.
     pub fn new(
         replica: Replica,
         loaded: &RestoredState,
@@ -274,7 +277,7 @@ impl Consensus {
     }
 
     /// Runs everything that is driven by time, such as heartbeats and timeouts. Call this at the
-    /// time returned by [`Consensus::next_due_us`], but at most every 5 ms.
+    /// time returned by [`Consensus::next_due_us`], but no more than once every 5 ms.
     pub fn tick(&mut self, now: Now) {
         self.detect_pause(now);
         self.replica.set_wants_reports(self.report.has_listeners);
@@ -313,8 +316,8 @@ impl Consensus {
         self.replica.configuration()
     }
 
-    /// Returns the leader's ballot if the leader is live and this node has seen its first entry.
-    /// After that entry, no entry from an earlier leader can take effect.
+    /// Returns the leader's ballot if the leader is live and this node has seen that leader's first
+    /// log entry. After that entry, no entry from an earlier leader can take effect.
     fn serving_leader(&self, now: Now) -> Option<Ballot> {
         let ballot = self.log.order.ballot();
         let serves = match self.replica.leading() {
@@ -345,7 +348,8 @@ impl Consensus {
         }
     }
 
-    /// Called in every iteration, so the list is rebuilt only when it changes.
+    /// Returns each member's id and client address. This runs in every iteration, so the list is
+    /// rebuilt only when it changes.
     fn client_addresses(&self) -> Arc<[(u32, String)]> {
         let members = self.configuration().members.iter();
         let current = members.map(|(id, member)| (id.0, &member.client_address));

@@ -97,7 +97,8 @@ const PUBLISH_US: u64 = 100_000;
 const TICK_US_MAX: u64 = 1_000_000;
 
 impl ConsensusThread {
-    /// Also publishes the first status, which the data thread needs.
+    /// Creates the thread's state and publishes the initial node status, which the data thread
+    /// needs.
     pub fn new(
         setup: Setup,
         consensus: Consensus,
@@ -228,8 +229,8 @@ impl ConsensusThread {
         }
     }
 
-    /// Updates the memory limits for data, clients and the log. The data size limit is left
-    /// unchanged while a peer's snapshot replaces the store.
+    /// Updates the memory limits for the store, client connections and the in-memory log. The data
+    /// size limit is left unchanged while a peer's snapshot replaces the store.
     fn limit_data(&mut self, now: Now) {
         if self.consensus.replica.has_store() && !self.consensus.report.has_dropped_store {
             let data_bytes = self.consensus.report.store.memory_bytes as u64;
@@ -289,7 +290,8 @@ impl ConsensusThread {
         self.log_reader.finish(now, &mut self.consensus);
         let previous_service = self.consensus.to_data.consensus_status.service;
         self.consensus.run_iteration(now, effects);
-        // Leased reads rely on this order: first the data thread, then the peers (`exchange.rs`).
+        // Lease reads are safe only if the data thread is updated before any message is sent to the
+        // peers (`exchange.rs`).
         self.consensus.to_data.merge_into(&mut self.setup.mailboxes.to_data());
         for envelope in effects.sends.drain(..) {
             self.connections.send(envelope.to, &envelope.message);

@@ -89,8 +89,9 @@ const TICK_US: u64 = 5_000;
 /// Tick interval while the data side is idle.
 const IDLE_TICK_US: u64 = 1_000_000;
 
-/// How long a node keeps reporting listeners after the last one has left, because a queue worker
-/// blocks again after each job.
+/// How long a node keeps reporting that it has listeners (blocked, subscribed or tracking clients)
+/// after the last one has left. This bridges the gaps in which a queue worker runs a job before it
+/// blocks again.
 const LISTENER_GRACE_US: u64 = 10_000_000;
 const SNAPSHOT: &str = "this node is installing a snapshot instead of applying the log";
 
@@ -102,7 +103,8 @@ pub struct Effects {
     /// Connections whose requests were rejected because this node cannot serve. Close them after
     /// their replies: most client libraries try another node only when the connection closes.
     pub rejected_connections: BTreeSet<ClientId>,
-    /// Whether the store was dropped, so that its memory can be returned to the kernel.
+    /// Whether the store was dropped in this iteration. If so, the caller should return the freed
+    /// memory to the kernel.
     pub has_dropped_store: bool,
     /// Whether there is already work for the next iteration, which then need not wait for an event.
     pub more: bool,
@@ -111,7 +113,7 @@ pub struct Effects {
 /// Counters for the metrics. A read is counted when its reply is produced.
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// Reads that were confirmed by a quorum round or executed in a batch.
+    /// Reads that were confirmed by a quorum round, or executed as part of a write batch.
     pub reads_served: u64,
     pub reads_leased: u64,
     /// Reads that this node served as a follower.
@@ -162,9 +164,11 @@ pub struct Data {
     rejected_connections: BTreeSet<ClientId>,
     trackers: Trackers,
     background: Background,
-    /// Closed connections for which [`Client::outlives_socket`] was true.
+    /// Connections that have lost their socket but still have requests to execute
+    /// ([`Client::outlives_socket`]).
     lingering: BTreeSet<ClientId>,
-    /// The store's users. They remain available while the store is dropped for a snapshot.
+    /// The users, as stored in the store. This copy remains available while the store is dropped to
+    /// install a snapshot.
     users: Arc<Users>,
     deferred: Vec<Deferred>,
     /// When this node was last able to serve clients.
@@ -175,12 +179,13 @@ pub struct Data {
     random: SmallRng,
     /// Reusable buffer for the store's replies, so that short replies need no allocation.
     reply: ReplyWriter,
-    /// Like `reply`, for a read whose cost `admission.rs` estimates. Only the length is used.
+    /// Like `reply`, for the trial execution with which `admission.rs` estimates a read's cost.
+    /// Only the reply's length is used.
     estimate_reply: RefCell<ReplyWriter>,
 }
 
 impl Data {
-    /// `store` contains the slots below `below`.
+    /// `store` must have applied exactly the slots before `below`.
     pub fn new(below: Slot, store: Store, behaviour: Behaviour, seed: u64) -> Data {
         let mut clients = Clients::default();
         clients.table.memory.limit_bytes(behaviour.clients_bytes_max);
@@ -220,8 +225,8 @@ impl Data {
         data
     }
 
-    /// Removes a connection and drops its waiting requests, which the memory limit no longer
-    /// counts. Requests that are already in batches may still be executed, without a reply.
+    /// Removes a connection and drops its waiting requests, which then no longer count toward the
+    /// memory limit. Requests that are already in batches may still be executed, without a reply.
     pub fn close(&mut self, id: ClientId) {
         let table = &mut self.clients.table;
         if rule!(PipelineOutlivesSocket, table.get(id).is_some_and(Client::outlives_socket)) {
@@ -241,7 +246,8 @@ impl Data {
         }
     }
 
-    /// Whether any client is waiting for writes made through other nodes.
+    /// Whether any client is blocked, subscribed or tracking keys, and so depends on writes made
+    /// through other nodes.
     fn has_listeners(&self) -> bool {
         self.blocking.has_queues() || self.pubsub.has_subscribers() || !self.trackers.is_empty()
     }
@@ -268,7 +274,7 @@ impl Data {
         self.blocking.blocked_count()
     }
 
-    /// Completes the client's sleeping command with `reply`.
+    /// Completes the client's blocked command, such as a `BLPOP`, with `reply`.
     pub fn unblock(&mut self, id: ClientId, reply: &Reply) {
         self.blocking.unblock(&mut self.clients, id, reply);
     }
@@ -277,7 +283,8 @@ impl Data {
         self.blocking.close_sleepers(&mut self.clients.table);
     }
 
-    /// Returns the number of subscribers, and the number of subscribed names per topic.
+    /// Returns the number of subscribers, and how many channels, patterns and shard channels have
+    /// subscribers.
     pub fn subscriber_counts(&self) -> (usize, [usize; 3]) {
         self.pubsub.subscriber_counts()
     }
@@ -348,8 +355,8 @@ impl Data {
         if self.is_tick_due(now) {
             self.tick(now, inbox.spare_bytes);
         }
-        // The tick may have rejected a blocking command, which frees its element for another
-        // client.
+        // The tick may have rejected a blocking pop. Remove its waiter, so that another client can
+        // get the element.
         self.blocking.remove_completed_waiters(&mut self.clients);
         let may_wake = self.blocking.has_touched_keys() && !self.has_dropped_store;
         effects.more = self.reads.confirmed.has_ready() || may_wake;
@@ -381,8 +388,9 @@ impl Data {
 
     /// Starts confirming the new reads. Returns false if there are none.
     fn confirm_reads(&mut self, now: Now, lease: Option<Lease>) -> bool {
-        // If only barriers are waiting, start at most one round per tick, because unauthenticated
-        // clients can trigger them.
+        // A barrier (the wait for an up-to-date copy of the users) can be triggered by
+        // unauthenticated clients. If only barriers are waiting, start at most one quorum round per
+        // tick.
         let waits = self.reads.are_only_barriers() && lease.is_none() && !self.is_tick_due(now);
         if waits || !self.reads.has_waiting() {
             return false;
@@ -431,7 +439,7 @@ impl Data {
             Event::DropStore => {
                 self.restart_reads();
                 rule!(SnapshotClosesSubscribers, self.close_listeners(SNAPSHOT));
-                // New requests are still validated against the store version.
+                // Keep the store version, because new requests are still validated against it.
                 let version = std::mem::take(&mut self.store).version();
                 self.store.set_version(version);
                 (self.has_dropped_store, effects.has_dropped_store) = (true, true);
@@ -459,8 +467,8 @@ impl Data {
         );
     }
 
-    /// How long blocked clients and subscribers stay connected to a node that cannot serve. This
-    /// exceeds the time it takes for leadership to move to a node that can reach all others.
+    /// How long blocked clients and subscribers stay connected to a node that cannot serve. This is
+    /// long enough for leadership to move to a node that can reach all the others.
     fn listener_timeout_us(&self) -> u64 {
         const TIMEOUT_MS_MIN: u64 = 5_000;
         self.behaviour.hold_ms.max(TIMEOUT_MS_MIN) * 1_000
@@ -490,7 +498,8 @@ impl Data {
             self.close_sleepers();
             self.close_listeners("this node has lost contact with the cluster");
         }
-        // Clients that are waiting for memory must not be evicted just because the cluster is slow.
+        // Count a large write in flight as progress. Clients that are waiting for memory must not
+        // be evicted just because the cluster is slow to execute that write.
         if self.clients.table.memory.is_reached()
             && self.batches.has_large_write(&self.clients.table)
         {

@@ -65,7 +65,7 @@ pub struct DataThread {
     publish_us: Option<u64>,
     /// When the node started closing connections for shutdown.
     stopping_since_us: Option<u64>,
-    /// The leader under which this node last served.
+    /// The node that was leader when this node was last able to serve.
     announced_leader: Option<NodeId>,
 }
 
@@ -153,7 +153,8 @@ pub async fn run(
         }
         {
             let mut thread = handle.thread.borrow_mut();
-            // Never postpone the timer: that would cost two system calls per read on a follower.
+            // Never move the timer to a later time: resetting it would cost two system calls per
+            // read on a follower.
             timer.set(thread.iterate(mailboxes).min(timer.due_us()));
             more = thread.effects.more;
             while let Some(task) = thread.data.begin_task() {
@@ -168,8 +169,8 @@ pub async fn run(
 }
 
 /// Runs a background task on a new thread. Memory that the task frees becomes available to other
-/// threads only when its thread exits. Spawning a thread is cheap: 1% of the duration of the
-/// shortest long read.
+/// threads only when its thread exits. Spawning a thread is cheap: it takes 1% of the time of even
+/// the fastest background read.
 fn spawn_background_task(task: BackgroundTask, results: mpsc::UnboundedSender<FinishedTask>) {
     // Ignore the error: sending fails only if the node is stopping.
     let started = threads::start_low_priority("job", move || drop(results.send(task.run())));
@@ -209,7 +210,8 @@ impl DataThread {
         if is_urgent {
             mailboxes.wake_consensus.notify_one();
         }
-        // Flush first, so that a client that has its reply also sees its request in the metrics.
+        // Flush the counters before sending replies, so that a client that has its reply also sees
+        // its request in the metrics.
         if let Some(counts) = &self.data.clients.statistics.request_counts {
             counts.flush();
         }

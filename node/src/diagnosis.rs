@@ -26,7 +26,7 @@ use crate::startup;
 const OPENED_PREFIXES: [&str; 5] = ["filling", "lock", "segment-", "snapshot-", "spare"];
 
 /// Returns the error that would prevent the next startup or, if there is none, the error that the
-/// last process exited with. Read-only, so it can run alongside the node.
+/// node last exited with. Read-only, so it can run alongside the node.
 pub fn diagnose(config: &NodeConfig, config_path: &Path) -> Option<StartError> {
     match check_data_dir(config, config_path) {
         Err(error) => Some(classify(&error)),
@@ -34,8 +34,9 @@ pub fn diagnose(config: &NodeConfig, config_path: &Path) -> Option<StartError> {
     }
 }
 
-/// Saves the error that this process is exiting with, unless [`diagnose`] can detect a problem
-/// directly. Such a problem thus disappears from the diagnosis as soon as it is fixed.
+/// Saves the error that this process is exiting with, unless the checks in [`diagnose`] already
+/// detect a problem. Not saving such a problem ensures that it disappears from the diagnosis as
+/// soon as it is fixed.
 pub fn record(config: &NodeConfig, config_path: &Path, error: &anyhow::Error) {
     let is_second_process =
         error.chain().any(|it| matches!(it.downcast_ref(), Some(journal::Error::Locked { .. })));
@@ -43,7 +44,8 @@ pub fn record(config: &NodeConfig, config_path: &Path, error: &anyhow::Error) {
         return;
     }
     let mut error = classify(error);
-    // The files are accessible, so something else was denied, such as a privileged port.
+    // The files are accessible, so the permission error concerns something else, such as a
+    // privileged port.
     if error.reason == Reason::Permissions {
         error.reason = Reason::Other;
     }
@@ -118,8 +120,8 @@ fn check_access(path: &Path, needed: Access) -> Result<()> {
     }
 }
 
-/// Converts a node error into its typed form. The message omits the advice in a [`DataDirError`],
-/// because the right repair depends on the other nodes.
+/// Converts an error into a [`StartError`] with a machine-readable reason. The message omits the
+/// advice in a [`DataDirError`], because the right repair depends on the state of the other nodes.
 pub fn classify(error: &anyhow::Error) -> StartError {
     let mut message = format!("{error:#}");
     if let Some(data_dir_error) = error.downcast_ref::<DataDirError>() {

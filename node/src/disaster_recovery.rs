@@ -48,7 +48,8 @@ const PIECE_BYTES: u64 = 1 << 20;
 #[derive(Default)]
 struct Log {
     entries: BTreeMap<Slot, (Evidence, Value)>,
-    /// All slots below this one were in a snapshot, which may be lost or corrupt.
+    /// All slots below this one were trimmed from the log because a snapshot covered them. That
+    /// snapshot may be lost or corrupt.
     trimmed_below: Slot,
 }
 
@@ -100,7 +101,8 @@ impl Log {
 
     /// Decides the value of each slot from `from` onward. Configuration `number` is in effect at
     /// `from`. Returns only slots that have a value, because billions of slots may have none. Skips
-    /// entries from an unknown configuration, which cannot be applied without its store version.
+    /// entries from an unknown configuration, because they cannot be applied without knowing that
+    /// configuration's store version.
     fn decide(mut self, from: Slot, mut number: u32) -> (Vec<(Slot, Value)>, MergeReport) {
         let mut merged =
             MergeReport { below: self.trimmed_below.max(from).0, ..MergeReport::default() };
@@ -116,8 +118,9 @@ impl Log {
             let (ballot, is_configuration_known) = match evidence {
                 Evidence::Accepted(ballot) if ballot < lowest_ballot => continue,
                 Evidence::Accepted(ballot) => (Some(ballot), ballot.configuration <= number),
-                // The configuration is also known if the previous slot is decided. A missing slot
-                // may have held a new configuration.
+                // If this slot directly follows the decided ones, its configuration is known too.
+                // After a gap it may not be, because a missing slot may have held a new
+                // configuration.
                 Evidence::Salvaged(accepted_in) => {
                     (None, accepted_in <= AcceptedIn::Configuration(number) || slot == end)
                 }
@@ -205,7 +208,8 @@ impl<F: FnMut(Vec<(Slot, Value)>) -> Result<()>> Stream<F> {
         rules::rule!(HistoriesAreNotMixed, passed.is_some_and(|it| *it != fingerprint(value)))
     }
 
-    /// Flushes the last piece, and returns the entries after it.
+    /// Passes the remaining buffered entries to `take`, and returns the later entries, which could
+    /// not be passed.
     fn finish(mut self) -> Result<Log> {
         (self.take)(self.piece)?;
         Ok(self.rest)
@@ -221,7 +225,7 @@ fn fingerprint(value: &Value) -> u32 {
 
 struct StoppedJournal {
     disk: RealDisk,
-    /// The requests that an operator has skipped.
+    /// The requests that an operator has skipped with `paxosctl skip`.
     skipped: Vec<Position>,
 }
 
@@ -233,7 +237,8 @@ fn open_journal(config: &NodeConfig) -> Result<StoppedJournal> {
     Ok(StoppedJournal { disk, skipped: skipped::read(&config.data_dir, identity.cluster)? })
 }
 
-/// Returns the state in the newest readable snapshot, and the reason if none can be read.
+/// Returns the state in the newest readable snapshot. If snapshots exist but none is readable,
+/// returns an empty state and the reason.
 fn load_snapshot(config: &NodeConfig, path: &Path) -> Result<(RestoredState, Option<String>)> {
     let owner = identity::load(config)?.owner();
     let snapshots = RealDisk::open(config.data_dir.join(SNAPSHOT_DIR))?.owned_by(owner);
@@ -257,7 +262,7 @@ fn read_journal(
     mut add: impl FnMut(Record) -> Result<()>,
 ) -> Result<JournalFindings> {
     let mut confirmed = Slot::ZERO;
-    // An error from `add` is not journal corruption.
+    // Track errors from `add` separately, so that they are not mistaken for journal corruption.
     let mut added = Ok(());
     let mut visit = |entry: Entry<'_>, usable: fn(Record) -> Option<Record>| {
         let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
@@ -285,12 +290,14 @@ fn read_journal(
     })
 }
 
-/// Returns what a record still proves, given that it may come after a corrupt part of the journal.
+/// Weakens a record to what it still proves, given that it may come after a corrupt part of the
+/// journal.
 fn salvaged(record: Record) -> Option<Record> {
     match record {
         // This record says that the last accepted values of some slots are chosen. If those values
-        // are in the corrupt part, it could wrongly confirm older values. Like a trim, it still
-        // proves that the slots had values, so that their loss is counted.
+        // were in the corrupt part, the record would wrongly mark older values as chosen. Treat it
+        // as a trim instead: it still proves that the slots had values, so they are counted as lost
+        // if no value is found.
         Record::ChosenRange { below, .. } => Some(Record::TrimmedBelow(below)),
         Record::Chosen { slot, value } => {
             Some(Evidence::Salvaged(AcceptedIn::Unknown).record(slot, value))
@@ -308,7 +315,7 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
             .map(|entry| entry.head.stamp_ms.saturating_add_signed(entry.head.behind_ms)),
         _ => None,
     };
-    // This log collects only the slots in which a configuration was accepted.
+    // To save memory, this log collects only the slots in which a configuration was accepted.
     let mut log = Log::default();
     let mut last_slot = Slot::ZERO;
     let mut last_stamp = None;
@@ -346,7 +353,8 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
 
 pub fn send_log(config: &NodeConfig, from: Slot, out: &mut impl Write) -> Result<()> {
     let journal = open_journal(config)?;
-    // The length is sent first, so the journal is read twice.
+    // The total length must be sent first, so read the journal twice: once to count the bytes, and
+    // once to send them.
     let mut bytes = 0;
     encode_log(&journal, from, &mut |piece| {
         bytes += piece.len();

@@ -28,8 +28,8 @@ pub const MEMBERS_COPY: &str = "members.toml";
 pub const SNAPSHOT_DIR: &str = "snapshots";
 /// Prefix of backup files. A new node turns such a file into its first snapshot.
 pub const BACKUP_PREFIX: &str = "backup-";
-/// Prefix of the directories into which `paxosctl restore --set-aside` moves the data of previous
-/// nodes. The operator can delete them.
+/// Prefix of the directories that hold the data of previous nodes after
+/// `paxosctl restore --set-aside`. The operator can delete them.
 pub const SET_ASIDE_PREFIX: &str = "replaced-";
 
 /// The node must not start from its data directory, and restarting will not help.
@@ -43,7 +43,7 @@ pub struct DataDirError {
 }
 
 impl DataDirError {
-    /// Returns the error for a corrupt or missing file that no peer can replace.
+    /// Returns the error for a corrupt or missing file that cannot be restored from a peer.
     pub(crate) fn corrupt(cause: String) -> DataDirError {
         let advice =
             "Nothing was changed. Replace the node under a new id with `paxosctl member rebuild`";

@@ -19,7 +19,8 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Creates both sides, and applies the chosen slots that loading put into `output`.
+    /// Creates both sides, and applies the chosen slots that were put into `output` while the
+    /// journal was loaded.
     pub fn new(
         replica: Replica,
         loaded: RestoredState,
@@ -31,7 +32,7 @@ impl Engine {
         Engine::checked_by(ReplayCheck::default(), replica, loaded, behaviour, process, output, now)
     }
 
-    /// Like [`Engine::new`], for a journal with state hashes.
+    /// Like [`Engine::new`], but checks the replayed state against the state hashes in the journal.
     pub(crate) fn checked_by(
         replay: ReplayCheck,
         replica: Replica,

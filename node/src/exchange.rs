@@ -30,7 +30,7 @@ pub type State = (Slot, u128);
 #[derive(Default)]
 pub struct ToData {
     pub events: Vec<Event>,
-    /// This node's status after all `events`.
+    /// This node's status once all `events` have been handled.
     pub consensus_status: ConsensusStatus,
     pub lease: Option<Lease>,
     /// How much more memory clients may use, based on the machine's free memory.
@@ -46,8 +46,8 @@ pub enum Event {
     },
     /// Subsequent slots are applied with this store version.
     StoreVersion(u32),
-    /// The next slot is the first from a new leader. Its clock may be behind the previous leader's,
-    /// so pending reads restart.
+    /// The next slot is the first from a new leader. The new leader's clock may be behind the
+    /// previous leader's, so pending reads restart.
     NewLeader,
     /// The store now contains every write that was acknowledged before this read round started. The
     /// same holds for all earlier rounds. `clock_ms` is the log time according to the leader's
@@ -62,25 +62,27 @@ pub enum Event {
     GaveUp {
         unknown: usize,
     },
-    /// This node's oldest unexecuted batch is covered by a snapshot, so its replies are lost.
+    /// This node's oldest pending batch was executed in a slot that the node skips by installing a
+    /// snapshot, so the replies are lost.
     RepliesLost,
     /// Requests a copy of the store for a snapshot.
     CopyStore,
     /// Drop the store, because a peer's snapshot is about to replace it and both may not fit in
     /// memory.
     DropStore,
-    /// The store loaded from the peer's snapshot. It covers the slots below `below`.
+    /// The store loaded from the peer's snapshot. It covers the slots before `below`.
     Install {
         below: Slot,
         store: Box<Store>,
     },
 }
 
-/// A log entry that is not void (see `log/order.rs`), with any void batches removed.
+/// A log entry that must be executed, without the *void* batches that the ordering rules skip
+/// (`log/order.rs`).
 pub struct ValidEntry {
     pub head: Head,
-    /// Each batch, and whether it is the oldest one whose execution the data side is still waiting
-    /// for.
+    /// Each batch, and whether it is this node's oldest pending batch, whose clients are waiting
+    /// for replies.
     pub batches: Vec<(Batch, bool)>,
 }
 
@@ -98,7 +100,7 @@ pub struct ConsensusStatus {
     pub disks_are_full: bool,
     /// Maximum size of the data in this node's memory.
     pub own_bytes_max: Option<u64>,
-    /// The lowest such limit among the other connected nodes.
+    /// The lowest data size limit among the other connected nodes.
     pub others_bytes_max: Option<u64>,
     /// The lowest `command_bytes_max` among the members. `None` while the node is loading its data.
     pub command_bytes_max: Option<u64>,
@@ -113,7 +115,7 @@ pub struct Service {
     /// Set once shutdown has been requested. The node still executes incoming requests, so that
     /// none fail.
     pub is_stopping: bool,
-    /// Whether the data thread has not reported for several seconds. It executes its pending
+    /// Whether the data thread has sent no [`Report`] for several seconds. It executes its pending
     /// requests when it resumes.
     pub is_stalled: bool,
 }
@@ -145,11 +147,12 @@ pub struct Lease {
 
 #[derive(Default)]
 pub struct ToConsensus {
-    /// New batches, each with the count of [`Event::GaveUp`] events that the data side had seen. A
-    /// batch with an outdated count is dropped, because the later event rejected it too.
+    /// New batches, each with the number of [`Event::GaveUp`] events that the data side had seen
+    /// when it sent the batch. If there has been another such event since, the batch is dropped,
+    /// because that event already rejected its requests.
     pub batches: Vec<(u64, BatchBuilder)>,
-    /// The number of a new read round. It also covers earlier rounds that have not been received
-    /// yet.
+    /// The number of a new round of read confirmation. It supersedes any earlier rounds that the
+    /// consensus side has not picked up yet.
     pub round: Option<u64>,
     /// Whether a read needs a newer timestamp in the log.
     pub wants_mark: bool,
@@ -170,7 +173,7 @@ pub struct Report {
     pub store: StoreStats,
     /// The earliest key expiry time, in log time.
     pub next_deadline_ms: Option<u64>,
-    /// No read is waiting for this round or any earlier one.
+    /// The highest read round such that no read is still waiting for it or for an earlier round.
     pub last_closed_round: u64,
     /// Memory used by all client connections.
     pub client_bytes: u64,

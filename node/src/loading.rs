@@ -39,11 +39,11 @@ pub struct LoadParams {
     /// The configuration at the first slot. A snapshot or the log may contain a newer one.
     pub initial: Configuration,
     pub settings: Settings,
-    /// Longest lease that any process on this disk may have granted: see [`OnDisk`].
+    /// Duration of the longest lease that this node may have granted in any run: see [`OnDisk`].
     pub granted_us: u64,
     pub behaviour: Behaviour,
     pub process: ProcessId,
-    /// The requests that an operator has skipped.
+    /// The requests that an operator has skipped with `paxosctl skip`.
     pub skipped: Vec<Position>,
 }
 
@@ -80,7 +80,7 @@ pub fn load(params: LoadParams, now: Now, on_read: &mut dyn FnMut(usize)) -> Res
         Journal::open_with_replayer(Arc::clone(&params.journal), params.options, &mut pass);
     let (journal, found) = match opened {
         Ok(opened) => opened,
-        // The `format` command was interrupted. No process has run here, so this node has made no
+        // The `format` command was interrupted. This is the node's first start, so it has made no
         // promises and can start with an empty journal.
         Err(JournalError::NotCreated { .. }) if params.process.start == 1 => {
             (Journal::create(Arc::clone(&params.journal), params.options, &[])?, Default::default())
@@ -118,7 +118,7 @@ pub fn load(params: LoadParams, now: Now, on_read: &mut dyn FnMut(usize)) -> Res
     })
 }
 
-/// Returns an error if the journal and the other files do not belong together.
+/// Returns an error if the journal is inconsistent with the node's identity or its members file.
 fn check_files_match(params: &LoadParams, outline: &Outline, has_snapshot: bool) -> Result<()> {
     let is_foreign = params.journal.owner().is_some_and(|owner| outline.is_foreign_to(owner));
     let what = if rule!(RecordsBelongToTheirNode, is_foreign) {
@@ -175,8 +175,8 @@ fn ensure_supported(unsupported: Option<UnsupportedStoreVersion>) -> Result<()> 
     unsupported.map_or(Ok(()), |unsupported| Err(unsupported.into()))
 }
 
-/// Applies the chosen entries between the snapshot and the in-memory log, and then the in-memory
-/// log itself.
+/// Applies the chosen entries after the snapshot: first those that must be read from the journal,
+/// then those in the in-memory log.
 fn apply_evicted(
     engine: &mut Engine,
     log: &StoredLog,

@@ -274,8 +274,8 @@ fn rejection_for_release_0_3(error: StartError) -> Option<DataRejection> {
     Some(DataRejection { reason: error.message, is_corruption })
 }
 
-/// Reads the files that are otherwise read only at startup, so that `paxosctl` detects corruption
-/// in them while the node is still running.
+/// Verifies the small files that are otherwise read only at startup, so that `paxosctl` detects
+/// corruption in them while the node is still running.
 fn check_small_files(config: &NodeConfig, path: &Path, identity: &Identity) -> Result<()> {
     if config.data_dir.join(MEMBERS_COPY).exists() {
         startup::initial_members(config, path, identity.owner())?;
@@ -283,7 +283,8 @@ fn check_small_files(config: &NodeConfig, path: &Path, identity: &Identity) -> R
     skipped::read(&config.data_dir, identity.cluster).map(drop)
 }
 
-/// `paxosctl` queries the HTTP endpoints this way if ssh does not allow port forwarding.
+/// Queries one of the node's HTTP endpoints locally. `paxosctl` uses this if ssh does not allow
+/// port forwarding.
 fn get(config: &NodeConfig, page: &str) -> Result<monitoring::http::Response> {
     if !page.starts_with('/') || page.contains(char::is_whitespace) {
         bail!("unknown endpoint `{page}`; use /metrics, /status, /healthz or /readyz");
@@ -344,7 +345,8 @@ fn run_in_runtime(config: &NodeConfig, node: impl Future<Output = Result<()>>) -
     result
 }
 
-/// Deliberately breaks the rule named by `PAXOS_BROKEN`. The tests must detect the resulting bug.
+/// Deliberately disables the safety rule named by the `PAXOS_BROKEN` environment variable, to check
+/// that the tests detect the resulting bug.
 fn break_rule() -> Result<()> {
     let name = std::env::var("PAXOS_BROKEN").unwrap_or_default();
     if name.is_empty() {

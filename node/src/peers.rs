@@ -89,7 +89,7 @@ pub struct ConnectionSettings {
     pub limits: ConnectionLimits,
     /// This node's highest promise and last log slot at process startup.
     pub voting_state: VotingState,
-    /// The peer disk records recovered from this node's journal.
+    /// What this node knows about its peers' disks, as recovered from its journal.
     pub peer_disks: Vec<PeerDisk>,
     pub store_version_newest: u32,
     /// Always [`Versions::OURS`], except in tests that simulate the next release.
@@ -146,8 +146,8 @@ fn cannot_listen(address: SocketAddr) -> String {
     format!("cannot listen for peers on {address} (listen.peer in node.toml)")
 }
 
-/// Maximum delay before a peer's disk report is written to the journal. It is written sooner if
-/// there are other records to write.
+/// Maximum delay before a peer's report of its durable state is written to this node's journal. It
+/// is written sooner if there are other records to write.
 const DISK_REPORT_DELAY_US: u64 = 250_000;
 
 struct Shared {
@@ -241,8 +241,8 @@ impl PeerConnections {
         Ok((PeerConnections { shared }, received))
     }
 
-    /// Waits until the other members have checked this node's disk, or until the deadline passes.
-    /// The caller must not send anything until then, and must check
+    /// Waits until the other members have verified that this node's data directory is not stale, or
+    /// until the deadline passes. The caller must not send anything until then, and must check
     /// [`PeerConnections::fence_reason`] afterward.
     pub async fn wait_for_witnesses(&self) {
         let mut fence = self.shared.fence.subscribe();
@@ -260,8 +260,8 @@ impl PeerConnections {
         }
     }
 
-    /// Returns why this node is fenced, if it is. A fenced node must stop sending and never vote
-    /// again.
+    /// Returns why this node is fenced (barred from voting because its data directory is stale), if
+    /// it is. A fenced node must stop sending and never vote again.
     pub fn fence_reason(&self) -> Option<String> {
         self.shared.fence.borrow().reason().map(str::to_owned)
     }
@@ -270,7 +270,8 @@ impl PeerConnections {
     /// disk is stale.
     pub fn disk_rejection(&self, id: NodeId) -> Option<(String, Option<StaleDisk>)> {
         let peer = self.shared.peer(id)?;
-        // A fenced peer exits, so the latest connection error no longer shows the cause.
+        // Prefer the saved rejection. A peer exits when its disk is rejected as stale, so the
+        // latest connection error no longer shows the cause.
         match peer.stale_disk_rejection.borrow().clone().filter(|_| !self.is_connected(id)) {
             Some(rejection) => Some((rejection.text, Some(StaleDisk::Peer))),
             None => peer.counters.disk_rejection(),
@@ -280,8 +281,8 @@ impl PeerConnections {
     pub fn send(&self, to: NodeId, message: &Message) -> Sent {
         let peers = self.shared.peers.borrow();
         let Some(peer) = peers.get(&to) else { return Sent::Unconnected };
-        // A leader never sends its own votes to a peer, so without these reports they would have no
-        // witness.
+        // A leader never sends its own votes to a peer. Report its durable state, so that a peer
+        // can later detect if this disk has lost those votes.
         let is_of_leader = matches!(message, Message::Accept { .. } | Message::ChosenBelow { .. });
         if rules::rule!(LeaderReportsItsVotes, is_of_leader)
             || matches!(message, Message::Heartbeat(_))
@@ -305,7 +306,8 @@ impl PeerConnections {
         sent
     }
 
-    /// Sends a snapshot transfer message. Requests and offers do not queue behind snapshot parts.
+    /// Sends a snapshot transfer message. Only snapshot parts use the bulk lane, so that requests
+    /// and offers do not queue behind them.
     pub fn send_snapshot(&self, to: NodeId, message: TransferMessage) -> Sent {
         let is_part = matches!(message, TransferMessage::Part { .. });
         let lane = if is_part { Lane::Bulk } else { Lane::Control };
@@ -328,9 +330,9 @@ impl PeerConnections {
         }
     }
 
-    /// Returns the peer disk reports that must be written to the journal now. `with_records` is
-    /// true if this iteration writes other records anyway, in which case the reports cost no extra
-    /// fsync.
+    /// Returns the peers' reports of their durable state that must be written to the journal now.
+    /// `with_records` is true if this iteration writes other records anyway, in which case the
+    /// reports cost no extra fsync.
     pub fn disks_for_journal(&self, now_us: u64, with_records: bool) -> PeerDisks {
         let peers = self.shared.peers.borrow();
         let wait_until_us = &self.shared.reports.disk_reports_due_us;
@@ -348,8 +350,8 @@ impl PeerConnections {
     }
 
     /// Connects to new members and disconnects from those that have left. From now on, handshakes
-    /// accept only the keys in `configuration`. A member that it also lists as removed can only
-    /// learn of its own removal.
+    /// accept only the keys in `configuration`. A member that `configuration` lists as removed may
+    /// connect only to learn of its own removal.
     ///
     /// Returns an error if a member has an invalid key or address. That member gets no connections,
     /// but all other changes take effect; otherwise a single invalid member would keep a removed
@@ -382,7 +384,7 @@ impl PeerConnections {
             .unwrap_or_default()
     }
 
-    /// Returns how many processes have been started on this node's data directory.
+    /// Returns how many times a node has been started on this data directory.
     pub fn starts(&self) -> u64 {
         self.shared.me.starts
     }

@@ -36,7 +36,7 @@ pub struct Scrubber {
     recheck_us: u64,
     /// When the last scrub finished, or when the node started if none has.
     finished_us: u64,
-    /// An operator is waiting until this many scrubs have finished.
+    /// The value of `finished_count` that an operator's scrub request is waiting for.
     awaited_count: u64,
     corrupt_files: BTreeSet<String>,
     repaired_us: Option<u64>,
@@ -45,7 +45,8 @@ pub struct Scrubber {
 }
 
 impl Scrubber {
-    /// Call this after startup has written the small files.
+    /// Call this after startup has written the small metadata files, because their current contents
+    /// become the reference for later scrubs.
     pub fn new(
         config: &NodeConfig,
         journal: Reader,
@@ -105,8 +106,8 @@ impl Scrubber {
         self.due_us = 0;
     }
 
-    /// Raises the longest lease recorded on disk, in a way that a scrub does not mistake for
-    /// corruption.
+    /// Increases the longest lease duration recorded on disk. Also updates the file's expected
+    /// content, so that a scrub does not mistake the change for corruption.
     pub(crate) fn store_lease(&self, lease_us: u64) -> Result<()> {
         self.files.store_lease(lease_us)
     }
@@ -122,7 +123,8 @@ impl Scrubber {
         if let Some(running) = &self.running {
             let Ok(mut found) = running.try_recv() else { return };
             self.running = None;
-            // An old snapshot's file gets reused, possibly while the scrub is reading it.
+            // Ignore errors in snapshots that are no longer needed: an old snapshot's file gets
+            // overwritten, possibly while the scrub is reading it.
             found.retain(|it| {
                 it.kind != Kind::Snapshot || snapshots.needed_files().contains(&it.name)
             });
@@ -177,7 +179,8 @@ impl Scrubber {
         };
         self.due_us =
             now.mono_us + if self.corrupt_files.is_empty() { INTERVAL_US } else { self.recheck_us };
-        // An operator also waits for a repair to be verified, but not through endless retries.
+        // Keep scrubbing at full speed for a waiting operator until a repair is verified, unless
+        // the repair keeps failing.
         let has_outcome = self.corrupt_files.is_empty() || self.recheck_us > MINUTE_US;
         if has_outcome && self.finished_count >= self.awaited_count {
             self.files.is_awaited.store(false, Relaxed);

@@ -19,8 +19,9 @@ fn bytes(text: &str) -> Vec<u8> {
     hex::decode(text).expect("hex digits were validated when the settings were loaded")
 }
 
-/// Returns how many bytes of applied entries stay in memory. A healthy peer lags by at most two
-/// windows. If snapshots are frequent, the whole log is short and only part of it is kept.
+/// Returns how many bytes of applied log entries stay in memory. Two replication windows
+/// (`window_bytes`) cover the lag of a healthy peer. If snapshots are frequent, the log is short,
+/// and at most a quarter of the bytes between two snapshots is kept.
 pub(crate) fn log_tail_bytes(behaviour: &Behaviour) -> u64 {
     (2 * behaviour.window_bytes).min(behaviour.snapshot_every_bytes / 4)
 }
@@ -104,7 +105,7 @@ pub fn settings(behaviour: &Behaviour, id: NodeId, nonce: u64) -> Settings {
 /// The store versions that this binary supports. In debug builds, tests can override the newest
 /// one.
 pub(crate) fn store_versions() -> StoreVersions {
-    // Without `black_box`, the compiler would inline the numbers and drop the marker from the
+    // Without `black_box`, the compiler would inline the version numbers and drop `MARKER` from the
     // binary.
     let versions = std::hint::black_box(&MARKER).versions();
     #[cfg(debug_assertions)]

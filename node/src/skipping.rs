@@ -13,8 +13,8 @@ use crate::snapshot;
 pub fn report(config: &NodeConfig) -> Result<CrashReport> {
     let cluster = identity::load(config)?.cluster;
     let mut report = crash::report(&config.data_dir, skipped::read(&config.data_dir, cluster)?);
-    // A snapshot proves that its slots were applied, even if the other record of that was lost in a
-    // power failure.
+    // A snapshot proves that its slots were applied, even if a power failure lost the latest update
+    // to the `applying` file.
     let dir = config.data_dir.join(SNAPSHOT_DIR);
     if dir.exists() {
         let below = snapshot::newest_on(&RealDisk::open_to_read(&dir)?)

@@ -8,7 +8,8 @@
 //! snapshot is corrupt, the second newest plus the log still contain all the data (PITFALLS 7).
 //!
 //! After the store version is raised, the node writes two snapshots right away. It then never has
-//! to replay an entry with the previous version, so the next release can drop that version.
+//! to replay an entry with the previous version, so the next release can drop support for that
+//! version.
 
 pub mod backup;
 mod durable;
@@ -57,7 +58,8 @@ pub use self::worker::{Done, Files, NewSnapshot, SnapshotTask, WorkerQueues};
 const FREED_BYTES_MIN: u64 = 1 << 20;
 /// Delay before a failed snapshot is retried.
 const RETRY_US: u64 = 5_000_000;
-/// Maximum size of a transferred part. The sender's event loop reads it in one go.
+/// Maximum size of one part of a snapshot transfer. The sender's event loop reads each part in a
+/// single call.
 const PART_BYTES_MAX: u64 = 2 << 20;
 
 pub trait PartSender {
@@ -93,7 +95,7 @@ pub struct Snapshots {
     renewed_below: Option<Slot>,
     schedule: Schedule,
     writing: Option<Writing>,
-    /// A received file, to be loaded once the data thread has dropped the old store.
+    /// A received snapshot file, to be loaded once the data thread has dropped the old store.
     to_load: Option<FileId>,
     /// Whether the disk was full at the last tick.
     is_full: bool,
@@ -103,7 +105,7 @@ pub struct Snapshots {
     pub log_share: LogShare,
     incoming: Option<Incoming>,
     last_copy: LastCopy,
-    /// After a failed transfer, the peer's offers are ignored until this time.
+    /// For each peer whose transfer failed: the time until which its snapshot offers are ignored.
     paused_until_us: BTreeMap<NodeId, u64>,
     /// Why the node must stop: an fsync failed, or a received snapshot could not be loaded.
     pub failure: Option<String>,
@@ -117,7 +119,8 @@ struct CompleteFile {
     store_version: Option<u32>,
 }
 
-/// A file is verified before it is offered to a peer.
+/// The verification state of a snapshot file. A file must be verified before it is offered to a
+/// peer.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Check {
     Missing,
@@ -143,7 +146,8 @@ impl Writing {
 }
 
 impl Snapshots {
-    /// `found` lists the files returned by [`load_newest`]. The caller must drive the returned
+    /// `found` lists the files returned by [`load_newest`]. The caller must run the tasks from the
+    /// returned
     /// [`WorkerQueues`]: either on a thread with [`WorkerQueues::start_thread`], or one task at a
     /// time with [`Files::work`].
     pub fn new(
@@ -189,9 +193,9 @@ impl Snapshots {
         let _ = self.tasks.send(task);
     }
 
-    /// `found_bytes` is the size of the journal that no snapshot covered at startup. It counts
-    /// toward the next snapshot, which is therefore due earlier. Otherwise a node that restarts
-    /// often would never write one.
+    /// Sets the size of the journal that no snapshot covered at startup. These bytes count as
+    /// journal growth, so the next snapshot is due earlier. Otherwise a node that restarts often
+    /// would never write one.
     pub fn with_uncovered_bytes(mut self, found_bytes: u64) -> Snapshots {
         self.schedule.grown_bytes = found_bytes;
         self
@@ -228,8 +232,8 @@ impl Snapshots {
         self.writing.is_some() || self.is_installing() || self.served().next().is_some()
     }
 
-    /// Advances all snapshot work by one short step. `journal_bytes` is the total written since
-    /// process start.
+    /// Advances all snapshot work by one short step. `journal_bytes` is the total number of bytes
+    /// written to the journal since process start.
     pub fn tick(
         &mut self,
         now: Now,
@@ -295,9 +299,9 @@ impl Snapshots {
             copy.map_or(0, |writing| consensus.report.store.retained_by_copy_bytes(&writing.copy));
         let written = self.writing.as_ref().map(Writing::part_written);
         let pace = self.log_share.pace(now.mono_us, log_bytes + copy_bytes, written, peers_room);
-        // A single short command, such as `FLUSHALL`, can inflate the store copies on all nodes at
-        // once. If they all ignored entries, the leader would step down, so they ask it to wait
-        // instead.
+        // A single short command, such as `FLUSHALL`, can make the store copies held for snapshots
+        // use much more memory on all nodes at once. If all nodes then ignored new entries, the
+        // leader would step down, so they ask the leader to pause instead.
         consensus.waits_for_memory = self.frees_memory_soon(consensus)
             && (self.log_share.is_exceeded(0) || log_bytes > self.log_share.share_bytes());
         let is_needed = !consensus.replica.other_stores_keep_up(now);
@@ -324,8 +328,9 @@ impl Snapshots {
             Message::Accept { slot, .. } => {
                 *slot == replica.first_unchosen() && self.writing.is_none()
             }
-            // If the gap comes before most of the log, the node needs the missing entry in order to
-            // apply the log.
+            // If most of the in-memory log comes after a missing slot, accept chosen values even
+            // during a snapshot: the node needs the missing entry to apply the rest and free that
+            // memory.
             Message::Chosen { .. } => {
                 let is_most =
                     replica.log_bytes(replica.first_unchosen()) >= replica.log_memory_bytes() / 2;
@@ -355,8 +360,8 @@ impl Snapshots {
                 if self.writing.take_if(|writing| writing.below == below).is_some() {
                     self.schedule.retry_us = Some(now.mono_us + RETRY_US);
                 }
-                // The disk may be full, and the next attempt may need the space of an old file.
-                // Such a file is left over if its transfer to a peer failed.
+                // Remove old snapshot files, because the disk may be full and the next attempt may
+                // need their space. An old file is left over if its transfer to a peer failed.
                 self.forget_old();
             }
             Done::Checked { below, result: Ok(file) } => {
@@ -399,10 +404,11 @@ impl Snapshots {
             let snapshot = NewSnapshot { state, started_us, written_bytes };
             self.submit(SnapshotTask::Write(Box::new(snapshot)));
         }
-        // Memory may not suffice for both stores.
+        // Load the received snapshot only after the old store is dropped, because both may not fit
+        // in memory.
         if let Some(file) = self.to_load.take_if(|_| consensus.has_dropped_store()) {
-            // This task also cancels this node's own snapshot, which is older than the received
-            // one.
+            // The `Load` task also cancels the snapshot that this node is writing, which is older
+            // than the received one.
             self.writing = None;
             self.submit(SnapshotTask::Load(file));
         }
@@ -496,8 +502,9 @@ impl Snapshots {
             return;
         }
         if consensus.first_undelivered() <= self.newest_below() {
-            // One more snapshot may let the node trim the journal, but it must cover at least one
-            // new slot, so request a time mark (a log entry without commands).
+            // There is no new slot since the newest snapshot. Another snapshot may let the node
+            // trim the journal, but it must cover at least one new slot, so request a time mark (a
+            // log entry without commands).
             if is_full && first_available < self.newest_below() {
                 consensus.want_mark();
             }

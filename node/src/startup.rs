@@ -47,8 +47,10 @@ pub fn format(config: &NodeConfig) -> Result<identity::Public> {
     let public = identity::format(config)?;
     let (dir, journal_dir) = (&config.data_dir, config.data_dir.join(JOURNAL_DIR));
     let owner = identity::load(config)?.owner();
-    // A node may start as soon as the identity exists, and its files must never be removed. Such a
-    // node needs the journal directory, locks it, and counts its start before it makes any promise.
+    // On failure, undo the format only if no node has started yet. A node may start as soon as the
+    // identity exists, and its files must then never be removed. It is safe to undo if the journal
+    // directory is missing or the start count is still zero, because a node locks that directory
+    // and counts its start before it makes any promise.
     let disk = RealDisk::create(&journal_dir).inspect_err(|_| {
         if !journal_dir.exists() {
             identity::undo_format(dir);
@@ -287,7 +289,7 @@ async fn while_loading<T>(
 
 pub struct InitialMembers {
     pub members: Members,
-    /// Why the copy in the data directory was not used.
+    /// Why the copy of `members.toml` in the data directory was not used.
     copy_error: Option<anyhow::Error>,
 }
 
@@ -345,8 +347,8 @@ fn installed_members(config: &NodeConfig, path: &Path) -> Result<Members> {
     Ok(members)
 }
 
-/// Returns the range of store versions at which a replay may begin at startup. The journal may
-/// raise the newest one. `None` before the first start. Changes nothing.
+/// Returns the range of store versions from which the next startup may begin its replay, or `None`
+/// before the first start. The journal may raise the version further. Read-only.
 pub fn stored_versions(config: &NodeConfig, config_path: &Path) -> Result<Option<StoreVersions>> {
     let dir = config.data_dir.join(SNAPSHOT_DIR);
     if !dir.exists() {
@@ -356,7 +358,8 @@ pub fn stored_versions(config: &NodeConfig, config_path: &Path) -> Result<Option
     let mut versions = snapshot::store_versions_on(&RealDisk::open_to_read(&dir)?.owned_by(owner))?;
     if versions.is_empty() {
         let first = configuration(&initial_members(config, config_path, owner)?.members);
-        // A new member of an old cluster waits for a snapshot, and never needs the initial version.
+        // Report at least the oldest supported version: a new member of an old cluster waits for a
+        // snapshot, and never needs the initial version.
         versions.push(first.store_version.max(store_versions().oldest));
     }
     versions.sort_unstable();
@@ -380,7 +383,8 @@ fn load(
     let (granted_us, was_corrupt) = repaired_longest_lease_us(&config.data_dir, by_file_us)?;
     let (initial, is_first_start) = (configuration(&members), process.starts == 1);
     if is_first_start {
-        // Write the copy first, because its store version may come from the backup.
+        // Write the copy of `members.toml` first, because its store version may come from the
+        // backup file, which the installation deletes.
         first_members::write(&config.data_dir, owner, &members)?;
         backup::install(
             &config.data_dir,
@@ -410,7 +414,8 @@ fn load(
         metrics.loading_bytes.inc_by(bytes as u64);
     })?;
     start.corrupt_files.extend(was_corrupt.then(|| LONGEST_LEASE.name.to_owned()));
-    // The members match the journal, so they may replace a corrupt copy, or one without a checksum.
+    // Loading has verified the members against the journal, so it is now safe to overwrite a copy
+    // of `members.toml` that is corrupt or has no checksum.
     if let Some(error) = copy_error.filter(|_| !is_first_start) {
         tracing::error!("found corruption at startup: {error:#}");
         start.corrupt_files.push(MEMBERS_COPY.to_owned());

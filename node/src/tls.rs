@@ -87,7 +87,8 @@ impl PeerTls {
     /// No key is accepted until [`PeerTls::replace_members`] is called.
     pub fn new(key: &NodeKey) -> Result<PeerTls> {
         let mut provider = rustls::crypto::ring::default_provider();
-        // Offer only one group, because an attacker would choose the most expensive key exchange.
+        // Offer only one key exchange group, because an attacker would choose the most expensive
+        // one to waste CPU time.
         provider.kx_groups = vec![rustls::crypto::ring::kx_group::X25519];
         let provider = Arc::new(provider);
         let spki = CertificateDer::from([&SPKI_HEAD[..], &key.public].concat());

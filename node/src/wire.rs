@@ -193,8 +193,8 @@ impl Frame {
         bytes
     }
 
-    /// Returns the payloads in this frame. A field that is not listed here is still transmitted,
-    /// but is copied.
+    /// Returns the payload fields of this frame, which are sent without copying. Any other field is
+    /// still transmitted, but is copied.
     fn payloads(&mut self) -> SmallVec<[&mut Bytes; 1]> {
         fn of(value: &mut Value) -> Option<&mut Bytes> {
             if let Value::Batch { payload, .. } = value { Some(payload) } else { None }

@@ -4,7 +4,8 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Mutex;
 
-/// A process owns an address for as long as it has this UDP port bound on it.
+/// A test process claims a loopback address by binding this UDP port on it. The claim lasts as long
+/// as the socket.
 const CLAIM_PORT: u16 = 7377;
 
 /// Returns an address that no other test uses until this process exits. With a shared address,

@@ -15,8 +15,8 @@ fn write(site: &Site, name: &str, count: usize) {
     }
 }
 
-/// Waits until each of these nodes has executed a write. An ordinary write only needs to reach a
-/// quorum.
+/// Waits until each node in `ids` has executed a write. An ordinary write would not prove this,
+/// because it only needs to reach a quorum.
 fn write_at(site: &Site, ids: &[u32]) {
     for id in ids {
         until(&format!("a write on n{id}"), || site.replies_with(*id, "SET k v\r\n", "+OK"));
@@ -44,7 +44,8 @@ fn assert_fenced(process: Process) {
     assert!(output.contains("n1 is fenced") && output.contains("member rebuild n1"), "{output}");
 }
 
-/// Only n2 has the latest writes. n1 and n3 could form a quorum without them.
+/// n1 is restarted on a stale copy of its data, and only n2 has the latest writes. n1 and n3 could
+/// form a quorum that lacks these writes, so n2's rejection alone must fence n1.
 #[test]
 #[ignore = "slow"]
 fn single_witness_fences_a_stale_disk_permanently() {
@@ -77,9 +78,9 @@ fn kill_all<const N: usize>(processes: [Process; N]) {
     drop(processes);
 }
 
-/// All nodes are killed right after the last write, so only the peers' journals show what the
-/// copied node accepted after the copy was made. After the restart, the peers must detect the stale
-/// copy from their journals.
+/// All nodes are killed right after the last write, and n1 is restarted on an earlier copy of its
+/// data. Only the peers' journals record that n1 accepted more entries after the copy was made, so
+/// the peers must detect the stale copy from their journals.
 #[test]
 #[ignore = "slow"]
 fn stale_disk_is_rejected_after_all_nodes_were_killed() {
@@ -89,7 +90,8 @@ fn stale_disk_is_rejected_after_all_nodes_were_killed() {
     write_at(&site, &[1, 2, 3]);
     let copy = site.copy_of(&running[0], 1);
     write(&site, "after", 100);
-    // n1's heartbeats report its disk state. The peers persist this report with their next records.
+    // n1's heartbeats report its disk state. Each peer persists this state along with its next
+    // journal write.
     write_at(&site, &[1]);
     wait_for_heartbeats(&site, 1, 2);
     wait_for_heartbeats(&site, 1, 3);
@@ -105,8 +107,8 @@ fn stale_disk_is_rejected_after_all_nodes_were_killed() {
 
 /// An operator replaces n1's data with a stale copy. n3 still accepts n1, because only n2 knows
 /// about the newer data, and n2 is down. As a result, n1 and n3 choose different values for some
-/// slots. When n2 returns, it fences n1. Its history differs from n3's, so an operator must choose
-/// between them.
+/// slots. When n2 returns, it fences n1. n2 and n3 now have different histories, so an operator
+/// must choose between the two.
 #[test]
 #[ignore = "slow"]
 fn node_with_a_different_history_stops() {
@@ -139,8 +141,8 @@ fn node_with_a_different_history_stops() {
     assert!(site.run_command(2, &["backup", "survey", "--even-if-outvoted"]).status.success());
 }
 
-/// These tests are timing-sensitive: if the original sends no heartbeat for 300 ms, the copy is
-/// legitimately accepted.
+/// These tests are timing-sensitive: if the original node sends no heartbeat for 300 ms, its peers
+/// legitimately accept a clone in its place.
 mod alone_on_machine {
     use super::*;
 
@@ -160,7 +162,8 @@ mod alone_on_machine {
         wait_for_heartbeats(&site, 1, 2);
 
         let copy = site.copy_of(&running[0], 1);
-        // n3 must first hear from n2 that the original has resumed after its pause.
+        // Copying paused the original n1. Before the copy starts, n3 must hear from n2 that the
+        // original is running again.
         wait_for_heartbeats(&site, 1, 2);
         wait_for_heartbeats(&site, 2, 3);
         let copied = site.start_copy(&copy, 1);

@@ -35,12 +35,14 @@ fn crashing_request_is_also_skipped_by_a_node_that_joins_later() {
         site.write_config(id);
     }
     let start = |id| site.start(id, &[("PAXOS_CRASH", "APPEND kill")]);
-    // The requests wait for the first leader, so they share one batch.
+    // No leader is elected until n2 starts, so these requests are queued and end up in the same
+    // batch.
     let first = start(1);
     let mut client =
         eventually("a port", || TcpStream::connect(site.configs[0].listen.client).ok());
     client.write_all(b"SET before 1\r\nAPPEND bad 1\r\nSET after 1\r\n").unwrap();
-    // Each reply proves that the node has served its connections once more.
+    // Give the node time to read the requests above: each reply proves that it has polled its
+    // client connections once more.
     for _ in 0..3 {
         until("a reply", || site.replies_with(1, "SELECT 0\r\n", "+OK"));
     }
@@ -163,7 +165,8 @@ fn crashes_during_replay_report_their_cause_but_cannot_be_skipped() {
     until("the write", || site.replies_with(1, "EXISTS k\r\n", ":1"));
     assert_eq!(report(&site, 1).crash, None);
 
-    // A snapshot proves that the request was executed, even if the `applying` file is lost.
+    // A snapshot that covers the slot proves that the request was executed, even if the `applying`
+    // file is lost.
     let below = (report(&site, 1).applied_slot + 1).to_string();
     let data_dir = &site.configs[0].data_dir;
     std::fs::remove_file(data_dir.join("applying")).unwrap();

@@ -35,7 +35,8 @@ fn accept_loser(follower: &mut Follower, slot: u64) {
     follower.run_iteration();
 }
 
-/// Returns the values that the node sends to a peer with an empty log.
+/// Sends catch-up requests as a peer with an empty log would, and returns all values that the node
+/// sends back.
 fn catch_up(follower: &mut Follower) -> Vec<Value> {
     let mut all = Vec::new();
     loop {
@@ -117,7 +118,8 @@ fn lagging_peer_gets_the_chosen_values_from_the_journal_even_after_a_power_failu
     assert!(matches!(follower.sent[..], [Message::Behind { .. }]), "{:?}", follower.sent);
 }
 
-/// Otherwise the peer would execute the request and diverge.
+/// A skipped request must be removed from the entries that a node sends to a lagging peer.
+/// Otherwise, the peer would execute the request and diverge.
 #[test]
 fn skipped_request_is_omitted_from_evicted_entries_for_the_store_and_for_peers() {
     let mut follower = Follower::new();
@@ -133,7 +135,8 @@ fn skipped_request_is_omitted_from_evicted_entries_for_the_store_and_for_peers()
     assert_eq!(peer.state(), follower.state());
 }
 
-/// Until the fsync, the journal holds only a value that was not chosen.
+/// Until the chosen value is fsynced, the journal holds only an earlier value for its slot, which
+/// was not chosen. The entry must therefore stay in memory.
 #[test]
 fn entry_is_not_evicted_before_its_sync() {
     let mut follower = Follower::new();
@@ -185,9 +188,9 @@ fn restart_replays_a_long_journal_in_little_memory() {
     assert!(peak < 3 << 20, "{peak} bytes of memory");
 }
 
-/// The node has lost the snapshot that it received from a peer. It may be the only node that knows
-/// that the later slots are chosen, so it must apply them from its journal once it has the earlier
-/// ones.
+/// The node restarts and loses a snapshot that it had received from a peer, which leaves a gap at
+/// the start of its log. It may be the only node that knows that the slots after the gap are
+/// chosen, so it must apply them from its journal once the gap is filled.
 #[test]
 fn evicted_entries_after_a_gap_are_applied_when_the_gap_is_filled() {
     let mut follower = Follower::new();

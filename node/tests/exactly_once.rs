@@ -56,7 +56,7 @@ pub(crate) fn pipeline_sees_its_own_writes_and_gets_replies_in_order() {
 pub(crate) fn request_after_a_queued_select_uses_the_new_database() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     cluster.send(leader, client, "MULTI; SELECT 1; INCR k; EXEC");
-    // A real node reads the next request as soon as the connection has room for it.
+    // Like a real node, read the next request as soon as the connection has room for it.
     for _ in 0..1_000 {
         if cluster.nodes[leader]
             .data
@@ -75,7 +75,8 @@ pub(crate) fn request_after_a_queued_select_uses_the_new_database() {
     cluster.assert_equal();
 }
 
-/// `FLUSHALL` uses many of a script's steps but takes little time.
+/// The "endless" scripts call `SRANDMEMBER` with a huge count, which exhausts their step budget but
+/// takes little real time.
 #[test]
 #[ignore = "slow"]
 pub(crate) fn long_write_after_endless_scripts_is_aborted() {
@@ -219,8 +220,8 @@ pub(crate) fn failed_command_does_not_stop_its_transaction() {
     cluster.assert_equal();
 }
 
-/// A leader is deposed before its `EXEC` is chosen. It forwards the transaction to the new leader,
-/// and the client receives the actual result.
+/// A leader is deposed before its client's `EXEC` is chosen. The old leader forwards the
+/// transaction to the new leader, and the client receives the actual result.
 #[test]
 fn exec_pending_on_a_deposed_leader_is_executed_once() {
     let (mut cluster, old, client) = Cluster::with_client(3);

@@ -42,8 +42,8 @@ fn follower_replies_without_waiting_for_a_heartbeat() {
     }
 }
 
-/// The follower has not applied the leader's write when `WATCH` arrives. This write must not abort
-/// the transaction, but a write after `WATCH` must.
+/// The follower has not yet applied an earlier write when `WATCH` arrives. That earlier write must
+/// not abort the transaction, but a write after `WATCH` must.
 #[test]
 fn watch_on_a_follower_detects_only_later_writes() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
@@ -57,7 +57,8 @@ fn watch_on_a_follower_detects_only_later_writes() {
     assert_eq!(cluster.ask(follower, watching_client, "MULTI; INCR k; EXEC"), "+OK +QUEUED *-1");
 }
 
-/// The log gets no new timestamp for two seconds, and the follower's clock is wrong.
+/// The log gets no new timestamp for two seconds, and the follower's clock is wrong. The follower
+/// must therefore compute the TTL from the leader's clock.
 #[test]
 fn ttl_on_a_follower_uses_the_leader_clock() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -77,7 +78,8 @@ fn with_short_key() -> (Cluster, usize, usize) {
     (cluster, leader, follower)
 }
 
-/// The key has expired by the leader's clock, but the leader has not proposed a time mark yet.
+/// The key has expired by the leader's clock, but the leader has not yet proposed a time mark (a
+/// log entry that only advances log time).
 #[test]
 pub(crate) fn follower_never_returns_a_key_that_has_expired_on_the_leader() {
     for (lines, replies) in [
@@ -95,9 +97,9 @@ pub(crate) fn follower_never_returns_a_key_that_has_expired_on_the_leader() {
     }
 }
 
-/// A client renews a key just before it expires. A follower sees the key as expired before the
-/// renewal is chosen. The leader then has no reason to propose a time mark, so the read must not
-/// wait for one.
+/// A client removes a key's TTL just before it expires. A follower sees the key as expired before
+/// that write is chosen. The key no longer expires, so the leader never proposes a time mark for
+/// it, and the follower's read must not wait for one.
 #[test]
 fn read_of_an_expiring_key_continues_when_the_key_is_renewed() {
     for (line, reply) in [("GET k", "$v"), ("KEYS *", "*1 $k")] {

@@ -6,8 +6,8 @@ use config::Listen;
 
 use crate::processes::{node_command, open_node};
 
-/// A file size limit simulates the small disk. The limit is hit either by the first identity file
-/// or by the journal.
+/// A file size limit simulates the small disk. Depending on the limit, writing either the identity
+/// file or the journal fails.
 #[test]
 fn format_can_be_repeated_after_the_disk_was_too_small() {
     for blocks in [0, 1_000] {

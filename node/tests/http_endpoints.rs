@@ -241,8 +241,8 @@ fn idle_connections_do_not_block_health_checks() {
     });
 }
 
-/// A client sends many requests and reads nothing. At most one response may be buffered in the
-/// kernel.
+/// A client sends many requests and reads nothing. The server must send only one response, so that
+/// responses cannot pile up in the kernel's buffers.
 #[test]
 fn unread_responses_do_not_pile_up_in_the_kernel() {
     let (address, _latest_status) = start(HEADER_TIMEOUT);
@@ -274,7 +274,8 @@ fn endpoints_report_progress_during_a_long_startup() {
     let mut records = vec![loaded_records(&config)];
     assert_eq!(records, [0]);
 
-    // The node reads its journal, and then blocks on the pipe again.
+    // Unblock the node by writing to the pipe that replaces its lease file. It reads its journal,
+    // and then blocks on the pipe again.
     std::fs::write(&pipe, LEASE).unwrap();
     until("the end of the journal", || {
         let count = loaded_records(&config);
@@ -295,8 +296,8 @@ fn endpoints_report_progress_during_a_long_startup() {
     assert!(total.unwrap().parse::<u64>().unwrap() >= RECORDS, "{body}");
 }
 
-/// Returns how many records a loading node has read. The node must be healthy, and must not accept
-/// clients yet.
+/// Returns how many journal records the node has loaded so far. Also asserts that the node is
+/// healthy but does not accept clients yet.
 fn loaded_records(config: &NodeConfig) -> u64 {
     assert!(TcpStream::connect(config.listen.client).is_err(), "a client was accepted too early");
     let (head, text) = get(config.listen.http, "/healthz");

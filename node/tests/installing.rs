@@ -22,8 +22,8 @@ use store::{Applying, Store};
 // ---- between two stores
 // ---------------------------------------------------------------------------
 
-/// Returns a cluster whose last node is behind the leader's snapshot. This node has already dropped
-/// its store to make room for the snapshot.
+/// Returns a cluster whose last node needs the leader's snapshot and has already dropped its store
+/// to make room for it. Also returns that node's index and the snapshot.
 fn without_a_store() -> (Cluster, usize, RestoredState) {
     let mut cluster = Cluster::new(3);
     cluster.make_leader(0);
@@ -46,7 +46,7 @@ fn install(cluster: &mut Cluster, index: usize, loaded: RestoredState) {
     cluster.assert_equal();
 }
 
-/// A node without a store must not tell clients that existing keys do not exist.
+/// While a node has no store, it must reject requests rather than report existing keys as missing.
 #[test]
 fn node_without_a_store_rejects_requests() {
     let (mut cluster, index, loaded) = without_a_store();
@@ -57,8 +57,8 @@ fn node_without_a_store_rejects_requests() {
     assert_eq!(cluster.ask(index, reader, "GET k"), "$new");
 }
 
-/// A follower drops its store while reads wait for their read index. It serves them from the new
-/// store.
+/// A follower drops its store while reads are waiting for their read index. The follower must serve
+/// these reads from the new store.
 #[test]
 fn waiting_reads_are_served_from_the_new_store() {
     let mut cluster = Cluster::new(3);
@@ -127,7 +127,7 @@ const KEYS: usize = 60_000;
 const OWN_BELOW: Slot = Slot(50);
 const BELOW: Slot = Slot(100);
 
-/// A node started from the newest snapshot in its directory. It runs on the test's thread.
+/// A node started from the newest snapshot in its data directory. It runs on the test's thread.
 struct Machine {
     id: NodeId,
     node: Engine,

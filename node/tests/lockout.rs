@@ -21,9 +21,9 @@ use test_support::wait::blocking::until;
 const EXIT_DATA: i32 = 74;
 /// Exit code for a directory that was not formatted.
 const EXIT_NO_NODE: i32 = 4;
-/// The nodes compare their states at this interval, in slots.
+/// The nodes compare their state hashes once every this many slots.
 const SLOTS: u64 = 64;
-/// A node that wrote to the log and is no longer running.
+/// The id of a former member. It appears in the log as the sender of a write, but is not running.
 const REMOVED_MEMBER: NodeId = NodeId(9);
 
 /// Simulates a node that had a corrupt byte in memory when it wrote its log. Its files are valid,
@@ -36,8 +36,8 @@ fn diverged_node_stops_and_refuses_to_restart() {
         write_log(config, REMOVED_MEMBER, if config.id == 3 { b"wrong" } else { b"right" });
     }
     let _others = [site.start(1, &[]), site.start(2, &[])];
-    // Both nodes must be running, because n3 waits only one second for a majority with the same
-    // state.
+    // Wait until n1 and n2 are both serving, because n3 waits only one second for a majority that
+    // agrees on a state.
     until("a write without n3", || site.set("before"));
     // Start the node twice, because an operator, or a supervisor that ignores the exit code, may
     // restart it.
@@ -53,7 +53,8 @@ fn diverged_node_stops_and_refuses_to_restart() {
         assert_eq!(output.contains("node started"), starts == 1, "{output}");
         assert_eq!(site.diagnose(3), Some(Reason::Diverged));
     }
-    // The log itself is wrong, so even a different release fails before it contacts the peers.
+    // n3's log itself is wrong, so even a different release fails during replay, before it contacts
+    // any peer.
     blame_another_release(&site.configs[2]);
     expect_rejected_replay(&site, 3);
 }
@@ -67,7 +68,8 @@ fn expect_rejected_replay(site: &Site, id: u32) {
     let (code, output) = site.start(id, &[]).wait_for_exit();
     assert_eq!(code, Some(EXIT_DATA), "{output}");
     assert!(!output.contains("node started"), "{output}");
-    // A failed rollback is still recognized by its message.
+    // `paxosctl` recognizes a failed rollback by the node's error message, so that message must
+    // still be classified correctly.
     assert_eq!(api::node_texts::reason_in(&output), Reason::ReplayMismatch, "{output}");
     assert_eq!(site.diagnose(id), Some(Reason::ReplayMismatch));
 }
@@ -141,8 +143,8 @@ mod alone_on_machine {
     }
 }
 
-/// The log holds a write from another n3 process that had the same start count as the process now
-/// starting. This proves that n3's data directory is a copy.
+/// The log holds a write from another n3 process that had the same start count as the n3 process
+/// now starting. This proves that n3's data directory was copied, so n3 must stop.
 #[test]
 #[ignore = "slow"]
 fn node_that_finds_writes_from_its_clone_stops() {

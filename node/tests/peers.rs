@@ -155,8 +155,8 @@ impl Endpoint {
         }
     }
 
-    /// Waits until this node receives a message from `sender`, whose id is `from`. From then on, it
-    /// remembers the sender's process.
+    /// Sends a ping from `sender` (id `from`) to this node (id `to`), and waits until it arrives.
+    /// From then on, this node remembers which process the sender is running.
     async fn receive_ping_from(&mut self, sender: &Endpoint, (from, to): (u32, u32)) {
         while sender.send(NodeId(to), &Message::Ping) != Sent::Queued {
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -118,7 +118,8 @@ fn show_command(command: &[Vec<u8>]) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Compares random commands over several rounds. The round number is the seed.
+/// Sends random commands to both servers and compares the replies, for several rounds. Each round
+/// uses its number as the seed.
 fn random_rounds(
     rounds: u64,
     commands: usize,
@@ -150,8 +151,8 @@ fn malformed_commands_match_redis() {
     random_rounds(8, 1_500, Generator::malformed_command);
 }
 
-/// Each block starts with `WATCH` and some commands, followed by `MULTI`, valid and invalid
-/// commands, and `EXEC` or `DISCARD`.
+/// Each generated block may start with `WATCH` and some commands. It continues with `MULTI` and a
+/// mix of valid and invalid commands, and ends with `EXEC` or `DISCARD`.
 #[test]
 #[ignore = "needs Redis"]
 fn transactions_match_redis() {

@@ -46,8 +46,8 @@ pub(crate) fn corrupt_newest_snapshot_loses_no_slot() {
 }
 
 /// PITFALLS 6: the log and the snapshots are on one disk. A node writes a snapshot, or installs one
-/// from a peer, and then trims its log. The test stops the disk after each write, each fsync and
-/// each new file name.
+/// from a peer, and then trims its log. The test simulates a crash after each write, each fsync and
+/// each directory change.
 ///
 /// A power failure can lose any part of the unsynced data. After each one, the node must start with
 /// either its previous state or the state of the installed snapshot.
@@ -129,8 +129,9 @@ fn work(files: &mut Files, write_tasks: Vec<SnapshotTask>) -> Vec<Done> {
     write_tasks.into_iter().filter_map(|task| files.work(task)).collect()
 }
 
-/// PITFALLS 6: a node reads back each new snapshot file, and gives it its final name only if the
-/// state matches. Here the store version differs, although all of the file's checksums are correct.
+/// PITFALLS 6: a node reads back each new snapshot file, and renames it to its final name only if
+/// the state hash matches. Here, a wrong store version causes a hash mismatch, although all of the
+/// file's checksums are correct.
 #[test]
 pub(crate) fn snapshot_with_a_wrong_state_hash_is_discarded() {
     let disk = FaultyDisk::new(1);
@@ -231,8 +232,9 @@ fn receive(files: &mut Files, file: FileId, bytes: &Bytes) -> Done {
     files.work(SnapshotTask::Verify(file)).expect("a result")
 }
 
-/// PITFALLS 2: if any fsync of a snapshot fails, the node stops. The next process must not trust
-/// this snapshot file even though it is readable, because a power failure could still destroy it.
+/// PITFALLS 2: if any fsync of a snapshot fails, the node stops. After a restart, the node must not
+/// trust this snapshot file even though it is readable, because a power failure could still destroy
+/// it.
 #[test]
 pub(crate) fn snapshot_with_a_failed_sync_is_never_trusted() {
     // A large file is fsynced several times while it is being received, not only at the end, so the
@@ -291,8 +293,8 @@ pub(crate) fn failed_sync_of_a_local_snapshot_is_reported() {
     }
 }
 
-/// PITFALLS 10: a node persists how many processes have started on each peer's disk. After a
-/// restart, it still rejects a stale copy of such a disk.
+/// PITFALLS 10: a node persists each peer's start count, so that it still rejects a stale copy of
+/// that peer's disk after a restart.
 #[test]
 pub(crate) fn stale_disk_is_recognized_after_a_restart() {
     let hello = |starts| Hello {

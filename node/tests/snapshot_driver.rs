@@ -33,9 +33,9 @@ pub(crate) struct SnapshotDriver {
 }
 
 impl SnapshotDriver {
-    /// `found` lists the snapshots on the disk: the first slot after the snapshot, and the file
-    /// size in bytes. The node writes a new snapshot whenever its journal has grown by
-    /// `every_bytes`.
+    /// Creates the driver. `found` lists the snapshots on the disk, each as the first slot that it
+    /// does not cover and its file size in bytes. The node writes a new snapshot whenever its
+    /// journal has grown by `every_bytes`.
     pub(crate) fn new(disk: Arc<dyn Disk>, every_bytes: u64, found: Vec<(Slot, u64)>) -> Self {
         let metrics = Arc::new(Metrics::new("0", "0"));
         let (snapshots, tasks) = Snapshots::new(Arc::clone(&disk), every_bytes, found, metrics);

@@ -44,8 +44,8 @@ impl Cluster {
             until("a leader on each node", || {
                 ask(config.listen.client, WRITE).is_some_and(has_leader)
             });
-            // A node describes the cluster from its last published status, which may be older than
-            // this write.
+            // `CLUSTER` replies come from the node's last published status, which may predate the
+            // write above, so wait until that status has been updated.
             until("a status with the leader and all peers", || {
                 let status = text(config.listen.client, "CLUSTER INFO\r\nCLUSTER NODES");
                 status.contains("cluster_state:ok") && !status.contains("disconnected")

@@ -25,7 +25,8 @@ fn append(config: &config::NodeConfig, records: impl IntoIterator<Item = Record>
     journal.sync().unwrap();
 }
 
-/// One disk has 12 MB of the log, and another one has 24 MB. The last slot is not known to be chosen.
+/// One disk holds the first 12 MB of the log, and another holds all 24 MB. The last slot is
+/// accepted but not known to be chosen.
 #[test]
 #[ignore = "slow"]
 fn long_journals_are_combined_in_little_memory() {
@@ -61,8 +62,8 @@ fn long_journals_are_combined_in_little_memory() {
     assert_eq!(found.newest.unwrap().store.peek(b"n"), b"600");
 }
 
-/// All snapshots on the disk are corrupt, so the node cannot start. The entries in its journal must
-/// be saved, because other copies of them may be lost.
+/// All snapshots on the disk are corrupt, so the node cannot start. Recovery must still salvage the
+/// entries in its journal, because they may be the only remaining copies.
 #[test]
 fn journal_of_a_disk_with_corrupt_snapshots_is_saved() {
     let site = Site::format();

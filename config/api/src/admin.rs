@@ -17,7 +17,7 @@ const SLOWER_MS_MAX: u64 = 10_000;
 const CLOCK_OFF_MS_MAX: u64 = 2 * 366 * 24 * 3_600_000;
 const FAULT_SECONDS_MAX: u64 = 3_600;
 
-/// An admin request. [`USAGE`] documents each one.
+/// An admin request. [`USAGE`] documents each variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Status,
@@ -40,8 +40,8 @@ pub enum Request {
     TestAlert { seconds: u64 },
 }
 
-/// The id or name of a member. Only a node can resolve a name, because that requires the
-/// configuration.
+/// The id or name of a member. Only a node can resolve a name to an id, because that requires the
+/// cluster configuration.
 pub type IdOrName = String;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,7 +97,7 @@ pub enum Fault {
 pub enum ParseError {
     #[error("unknown verb `{0}`: `paxos-node admin --help` lists all requests")]
     UnknownVerb(String),
-    /// Holds the lines of [`USAGE`] for the verb.
+    /// The arguments do not fit the verb. Holds the [`USAGE`] lines that show its valid forms.
     #[error("invalid arguments: expected `{}`", .0.join("` or `"))]
     Arguments(Vec<&'static str>),
     #[error("{name} = `{text}` is not a number from {} to {}", .range.start(), .range.end())]
@@ -128,7 +128,8 @@ impl Request {
     pub fn redacted_words(&self) -> Vec<String> {
         let mut words = self.words();
         if let Request::ChangeUser { .. } = self {
-            // Keep `user VERB REVISION NAME`.
+            // Keep only the first four words, `user VERB REVISION NAME`. A digest would come after
+            // them.
             words.truncate(4);
         }
         words

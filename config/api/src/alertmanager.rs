@@ -61,8 +61,8 @@ impl FromStr for Alertmanager {
     }
 }
 
-/// Returns the target list for Prometheus' `file_sd_configs`. `prometheus.yml` builds the URLs from
-/// its labels.
+/// Returns the Alertmanagers as a target list for Prometheus' `file_sd_configs`. `prometheus.yml`
+/// builds each URL from the `scheme` and `path` labels.
 pub fn to_json(all: &[Alertmanager]) -> String {
     let group = |Alertmanager { scheme, address, prefix }: &Alertmanager| {
         let labels = json!({ "scheme": scheme, "path": format!("{prefix}/api/v2/alerts") });

@@ -52,7 +52,7 @@ pub struct Survey {
     /// Number of the newest configuration on this disk.
     pub configuration: u32,
     pub members: Vec<SurveyedMember>,
-    /// If part of the data is unreadable, the reason.
+    /// Why part of the data is unreadable, or `None` if all of it is readable.
     #[serde(rename = "damage")]
     pub corruption: Option<String>,
 }

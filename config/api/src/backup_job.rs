@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How far ahead another host's clock may be.
+/// Maximum amount by which another host's clock may be ahead of the local clock.
 const CLOCK_ERROR_MS_MAX: u64 = 60_000;
 
 /// The contents of `backup.json` on a host. Contains no secrets.
@@ -12,14 +12,14 @@ pub struct Settings {
     pub every_ms: u64,
     /// The command and its arguments. The command reads the backup from stdin.
     pub send: Vec<String>,
-    /// A random id that is set while `paxosctl up` tests these settings. It makes the job send a
-    /// backup immediately.
+    /// A random id that is set while `paxosctl up` tests these settings. A new id makes the job
+    /// send a backup immediately.
     #[serde(rename = "trial")]
     pub test_id: Option<String>,
 }
 
-/// The status of one host's backup job, including what it has heard from other members. Part of
-/// `/status`.
+/// The status of one host's backup job, including the newest backup that other members have
+/// reported. Part of `/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
@@ -57,7 +57,7 @@ pub enum FailureKind {
     CommandNotStarted,
     CommandFailed,
     TimeLimit,
-    /// A kind that only a newer release knows.
+    /// A failure kind that was added in a newer release.
     #[serde(other)]
     Other,
 }

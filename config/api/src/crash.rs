@@ -12,9 +12,9 @@ pub struct Position {
     pub slot: u64,
     /// The id of the node that received the request from its client.
     pub node: u64,
-    /// That node's start count at the time.
+    /// How many times that node had been started when it received the request.
     pub start: u64,
-    /// The batch's sequence number since that start.
+    /// The sequence number of the request's batch. Numbering restarts each time the node starts.
     pub batch: u64,
     /// The zero-based index of the request in the batch.
     pub index: u64,
@@ -24,24 +24,25 @@ pub struct Position {
 pub struct CrashReport {
     /// The request that repeatedly crashes the node, if any.
     pub crash: Option<Crash>,
-    /// The highest slot that any process of this node has fully applied. Clients get no replies
-    /// from a slot until it is fully applied.
+    /// The highest slot that this node has ever fully applied, across restarts. Clients get no
+    /// replies to the requests in a slot until the slot is fully applied.
     pub applied_slot: u64,
-    /// `applied_slot` may not account for slots applied before this time, because the machine
+    /// Slots applied before this time may be missing from `applied_slot`, because the machine
     /// rebooted. In milliseconds since the Unix epoch.
     pub uncertain_before_ms: u64,
     /// The requests that this node skips.
     pub skipped: Vec<Position>,
-    /// Used only for nodes that do not support `paxos-node diagnose`.
+    /// Why the node refused to load its data. Used only for nodes that do not support
+    /// `paxos-node diagnose`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "refusal")]
     pub rejection: Option<DataRejection>,
 }
 
-/// The last process refused to load its data, and a restart would fail the same way.
+/// On its last start, the node refused to load its data, and a restart would fail the same way.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataRejection {
-    /// The process's error message, including the remedy.
+    /// The node's error message, including the remedy.
     pub reason: String,
     /// False if the files are intact, in which case another release may be able to use them.
     #[serde(rename = "is_damage")]

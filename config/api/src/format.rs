@@ -60,7 +60,7 @@ pub(crate) fn read_names<'a, D: Deserializer<'a>>(from: D) -> Result<Vec<String>
 
 /// Replaces characters that a host could use to forge a line of output or a suggested command
 /// (`paxosctl` puts its own suggestions in backticks). The only non-ASCII characters kept are
-/// letters, because several others look like a backtick.
+/// letters, because several non-ASCII symbols look like a backtick.
 pub fn sanitize_text(text: &str) -> String {
     const ACCENTS: std::ops::RangeInclusive<char> = '\u{2b0}'..='\u{37a}';
     let replace = |c: char| match c {
@@ -73,7 +73,8 @@ pub fn sanitize_text(text: &str) -> String {
 }
 
 /// Deserializes a host's response and passes every string through [`sanitize_text`]. Also truncates
-/// long strings and lists, because messages repeat some strings for each list item.
+/// long strings and lists, to bound the size of our output, which repeats some strings for each
+/// list item.
 pub(crate) fn read_sanitized_json<'a, D: Deserializer<'a>>(from: D) -> Result<Value, D::Error> {
     const LENGTH_MAX: usize = 1_000;
     fn clean(value: &mut Value) {
@@ -112,7 +113,7 @@ pub fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Returns the used share in percent, or `None` if the total is unknown.
+/// Returns the percentage of `total` that is in use, or `None` if the total is unknown.
 pub fn used_percent(free: u64, total: u64) -> Option<u64> {
     total.checked_sub(free)?.saturating_mul(100).checked_div(total)
 }

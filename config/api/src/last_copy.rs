@@ -1,16 +1,18 @@
-//! Before a node installs a snapshot, it saves its own state if that may be the last copy of
-//! acknowledged writes. This module lists the reasons why saving can fail.
+//! Before a node installs a snapshot, it saves its current data to a file if that data may be the
+//! last copy of acknowledged writes. This module lists the reasons why saving can fail.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Why a node cannot save its state, and therefore does not install the snapshot it needs.
+/// Why a node cannot save its current data to a file, and therefore does not install the snapshot
+/// that would overwrite that data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum InstallBlocker {
     NoSpace,
-    /// A saved state already exists. The node neither overwrites it nor writes a second one.
+    /// A file with previously saved data already exists. The node neither overwrites it nor writes
+    /// a second one.
     EarlierFile,
     WriteFailed,
     #[serde(other)]

@@ -139,7 +139,7 @@ impl Message {
         Message { subject: Some(host.to_owned()), ..self }
     }
 
-    /// Appends `next`. An existing subject takes precedence.
+    /// Appends `next`. If both messages have a subject, the subject of `self` is kept.
     pub fn and(mut self, next: impl Into<Message>) -> Message {
         let next = next.into();
         self.subject = self.subject.or(next.subject);

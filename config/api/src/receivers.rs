@@ -23,7 +23,7 @@ const TEXT: &str = "{{ range $index, $_ := .Alerts.Firing }}{{ if lt $index 5 }}
                     {{ else if eq $index 5 }}{{ len $.Alerts.Firing }} alerts fire in all.\n{{ end }}\
                     {{ else }}This alert has ended. `paxosctl status` shows the present state.{{ end }}";
 
-/// The values of the variables that [`Receivers`] refers to.
+/// The values of the variables that [`Receivers`] refers to, keyed by variable name.
 pub type Secrets = BTreeMap<String, String>;
 
 /// The inventory's `[monitoring.alerts]` table. Contains no secrets.
@@ -33,8 +33,8 @@ pub struct Receivers {
     pub webhook: Option<Setting>,
     pub slack: Option<Setting>,
     pub mail: Option<Mail>,
-    /// A dead man's switch: the monitor requests this URL periodically for as long as it could
-    /// deliver alerts.
+    /// A dead man's switch: the monitor requests this URL periodically, but only while it is able
+    /// to deliver alerts.
     pub heartbeat: Option<Setting>,
 }
 
@@ -57,7 +57,7 @@ pub enum Setting {
     Variable(String),
 }
 
-/// Error messages never quote the value, because it is secret.
+/// A secret is missing or invalid. The error messages never quote its value.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
     #[error("the variable {0} is not set")]
@@ -135,8 +135,9 @@ impl Receivers {
                 "group_wait": "2m", "group_interval": "5m", "repeat_interval": "24h",
                 "routes": [
                     { "matchers": [is_test], "group_by": ["..."], "group_wait": "0s", "group_interval": "30s" },
-                    // Prometheus resends resolved alerts. If one were grouped with the next outage,
-                    // it would trigger a second notification.
+                    // Prometheus resends resolved alerts. Group by alert name, because a resent
+                    // alert that was grouped with the next outage would trigger a second
+                    // notification.
                     { "matchers": ["severity=critical"], "group_by": ["cluster", "alertname"],
                       "group_wait": "10s", "group_interval": "30s", "repeat_interval": "1h" },
                     { "matchers": ["severity=info"], "receiver": "nobody" },
@@ -194,7 +195,8 @@ pub fn redact_urls(mut text: &str) -> String {
         text = rest;
     }
     shown += text;
-    // The receiver's error page may echo the path.
+    // The receiver's error page may echo the path without the rest of the URL, so redact those
+    // occurrences too.
     for path in paths.into_iter().filter(|path| path.len() > 1) {
         shown = shown.replace(path, "/...");
     }

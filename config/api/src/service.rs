@@ -16,8 +16,8 @@ use crate::receivers::Receivers;
 /// The only component that a monitor cannot work without.
 pub const PROMETHEUS: &str = "prometheus";
 
-/// The settings file. A gateway or monitor reads it only at startup, so a change is rolled out as
-/// an unconfirmed deployment.
+/// The settings file of a gateway or monitor. It is read only at startup, so a change needs a
+/// restart and is rolled out as an unconfirmed deployment.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Settings {
     pub cluster: String,
@@ -100,19 +100,19 @@ pub struct Status {
     pub cluster: String,
     pub name: String,
     pub release: String,
-    /// 0 in release 0.2.
+    /// The process id. A release 0.2 service does not report it, so it defaults to 0.
     pub pid: u32,
     /// The [`Access::revision`] that is in effect.
     pub revision: String,
-    /// Why the service is not working, if it is not.
+    /// Why the service is not working, or `None` if it is healthy.
     pub problem: Option<String>,
-    /// The node addresses that it can reach. A gateway lists first the node it uses for new
-    /// clients.
+    /// The node addresses that the service can reach. For a gateway, the first entry is the node it
+    /// uses for new clients.
     pub nodes: Vec<String>,
     /// The addresses that a gateway avoids because of packet loss.
     pub lossy_nodes: Vec<String>,
     pub client_count: usize,
-    /// True if a new process of this gateway can bind the same ports.
+    /// True if a second process of this gateway can bind the same ports while this one is running.
     pub can_share_ports: bool,
     pub siblings: Vec<Sibling>,
     /// For a monitor: the components that are ready, and those that are not installed on its host.
@@ -132,7 +132,8 @@ pub struct Status {
     pub alerts: Option<AlertStatus>,
 }
 
-/// Another process of the same gateway, either started or left behind by an upgrade.
+/// Another process of the same gateway: either the new one that an upgrade started, or an old one
+/// that is still running after an upgrade.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Sibling {
@@ -148,7 +149,7 @@ pub enum SiblingState {
     /// Accepts no new clients, and exits when its last client disconnects.
     #[serde(rename = "retired")]
     Draining,
-    /// Also accepts new clients, because a deployment is still unconfirmed.
+    /// Accepts new clients alongside this process, because a deployment is still unconfirmed.
     Accepting,
     /// Not responding, so the other fields are stale or empty.
     #[default]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// An error that prevents a node from starting, or that made its last process exit.
+/// An error that prevents a node from starting, or that made it exit the last time it ran.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct StartError {
@@ -24,7 +24,7 @@ pub enum Reason {
     DiskFull,
     /// A file that cannot be restored from a peer is corrupt or missing.
     Corrupt,
-    /// The data directory is stale: it is missing votes that a peer has seen.
+    /// The data directory is stale: it is missing votes that a peer has seen this node cast.
     Fenced,
     /// The data directory belongs to another node or cluster.
     Foreign,
@@ -42,7 +42,7 @@ pub enum Reason {
     AddressUnavailable,
     /// A settings file is missing or invalid.
     Settings,
-    /// Any other error, or a reason that only a newer release knows.
+    /// Any other error, or a reason that was added in a newer release.
     #[serde(other)]
     Other,
 }

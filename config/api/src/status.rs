@@ -2,7 +2,7 @@
 //! are encoded as strings, because many JSON parsers round large numbers.
 //!
 //! The node's event loop publishes a [`NodeStatus`] several times a second. `/status` and the
-//! metrics both use the latest one, so they never contradict each other.
+//! metrics both use the most recently published status, so they never contradict each other.
 //!
 //! Older and newer releases read this format. Every new field therefore needs a default, and only
 //! enums with an `Other` variant may gain variants.
@@ -17,7 +17,8 @@ use crate::format::{grouped, millis, read_name, read_sanitized_json};
 /// Version of the `/status` format. Incremented when a field is removed or changes meaning.
 pub const SCHEMA_VERSION: u32 = 1;
 
-/// `status` warns this many days before a certificate expires (PaxosCertificateExpiresSoon).
+/// `paxosctl status` starts warning this many days before a certificate expires, like the
+/// PaxosCertificateExpiresSoon alert.
 pub const CERTIFICATE_WARNING_DAYS: u64 = 30;
 
 /// The results of scrubbing (rereading and verifying the node's files) since the process started.
@@ -53,12 +54,13 @@ pub struct NodeStatus {
     /// name of its directory (12 hex digits of the binary's digest); otherwise it is the commit.
     pub build: String,
     /// True if the running binary, or its file on the host, was modified after installation.
-    /// Computed at request time.
+    /// Computed when `/status` is requested.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "has_changed_program")]
     pub has_changed_binary: bool,
     /// True if other accounts could replace the node's directories, or if a file needed at the next
-    /// boot is corrupt. `paxosctl` then queries the host for details. Computed at request time.
+    /// boot is corrupt. `paxosctl` then queries the host for details. Computed when `/status` is
+    /// requested.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_host_check: bool,
     /// The binary's architecture, as printed by `uname -m`.
@@ -69,10 +71,10 @@ pub struct NodeStatus {
     pub leader: Option<u32>,
     /// Time since this node last received a message from the leader. 0 on the leader.
     pub leader_contact_ms: Option<u64>,
-    /// How long this node has continuously known the current leader.
+    /// How long this node has recognized the current leader without interruption.
     pub leader_for_ms: Option<u64>,
-    /// Number of leader changes in the cluster. A release 0.1 node counts only those it has seen
-    /// since startup.
+    /// Number of leader changes in the cluster. A release 0.1 node counts only the changes it has
+    /// seen since startup.
     #[serde(with = "string")]
     pub leader_changes: u64,
     /// The highest ballot that this node has promised. On the leader, this is the ballot it leads
@@ -104,8 +106,8 @@ pub struct NodeStatus {
     /// Time left on the lease that lets this node serve reads without a quorum.
     pub lease_remaining_us: u64,
     pub peers: Vec<Peer>,
-    /// The largest follower lag, as reported by the leader. `None` if the leader or any follower's
-    /// lag is unknown.
+    /// How many slots the slowest follower is behind, as reported by the leader. `None` if there is
+    /// no known leader, or if any follower's lag is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub largest_lag_slots: Option<u64>,
     /// Why new clients should avoid this node, or `None` if it can serve them. `/readyz` reports
@@ -118,15 +120,16 @@ pub struct NodeStatus {
     /// True if this node can accept proposals: its disk has free space and no fsync is overdue.
     pub can_accept: bool,
     pub can_accept_reason: Option<String>,
-    /// True if the journal has no space for writes that add data.
+    /// True if the journal has no space for writes that increase the data size.
     pub disk_is_full: bool,
     /// True if the journal has no space for any write, not even for a deletion.
     pub journal_is_blocked: bool,
-    /// True if this node is the leader and rejects writes that add data because disks are full.
+    /// True if this node is the leader and, because disks are full, rejects writes that increase
+    /// the data size.
     pub is_read_only: bool,
     /// True if the identity file or the journal has disappeared from the data directory.
     pub has_lost_data: bool,
-    /// `None` for release 0.1.
+    /// `None` for a release 0.1 node, which does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scrub: Option<ScrubStatus>,
     /// Path of a backup file holding this node's state from before it installed a snapshot. The
@@ -134,13 +137,15 @@ pub struct NodeStatus {
     /// removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_copy_file: Option<String>,
-    /// Set while this node cannot write such a file, which blocks the snapshot installation.
+    /// Why this node cannot write its `last_copy_file`. While set, the node does not install the
+    /// snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub install_blocker: Option<crate::last_copy::InstallBlocker>,
     /// Set while the leader throttles writers. Names the lagging peers it is waiting for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writers_slowed: Option<String>,
-    /// If this node is isolated, explains why and what to do.
+    /// If this node is not connected to any other member, a message that explains why and what to
+    /// do.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "alone")]
     pub isolation: Option<String>,
@@ -153,7 +158,8 @@ pub struct NodeStatus {
     pub disk_free_bytes: u64,
     #[serde(with = "string")]
     pub disk_total_bytes: u64,
-    /// Both are 0 if the file system allocates inodes on demand.
+    /// The numbers of free and total inodes. Both are 0 if the file system allocates inodes on
+    /// demand.
     #[serde(with = "string")]
     pub disk_free_inodes: u64,
     #[serde(with = "string")]
@@ -164,24 +170,24 @@ pub struct NodeStatus {
     pub store_bytes: u64,
     #[serde(with = "string")]
     pub store_limit_bytes: u64,
-    /// Time since the memory limit last rejected a write from one of this node's clients. Reset to
-    /// `None` once there is room again.
+    /// Time since a write from one of this node's clients was last rejected because of the memory
+    /// limit. Reset to `None` once memory is available again.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(rename = "refused_write_ago_ms")]
     pub rejected_write_ago_ms: Option<u64>,
     /// The number of users in this node's store. `None` while the node is not serving clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub users: Option<u32>,
-    /// How much more memory this node can use, and how much it could use if no other process used
-    /// any. Like `age_ms`, both are computed at request time.
+    /// How much more memory this node can use (free), and how much it could use if it had the host
+    /// to itself (total). Like `age_ms`, both are computed when `/status` is requested.
     #[serde(with = "string")]
     pub memory_free_bytes: u64,
     #[serde(with = "string")]
     pub memory_total_bytes: u64,
     /// 99th percentile of journal fsync latency over the last minute. `None` if there was no fsync.
     pub sync_p99_us: Option<u64>,
-    /// The most recent hashes of the replicated state, in slot order. Several are kept so that the
-    /// lists of two nodes have a slot in common.
+    /// The most recent hashes of the replicated state, in slot order. Several are kept so that two
+    /// nodes have a slot in common at which their hashes can be compared.
     pub state_hashes: Vec<StateHash>,
     pub uptime_ms: u64,
     /// Number of times the node has been started on this data directory.
@@ -189,7 +195,7 @@ pub struct NodeStatus {
     /// Time since each restart that followed a crash, within the last [`RESTART_WINDOW_MS`]. A
     /// clean shutdown clears the list.
     pub restarts_ago_ms: Vec<u64>,
-    /// `None` for the first few seconds after startup.
+    /// How busy the event loop is. `None` for the first few seconds after startup.
     pub loop_load: Option<LoopLoad>,
     /// Mean time for a quorum to acknowledge this node's heartbeats, over the last second.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -203,7 +209,8 @@ pub struct NodeStatus {
     /// without TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_expires_ms: Option<u64>,
-    /// `None` if the host has no backup job. Computed at request time.
+    /// The status of the host's backup job, or `None` if it has none. Read when `/status` is
+    /// requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<crate::backup_job::Report>,
     /// The newest store version (the version of the command semantics) that this binary supports.
@@ -215,14 +222,15 @@ pub struct NodeStatus {
     /// Addresses in this node's `node.toml` whose port differs from the one in the cluster
     /// configuration. Peers and clients use the configured port, so they cannot connect.
     pub listens_elsewhere: Vec<String>,
-    /// The kinds of faults currently injected into this node, as in the `paxos_chaos_active`
+    /// The kinds of faults currently injected into this node, named as in the `paxos_chaos_active`
     /// metric.
     pub chaos: Vec<String>,
     /// The node's wall clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// Age of this status at request time. A high value means that the node's event loop is stuck.
+    /// How old this status was when it was requested. The event loop publishes a new status several
+    /// times a second, so a high value means that the loop is stuck.
     pub age_ms: u64,
-    /// Events that this node observed in the last hour. Filled in at request time.
+    /// Events that this node observed in the last hour. Filled in when `/status` is requested.
     pub events: Vec<Event>,
 }
 
@@ -241,7 +249,8 @@ pub enum Role {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LoopLoad {
     pub working: f64,
-    /// The event loop had work to do, but its thread was not scheduled.
+    /// The fraction of time in which the event loop had work to do, but its thread was waiting for
+    /// a CPU.
     pub waiting: f64,
 }
 
@@ -249,18 +258,19 @@ pub struct LoopLoad {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resignation {
-    /// The node's wall clock, in milliseconds since the Unix epoch.
+    /// When the node stepped down, according to its wall clock, in milliseconds since the Unix
+    /// epoch.
     pub time_ms: u64,
-    /// The `quorum_rtt_us` of this node and of the fastest other voter.
+    /// The quorum round-trip times (`quorum_rtt_us`) of this node and of the fastest other voter.
     pub own_us: u64,
     pub successor_us: u64,
-    /// [`LoopLoad::waiting`] at that time.
+    /// The value of [`LoopLoad::waiting`] when the node stepped down.
     pub waiting: f64,
 }
 
 impl Resignation {
-    /// Returns whether CPU starvation was the cause. The threshold is low because the node may have
-    /// been slow for only half of the measurement window.
+    /// Returns whether the node was slow because of CPU starvation. The threshold is low because
+    /// the starvation may have lasted for only half of the measurement window.
     pub fn was_cpu_starved(&self) -> bool {
         self.waiting >= 0.2
     }
@@ -302,7 +312,8 @@ pub struct Configuration {
     /// The assumed maximum drift between two clocks. `None` if each node uses the value from its
     /// own `node.toml`.
     pub drift_percent: Option<u32>,
-    /// The store version (the version of the command semantics) that nodes apply slots with.
+    /// The store version (the version of the command semantics) that nodes use when they apply log
+    /// entries.
     pub store_version: u32,
 }
 
@@ -327,8 +338,8 @@ pub enum MemberRole {
     Learner,
 }
 
-/// A member that is not connected to this node because one of the two rejects the other. This is
-/// caused by a copied disk, a cloned running machine or a reformatted disk.
+/// A member that is not connected to this node, because one of the two nodes rejects the other.
+/// This happens when a disk was copied or reformatted, or a running machine was cloned.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RejectedPeer {
@@ -390,14 +401,14 @@ pub struct Event {
 pub enum EventKind {
     /// The node became the leader.
     Leads,
-    /// The observing node no longer knows a leader.
+    /// The observing node no longer has a known leader.
     NoLeader,
     Disconnected,
     Reconnected,
     AcceptsNoWrites,
     AcceptsWrites,
     Started,
-    /// An event that only a newer release knows.
+    /// An event kind that was added in a newer release.
     #[serde(other)]
     Other,
 }
@@ -457,7 +468,7 @@ const STALLED_MS_MAX: u64 = 2_000;
 /// The maximum lag of a ready node, unless the inventory overrides it.
 pub const LAG_SLOTS_MAX: u64 = 1_000;
 
-/// The window within which a node reports restarts.
+/// A node's status lists only the restarts within this many milliseconds.
 pub const RESTART_WINDOW_MS: u64 = 300_000;
 /// Memory counts as full if a write of this size does not fit. The leader rejects any write that
 /// would exceed the limit, so usage never reaches the limit exactly.
@@ -466,7 +477,8 @@ const SMALL_WRITE_BYTES: u64 = 4_096;
 /// The node may be compromised, so every way of deserializing a status sanitizes its strings first.
 impl<'a> Deserialize<'a> for NodeStatus {
     fn deserialize<D: Deserializer<'a>>(from: D) -> Result<NodeStatus, D::Error> {
-        // With `remote = "Self"`, serde derives an inherent function, and this calls it.
+        // `remote = "Self"` makes serde derive an inherent `deserialize` function. This line calls
+        // that function, so it does not recurse.
         NodeStatus::deserialize(read_sanitized_json(from)?).map_err(serde::de::Error::custom)
     }
 }
@@ -493,7 +505,8 @@ impl NodeStatus {
         self.users == Some(0) && !self.is_open()
     }
 
-    /// Returns the chosen slots that this node lost to a corrupt file and must fetch from a peer.
+    /// Returns the range of chosen slots that this node lost because of a corrupt file, and must
+    /// fetch from a peer.
     pub fn lost_slots(&self) -> Option<std::ops::RangeInclusive<u64>> {
         let slots = self.chosen_slot.saturating_add(1)..=self.first_kept_slot.saturating_sub(1);
         (!slots.is_empty()).then_some(slots)
@@ -599,7 +612,8 @@ pub fn stale_members<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> BTre
     let mut copies = BTreeSet::new();
     for witness in statuses.iter().filter(|status| is_member(status.id)) {
         for name in witness.rejected.iter().filter_map(|rejected| rejected.stale_disk.as_ref()) {
-            // During a rebuild, the new node has the same name and a higher id.
+            // During a rebuild, the old node and its replacement have the same name. The stale one
+            // is the old node, which has the lower id.
             let named = witness.configuration.members.iter().filter(|member| member.name == *name);
             copies.extend(named.map(|member| member.id).min().filter(|id| is_member(*id)));
         }
@@ -607,7 +621,7 @@ pub fn stale_members<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> BTre
     copies
 }
 
-/// Describes the peers that the leader is throttling writers for, if any.
+/// Describes the lagging peers, if any, that cause the leader to throttle writes.
 pub fn writers_slowed(peers: &[Peer]) -> Option<String> {
     let slow = peers.iter().filter(|peer| peer.slows_writers);
     let slow: Vec<String> = slow

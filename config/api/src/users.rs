@@ -18,17 +18,17 @@ pub const NO_USERS_HINT: &str = "no client can authenticate, because the cluster
 pub struct NodeUsers {
     #[serde(flatten)]
     pub list: UserList,
-    /// Number of connections to this node per password [`fingerprint`], omitting zeros. `None` from
-    /// release 0.1.0, which does not count them.
+    /// The number of connections to this node for each password [`fingerprint`]. Passwords without
+    /// connections are omitted. `None` for a release 0.1.0 node, which does not count connections.
     #[serde(default)]
     pub connections: Option<BTreeMap<String, u32>>,
 }
 
-/// The part of the response that is the same on all nodes.
+/// The user list: the part of the `admin user` response that is the same on all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserList {
-    /// The number of changes so far. A change must specify the current revision, so a duplicate or
-    /// delayed request has no effect.
+    /// The number of changes to the user list so far. A change request must specify the current
+    /// revision, so a duplicate or delayed request has no effect.
     pub revision: u64,
     /// Sorted by name.
     pub users: Vec<User>,
@@ -50,8 +50,8 @@ pub fn fingerprint(digest: &str) -> String {
     digest.chars().take(16).collect()
 }
 
-/// A change to one user. `digest` is the SHA-256 digest of a new password, and `rules` is separated
-/// by single spaces.
+/// A change to one user. `digest` is the SHA-256 digest of a new password, and `rules` holds ACL
+/// rules separated by single spaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Edit {
     Add { digest: String, rules: String },

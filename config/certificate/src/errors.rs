@@ -36,7 +36,7 @@ pub fn explain_io(error: &io::Error) -> String {
     }
 }
 
-/// Returns whether the server presented a CA certificate as its own.
+/// Returns whether the server presented a CA certificate as its server certificate.
 pub fn is_marked_as_ca(error: &CertificateError) -> bool {
     let CertificateError::Other(other) = error else { return false };
     matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
@@ -65,7 +65,8 @@ fn explain_certificate_error(error: &CertificateError) -> String {
             Some(webpki::Error::UnsupportedCertVersion) => "is not an X.509 version 3 certificate",
             Some(webpki::Error::EndEntityUsedAsCa) => "is signed by a certificate that is not a CA",
             Some(_) => "has an unsupported extension, or violates a constraint of its CA",
-            // The message comes from one of our own verifiers.
+            // This error comes from one of our own certificate verifiers, so its message is already
+            // readable.
             None => return other.0.to_string(),
         },
         _ => "is not valid",

@@ -18,7 +18,8 @@ use rustls::{CertificateError, RootCertStore};
 pub use errors::{explain, explain_io, is_marked_as_ca};
 pub use trust::{client_config, roots};
 
-/// Error messages never quote the input, because it may contain a private key.
+/// Why a certificate or key is unusable. The error messages never quote the input, because it may
+/// contain a private key.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Invalid {
     #[error("no X.509 version 3 certificate in PEM format was found")]

@@ -1,7 +1,7 @@
 //! Builds the binaries of other packages for a test.
 //!
-//! Cargo builds only the binaries of the package under test. Any other file in `target/debug` may be
-//! stale, so tests get such a path only from [`build`].
+//! Cargo builds only the binaries of the package under test. Any other binary in `target/debug` may
+//! be stale, so tests must get its path from [`build`], which rebuilds it first.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,8 @@ pub fn checkout() -> PathBuf {
 }
 
 /// Returns a command for a build tool such as `cargo` or `make`, without the variables that cargo
-/// sets for tests. Some build scripts depend on them and would be rerun.
+/// sets for tests. Some build scripts track those variables, so inheriting them would trigger a
+/// rebuild.
 pub fn build_tool(program: &str) -> Command {
     let mut command = Command::new(program);
     for (name, _) in env::vars_os() {

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 /// Returns the timeout for a wait: one minute, or `PAXOS_PATIENCE_SECONDS`. Only a failing test
-/// waits this long. The full suite raises it, because it runs six tests on the same CPUs.
+/// waits this long. The full suite raises the timeout, because it runs six tests on the same CPUs.
 pub fn wait_timeout() -> Duration {
     let seconds = std::env::var("PAXOS_PATIENCE_SECONDS")
         .map_or(60, |text| text.parse().expect("PAXOS_PATIENCE_SECONDS must be an integer"));
@@ -15,7 +15,7 @@ pub fn wait_timeout() -> Duration {
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Waits until `is_done` returns true. Panics with `what` after [`timeout`].
+/// Waits until `is_done` returns true. Panics with `what` after [`wait_timeout`].
 pub async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
     let (began, timeout) = (Instant::now(), wait_timeout());
     while !is_done().await {
@@ -24,7 +24,7 @@ pub async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
     }
 }
 
-/// Blocking variants.
+/// Blocking variants of the polling helpers, for synchronous tests.
 pub mod blocking {
     use super::{Duration, Instant, POLL_INTERVAL, wait_timeout};
 
@@ -37,8 +37,9 @@ pub mod blocking {
             if value.is_some() || began.elapsed() >= wait_timeout {
                 return value;
             }
-            // Back off as the wait goes on. Back off further if the check is expensive, such as
-            // running `paxosctl`, because it takes CPU time from the servers it is waiting for.
+            // Poll less often as the wait gets longer. Allow longer pauses if the check is
+            // expensive (such as running `paxosctl`), because the check competes for CPU with the
+            // servers under test.
             let pause_max =
                 (4 * poll_started.elapsed()).clamp(10 * POLL_INTERVAL, 100 * POLL_INTERVAL);
             std::thread::sleep((began.elapsed() / 5).clamp(POLL_INTERVAL, pause_max));

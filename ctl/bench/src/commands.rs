@@ -13,7 +13,8 @@ use crate::greedy::{Client, command, complete};
 const CASES: &str = include_str!("commands.txt");
 /// Only the fastest round is reported, because other load on the machine can only add time.
 const ROUNDS: usize = 3;
-/// A prime, so that its multiples modulo the collection size are scattered and do not repeat.
+/// The step between the element numbers that a case accesses. It is prime, so its multiples modulo
+/// the collection size are scattered and do not repeat.
 const STRIDE: usize = 1_061_807;
 
 #[derive(Clone, Copy, Debug)]

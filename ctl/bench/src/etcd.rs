@@ -50,7 +50,8 @@ async fn connect(address: &str) -> Result<SendRequest<Bytes>> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let (sender, connection) = h2::client::handshake(stream).await?;
-    // A connection error also fails the requests, so the clients will report it.
+    // The task's result can be ignored: a connection error also fails the requests, and the clients
+    // report those failures.
     tokio::spawn(connection);
     Ok(sender)
 }

@@ -34,7 +34,7 @@ enum Behavior {
     Reads(fn() -> Vec<u8>),
     /// Sends the request once and never reads.
     ReadsNothing(fn() -> Vec<u8>),
-    /// Sends one of the requests, never reads, and reconnects after a short time.
+    /// Each connection sends one of the requests, never reads, and reconnects after a short time.
     Reconnects(fn() -> Vec<Vec<u8>>),
 }
 
@@ -212,8 +212,8 @@ pub fn measure(
     duration: Duration,
 ) -> Result<Measurement> {
     let address = if greedy.at_follower { follower } else { leader };
-    // All greedy clients share one background thread. With one thread each, the normal client would
-    // be measuring CPU contention.
+    // All greedy clients share one background thread. With one thread each, they would compete with
+    // the normal client for the CPU and inflate its latencies.
     let greedy_thread = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let this_thread = Builder::new_current_thread().enable_all().build()?;
     let mut normal = this_thread.block_on(Client::connect(leader))?;
@@ -246,7 +246,8 @@ async fn let_keys_expire(client: &mut Client, count: usize) -> Result<()> {
     let for_all = |name: &str, last: &str| {
         complete(pipeline(count, |n| command(&[name, &format!("expiring:{n}"), last])))
     };
-    // Time the first pass to estimate how long the second will take.
+    // Time the `SET` pass, and use it to pick an expiration time that falls after the end of the
+    // `PEXPIREAT` pass.
     let began = Instant::now();
     client.round_trip(&for_all("SET", "v")).await?;
     let deadline = SystemTime::now() + 3 * began.elapsed();
@@ -308,7 +309,8 @@ impl Client {
                     return std::future::pending().await;
                 }
                 Behavior::Reconnects(_) => {
-                    // The node may stop reading, or close the connection.
+                    // Bound the write and ignore its errors, because the node may stop reading or
+                    // close the connection.
                     let send =
                         tokio::time::timeout(RECONNECT_INTERVAL, self.stream.write_all(&request));
                     let _ = tokio::join!(send, tokio::time::sleep(RECONNECT_INTERVAL));

@@ -11,12 +11,12 @@ use workload::speed::{Measured, Result, Server, Stopwatch, Wait, Workload, block
 
 const TRANSACTIONS: usize = 50;
 
-// The keys and arguments are those that `MONITOR` shows for BullMQ 3.4.4 for Python, with the option
-// `removeOnComplete`. The binary arguments are MessagePack.
+// The keys and arguments below were captured with `MONITOR` from BullMQ 3.4.4 for Python, using the
+// `removeOnComplete` option. The binary arguments are MessagePack.
 const PREFIX: &str = "bull:jobs:";
 const ADD_KEYS: &[&str] =
     &["wait", "paused", "meta", "id", "completed", "delayed", "active", "events", "marker"];
-/// The leading keys of both worker scripts.
+/// The first keys passed to both worker scripts, `moveToActive` and `moveToFinished`.
 const WORKER_KEYS: &[&str] = &[
     "wait",
     "active",
@@ -52,8 +52,8 @@ pub enum Kind {
     Transactions,
 }
 
-/// Runs all clients on this thread. For BullMQ, `owner` first loads the scripts from the `scripts`
-/// directory.
+/// Measures one job queue workload, running all clients on this thread. For BullMQ, it first loads
+/// the scripts in the `scripts` directory through `owner`.
 pub fn measure(
     kind: Kind,
     server: &Server,

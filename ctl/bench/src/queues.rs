@@ -15,9 +15,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of clients in the idle-worker and Pub/Sub scenarios.
 const CLIENT_COUNT: usize = 1_000;
 const WORKERS_PER_NODE: usize = 4;
-/// A measurement runs past its duration until it has this many samples.
+/// The minimum number of latency samples. A measurement runs past its duration if it has fewer.
 const SAMPLES_MIN: u64 = 10;
-/// Long enough for a worker that just received a job to block again.
+/// The delay between timed commands. It is long enough for a worker that just received a job to
+/// block again.
 const PAUSE: Duration = Duration::from_millis(2);
 const PAYLOAD: &[u8] = &[b'v'; 100];
 
@@ -31,15 +32,15 @@ const RECEIVER: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
-    /// One job at a time for a worker on a follower. With `has_rivals`, each other node has a
-    /// competing worker.
+    /// Measures how quickly a blocked worker on a follower receives a job, pushing one job at a
+    /// time. With `has_rivals`, each other node has a competing worker.
     WakeUp { has_rivals: bool },
-    /// Identical workers on all nodes, with `open_jobs` jobs pushed but not yet received at any
-    /// time.
+    /// Measures how jobs are distributed among identical workers on all nodes. At any time,
+    /// `open_jobs` jobs have been pushed but not yet received.
     Shares { open_jobs: usize },
     /// Workers on all nodes that never get a job. Each one retries after a one-second timeout.
     IdleWorkers,
-    /// One message at a time for subscribers on all nodes.
+    /// Publishes one message at a time to subscribers on all nodes.
     Message,
 }
 
@@ -71,7 +72,7 @@ struct Receipt {
     at: Instant,
 }
 
-/// Runs all clients on this thread.
+/// Measures one scenario, running all clients on this thread.
 pub fn measure(nodes: &Nodes, scenario: Scenario, duration: Duration) -> Result<Measured> {
     // Use a fresh key, so that workers and jobs from earlier measurements do not interfere.
     let key = &format!("queue:{}", SystemTime::UNIX_EPOCH.elapsed()?.as_nanos());
@@ -233,7 +234,8 @@ impl Receivers {
     }
 
     async fn add_subscriber(&mut self, nodes: &Nodes, node: usize, channel: &str) -> Result<()> {
-        // The first subscriber gets no message until all others have subscribed.
+        // Use a long timeout, because the first subscriber gets no message until all others have
+        // subscribed.
         let mut connection = Connection::open(&nodes[node], 10 * TIMEOUT).await?;
         succeeded(connection.call(&[b"SUBSCRIBE", channel.as_bytes()]).await?)?;
         let sender = self.sender.clone();

@@ -56,7 +56,7 @@ pub fn paxosctl_binary() -> &'static str {
     BINARY.to_str().expect("the path is UTF-8")
 }
 
-/// Returns the path of a debug build of `paxos-node`, which has the test hooks.
+/// Returns the path of a debug build of `paxos-node`, which is compiled with test hooks.
 pub fn node_with_test_hooks() -> PathBuf {
     debug_binary_dir().join("paxos-node")
 }
@@ -66,14 +66,16 @@ pub fn store_versions_of(binary: &Path) -> StoreVersions {
     StoreVersions::from_binary(&std::fs::read(binary).unwrap()).expect("each node has a marker")
 }
 
-/// Returns the store version of a new cluster.
+/// Returns the store version that a newly created cluster uses: the newest one that the node binary
+/// supports.
 pub fn store_version() -> u32 {
     static NEWEST: LazyLock<u32> = LazyLock::new(|| store_versions_of(node_binary()).newest);
     *NEWEST
 }
 
-/// Writes a node binary that poses as a release `count` store versions newer than this one. Only
-/// its version marker differs. Returns its newest store version.
+/// Writes a copy of the node binary to `path`, with its version marker patched to look like a
+/// release that is `count` store versions newer. Returns the newest store version that the copy
+/// claims to support.
 pub fn write_later_release(path: &Path, count: u32) -> u32 {
     let newest = store_version() + count;
     let mut binary = std::fs::read(node_binary()).unwrap();

@@ -97,8 +97,7 @@ pub fn assert_within(what: &str, measured: Duration, promised: Duration) {
     );
 }
 
-/// Restores the default node timeouts, for tests that measure how quickly another node takes over
-/// as leader.
+/// Resets the timeouts in `spec` to the node defaults, for tests that measure failover time.
 pub fn default_timeouts(spec: &mut Spec) {
     let Behaviour { silence_ms, stalled_ms, lease_ms, phase1_ms, .. } = Behaviour::default();
     spec.behaviour =
@@ -149,8 +148,8 @@ pub async fn start_with_users(servers: u32, users: &[User]) -> TestCluster {
 }
 
 /// Starts three nodes with long timeouts. On a busy machine a leadership transfer may take a second
-/// instead of a few milliseconds, and the default timeouts would cancel it. With `STRICT`, the
-/// nodes use the default timeouts.
+/// instead of a few milliseconds, and the default timeouts would abort the transfer. With `STRICT`,
+/// the nodes use the default timeouts.
 pub async fn start_with_long_timeouts() -> TestCluster {
     if is_strict() {
         return start(3, default_timeouts).await;
@@ -168,8 +167,8 @@ pub fn unique_address() -> IpAddr {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     loop {
         let count = COUNT.fetch_add(1, Ordering::SeqCst);
-        // Concurrent tests often have adjacent process ids, so multiply to spread them over the
-        // address range. Avoid 127.0.x.x, which other processes may be using.
+        // Concurrent tests often have adjacent process ids, so hash the id to spread their
+        // addresses over the range. Avoid 127.0.x.x, which other processes may be using.
         let mixed = std::process::id().wrapping_add(count * 100_003).wrapping_mul(0x9E37_79B1);
         let [_, b, c, d] = mixed.to_be_bytes();
         let address = Ipv4Addr::new(127, b.clamp(1, 254), c, d.clamp(1, 254));
@@ -297,13 +296,13 @@ pub async fn scrub(cluster: &LocalCluster, id: u32) -> u64 {
     repaired_count(cluster, id).await
 }
 
-/// Makes these nodes trim their logs up to the current slot. This takes two snapshots.
+/// Makes each of `nodes` trim its log up to its current chosen slot, which requires two snapshots.
 pub async fn trim_logs(cluster: &TestCluster, nodes: &[u32]) {
     let mut client = Client::new(cluster.target(), 0);
     for &node in nodes {
         let slot = status_of(cluster, node).await.chosen_slot;
         until("a trimmed log", async || {
-            // Each snapshot must cover a new slot.
+            // Append a log entry, because each snapshot must cover at least one new slot.
             call(&mut client, &[b"DEL", b"no such key"]).await;
             request_snapshot(cluster, node).await;
             status_of(cluster, node).await.first_kept_slot > slot + 1
@@ -312,8 +311,8 @@ pub async fn trim_logs(cluster: &TestCluster, nodes: &[u32]) {
     }
 }
 
-/// Runs `paxos-node` with the settings of this node and these arguments. Returns its output or
-/// its error message.
+/// Runs `paxos-node` with the config file of `node` and the arguments `words`. Returns stdout on
+/// success and stderr on failure.
 pub fn run_node_command<'a>(
     node: &LocalNode,
     words: impl IntoIterator<Item = &'a str>,
@@ -382,8 +381,9 @@ pub fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// Returns a load of at most 200 commands a second. It is for tests that mostly wait for `paxosctl` or
-/// Prometheus, where a full load would slow down all other tests for minutes.
+/// Returns the spec of a workload of at most 200 commands per second. Meant for tests that mostly
+/// wait for `paxosctl` or Prometheus, where a full-speed workload would slow down all other tests
+/// for minutes.
 pub fn light_load(target: Target, clients: usize) -> LoadSpec {
     let pause = Some(Duration::from_millis(5 * clients as u64));
     LoadSpec { pause, ..LoadSpec::new(target, clients) }

@@ -33,10 +33,11 @@ impl Sshd {
         keygen(&path("host_key"));
         keygen(&path("user_key"));
         fs::copy(path("user_key.pub"), path("authorized_keys")).unwrap();
-        // sshd needs this empty directory. Ignore errors: if this user may not create it, the
-        // system has already done so.
+        // sshd requires this empty directory. Ignore errors: if we lack permission to create it,
+        // the system is expected to have created it already.
         let _ = fs::create_dir_all("/run/sshd");
-        // No test may change the real crontab of this account.
+        // Shadow `crontab` with a stub that fails, so that no test can change the real crontab of
+        // this account.
         fs::create_dir(path("bin")).unwrap();
         fs::write(path("bin/crontab"), "#!/bin/sh\necho 'not allowed' >&2; exit 1\n").unwrap();
         fs::set_permissions(path("bin/crontab"), fs::Permissions::from_mode(0o755)).unwrap();
@@ -66,15 +67,16 @@ impl Sshd {
 
     /// Returns the number of open TCP connections to this sshd.
     pub fn clients(&self) -> usize {
-        // A row has the remote address and port, and then the state. 01 means established.
+        // Each row of `/proc/net/tcp` has the remote address and port in hex, followed by the state
+        // (01 = established).
         let row = format!(" 0100007F:{:04X} 01 ", self.port);
         fs::read_to_string("/proc/net/tcp").unwrap().matches(&row).count()
     }
 
     pub async fn await_no_clients(&self) {
         let ended = until("all connections are closed", async || self.clients() == 0);
-        // Waiting longer would prove nothing, because sshd itself drops an incomplete login after
-        // two minutes.
+        // A longer timeout would make this check meaningless, because sshd itself closes an
+        // incomplete login after two minutes.
         tokio::time::timeout(Duration::from_secs(60), ended).await.expect("ssh is still connected");
     }
 
@@ -99,8 +101,9 @@ impl Sshd {
         }
     }
 
-    /// Creates a node's directories. Under root, it also hands them to another account, because
-    /// deploying would otherwise create a node account on this machine.
+    /// Creates a node's deploy and data directories. When run as root, also chowns them to
+    /// `daemon`, because deploying into root-owned directories would create a system account for
+    /// the node on this machine.
     pub fn create_node_dirs(&self, name: &str) {
         let give = "mkdir -p $0 $0-data && chmod 755 . && chown -R daemon $0 $0-data";
         Command::new("sh").args(["-c", give, name]).current_dir(&self.directory).output().unwrap();

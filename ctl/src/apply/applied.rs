@@ -27,8 +27,8 @@ pub struct Applied<'a> {
     pub(super) has_changed_services: bool,
     /// One error for each service that did not complete.
     pub(super) failed_services: Vec<Error>,
-    /// The services whose start or restart was postponed, grouped by the risk that the user did not
-    /// allow.
+    /// The names of the services whose start or restart was postponed because the user did not
+    /// accept a risk, grouped by that risk.
     pub(super) postponed: BTreeMap<RiskKind, Vec<String>>,
 }
 
@@ -57,8 +57,8 @@ impl<'a> Applied<'a> {
         }
     }
 
-    /// Records the plan that was executed on the nodes. For a service, the report keeps the plan
-    /// that was shown.
+    /// Records the plan that was executed on the nodes. Does nothing for a service, which is always
+    /// reported with the plan that was shown to the user.
     pub(super) fn record_executed(&mut self, planned: &Planned<'_>, audit_id: String) {
         if let Group::Nodes = planned.group {
             self.record_node_plan(planned);
@@ -126,7 +126,8 @@ impl<'a> Applied<'a> {
         should_say_next
     }
 
-    /// Returns the fields for `-o json`, where services are called `companions`.
+    /// Returns the fields for `-o json`. In that output, services are listed under the key
+    /// `companions`.
     fn json(&self, context: &Context) -> Value {
         let mut json = json!({ "dry_run": context.global.dry_run });
         if !self.selected_nodes.is_empty() {

@@ -53,7 +53,7 @@ fn plan_with_summary(context: &Context, plan: &Plan) -> String {
     text + gap + &plan.summary()
 }
 
-/// Colors each line of a plan according to its sign.
+/// Colors each line of a plan according to whether it is an addition, removal, update or warning.
 fn styled(context: &Context, lines: &[Line]) -> String {
     let mut text = String::new();
     for line in lines {
@@ -71,14 +71,15 @@ fn styled(context: &Context, lines: &[Line]) -> String {
 /// The user's decision on the risks of a plan.
 pub(super) enum Consent {
     Given,
-    /// Because of this risk, starting the service is left to a later command. This is not an error.
+    /// The user did not accept this risk, so starting the service is left to a later command. This
+    /// is not an error.
     Postponed(RiskKind),
     Declined(Error),
 }
 
 /// Returns each plan with the user's decision on its risks. Plans with the same risks share one
-/// prompt, and there is no prompt for the `accepted` risks. An explicitly selected service is never
-/// postponed.
+/// prompt, and there is no prompt for the `accepted` risks. For a service selected with `-n` or
+/// `-l`, declining a risk is an error instead of postponing the start.
 pub(super) fn ask_about_risks<'a>(
     context: &Context,
     plans: Vec<Planned<'a>>,
@@ -117,7 +118,8 @@ pub(super) fn ask_about_risks<'a>(
     decisions
 }
 
-/// Prompts for those risks of a plan that `--allow` does not cover. `--yes` is not sufficient.
+/// Asks the user to accept each of `risks` that `--allow` does not cover. `--yes` does not skip
+/// this prompt.
 pub fn confirm_risks(context: &Context, risks: &BTreeSet<Risk>) -> Result<()> {
     let not_allowed: Vec<&Risk> =
         risks.iter().filter(|risk| !context.global.allow.contains(&risk.kind)).collect();

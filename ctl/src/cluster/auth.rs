@@ -1,4 +1,4 @@
-//! Connects and authenticates a command to the nodes as a Redis client.
+//! Lets a `paxosctl` command connect and authenticate to the nodes as a Redis client.
 
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ fn tls(inventory: &Inventory) -> Result<Option<Tls>> {
     Ok(Some(Trust::of(tls.certificates.ca())?.client_config()))
 }
 
-/// Returns a hint on how applications connect to the cluster.
+/// Returns a hint that explains how to connect applications to the cluster through a gateway.
 pub fn gateway_hint(inventory: &Inventory) -> String {
     if let Some(gateway) = inventory.gateways().next() {
         let address = monitoring::monitor::local((gateway.listen, gateway.client_port).into());

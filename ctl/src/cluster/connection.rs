@@ -40,7 +40,8 @@ pub async fn connect_to_change(context: &Context, inventory: &Inventory) -> Flee
     }
     let unwritable = lock::skip_unwritable(&mut fleet).await;
     if context.has_selection() {
-        // Callers only report errors for selected hosts, so warn here.
+        // Callers report errors only for selected hosts, so warn here in case an unwritable host is
+        // not selected.
         context.ui.warn_all(
             unwritable.iter().map(|it| it.message().and("; treating this host as unreachable")),
         );

@@ -1,7 +1,7 @@
 //! The `INVENTORY.created` marker file, which records that an inventory's cluster has data worth
 //! restoring. It is written by `restore`, and by `up` if the inventory has `[backup]`. If all hosts
-//! are replaced, it is the only evidence of the previous cluster, and makes `up` prompt before
-//! creating an empty one.
+//! are replaced, this file is the only evidence that the cluster existed, so `up` prompts before
+//! creating an empty cluster when it finds the file.
 
 use std::fs;
 use std::path::PathBuf;
@@ -41,7 +41,8 @@ pub fn forget(context: &Context) {
     }
 }
 
-/// Returns `None` if the inventory is not a regular file, for example stdin.
+/// Returns the path of `INVENTORY.created`, or `None` if the inventory is not a regular file, for
+/// example stdin.
 fn record_path(context: &Context) -> Option<PathBuf> {
     let inventory = context.global.inventory.canonicalize().ok().filter(|it| it.is_file())?;
     let mut path = inventory.into_os_string();

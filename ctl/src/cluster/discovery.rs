@@ -2,7 +2,8 @@
 //!
 //! Such a cluster has no inventory and no sshd, so `-i` takes its directory instead. `run` holds a
 //! locked marker file in that directory (see [`markers`]), which other commands find through
-//! `/proc`. This avoids a registry of clusters, in which a killed `run` would leave stale entries.
+//! `/proc`. A central registry of clusters would not work as well, because a killed `run` would
+//! leave a stale entry in it.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -56,7 +57,8 @@ pub fn select_running_cluster(global: &mut Global, ui: &Ui) -> Result<()> {
                     "ignoring the cluster in {dir}, because {why}; use `-i {dir}` to select it"
                 ));
             }
-            // Root sees every account's clusters, and a warning for each would just be noise.
+            // Do not warn about clusters outside the current directory: root sees every account's
+            // clusters, and a warning for each would just be noise.
             Err(_) => {}
         }
     }
@@ -139,7 +141,8 @@ impl RunCluster {
                         security = { peers = \"plain\", clients = \"open\" }\n"
             .to_owned();
         for LocalNode { id, name, listen, .. } in (1..=self.spec.servers).map(|id| self.node(id)) {
-            // These two directories are never used, but must be distinct for each node on a host.
+            // `deploy_dir` and `data_dir` are never used, but the inventory parser requires them to
+            // be distinct for each node on a host.
             text += &format!(
                 "[[host]]\nname = \"{name}\"\nid = {id}\naddress = \"{}\"\n\
                  deploy_dir = \"/unused/{name}/deploy\"\ndata_dir = \"/unused/{name}/data\"\n",

@@ -58,8 +58,8 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
                  it",
             ));
     }
-    // Compare the path, not its source: while PAXOS_INVENTORY is set, suggested commands pass the
-    // default inventory with -i.
+    // Check the path rather than `global.source`, because the default inventory can also be passed
+    // with -i. The commands that hints suggest do so when PAXOS_INVENTORY is set.
     if path == Path::new(DEFAULT_INVENTORY) && loopback::state() == State::Copied {
         return Err(Error::usage("cannot use this directory's cluster")
             .because("its inventory was copied from another checkout, which owns that cluster")

@@ -64,8 +64,8 @@ const DEFAULT_DATA_BYTES: u64 = 16 << 20;
 const KEYS_PER_REMOVAL: usize = 1_000;
 /// Number of `DEL` attempts per node. Each retry goes to the next node.
 const REMOVAL_ATTEMPTS: usize = 2;
-/// Size limit for one pipeline. A client sends its whole pipeline before it reads, so with a larger
-/// one the node would stall waiting for the client to read.
+/// Size limit for one pipeline. A client sends its whole pipeline before it reads any reply, so a
+/// larger pipeline would stall: the node would be waiting for the client to read.
 const PIPELINE_BYTES_MAX: usize = 4 << 20;
 /// Size limit for the pipelines of all clients combined, which are held in memory on this machine.
 const ALL_PIPELINES_BYTES_MAX: usize = 1 << 30;
@@ -130,7 +130,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let cluster = Cluster::load(&args.login, context).await?;
     let all_addresses: Vec<String> =
         cluster.inventory.hosts.iter().map(|it| it.client_endpoint()).collect();
-    // This also verifies that authentication works and that the user may delete keys.
+    // This initial `DEL` verifies that authentication works and that the user may delete keys.
     cluster.execute(&["DEL".to_owned(), KEY_PREFIX.to_owned()]).await?;
     let mut target = cluster.target.clone();
     if !context.has_selection() {
@@ -177,8 +177,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
 }
 
-/// Returns the leader's client address. Only addresses in `known` are accepted, because the
-/// password is sent there.
+/// Returns the leader's client address. Only addresses in `known` are accepted, because the clients
+/// will send the password to that address.
 async fn leader(cluster: &Cluster, known: &[String]) -> Result<String> {
     let reply = cluster.execute(&["CLUSTER".to_owned(), "SLOTS".to_owned()]).await?;
     let leader = first_node(&reply).and_then(|address| find_redirect(known, &address));
@@ -200,7 +200,7 @@ fn first_node(reply: &Reply) -> Option<String> {
     Some(format!("{}:{port}", String::from_utf8_lossy(host)))
 }
 
-/// Runs one workload for the duration `duration`. Ctrl-C aborts it with an error.
+/// Runs one workload for `duration`. Ctrl-C aborts it with an error.
 async fn measure(
     server: &Server,
     workload: Workload,
@@ -236,7 +236,7 @@ async fn measure(
     }
 }
 
-/// Removes the keys numbered below `count`, using any of the `nodes`. Returns how many existed.
+/// Removes the benchmark keys `0..count`, using any of the `nodes`. Returns how many existed.
 async fn remove_keys(server: &Server, nodes: Vec<String>, count: u32) -> Result<u64> {
     let attempts = REMOVAL_ATTEMPTS * nodes.len();
     let mut client = Client::new(Target { nodes, ..server.target.clone() }, 0);

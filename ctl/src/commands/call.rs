@@ -34,10 +34,11 @@ pub struct Args {
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum time to wait for a reply. A node without a leader returns an error before then.
+/// Maximum time to wait for a reply. A node that cannot find a leader returns an error before this
+/// timeout expires.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
-/// Enough for the largest value, or for a million keys. Replies are bounded because the node may be
-/// compromised.
+/// Maximum reply size: enough for the largest value, or for a million keys. The limit protects
+/// against a compromised node.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 const TLS_HINT: &str = "`paxosctl up --dry-run` shows whether the nodes have the certificates that the inventory \
      specifies";
@@ -63,8 +64,8 @@ impl Cluster {
         let target =
             login.target(&inventory, &cluster::select(context, &inventory)?, REPLY_TIMEOUT).await?;
         if target.credentials.is_some() && context.global.source == Source::Run {
-            // Any local account could bind the port of a node that is down and capture the
-            // password.
+            // This cluster was auto-detected, so do not send it a password: any local account could
+            // bind the port of a node that is down and capture it.
             return Err(Error::usage(
                 "cannot authenticate to a `paxosctl run` cluster without `-i`",
             )
@@ -141,8 +142,8 @@ impl Cluster {
     }
 }
 
-/// Downgrades an "unavailable" error to "unknown" if this machine cannot reach the client ports of
-/// `target`. In that case no node was contacted, and the cluster may be healthy.
+/// Changes the kind of `error` from `Unavailable` to `Unknown` if this machine cannot reach the
+/// client ports of `target`. In that case no node was contacted, so the cluster may be healthy.
 async fn diagnose_blocked_ports(error: Error, target: &Target) -> Error {
     let addresses = target.nodes.iter().map(|address| target.route(address).to_owned());
     if !deploy::discovery::preflight::are_blocked(addresses.collect()).await {

@@ -65,20 +65,21 @@ pub struct Options {
 
 /// With fewer servers, any fault would cost the cluster its quorum.
 pub const SERVERS_MIN: u32 = 3;
-/// Minimum number of full-speed clients. A single client would often be stuck on a frozen node, and
-/// would not show how soon the cluster accepts writes again.
+/// Minimum number of clients that send requests at full speed. A single client would often be stuck
+/// on a frozen node, and could not measure how soon the cluster accepts writes again.
 const CLIENTS_MIN: usize = 8;
-/// Time after which a direct client tries another node.
+/// Time after which a client that connects directly, without the gateway, tries another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// After a fault, a node counts as recovered once it lags by at most this many slots. It never
 /// catches up completely while clients are writing.
 const LAG_MAX: u64 = 2_000;
-/// Timeout for reading back all data at the end. The shorter one applies if a node exited on its
-/// own, because some keys may then be permanently unreadable.
+/// Timeout for reading back all data at the end. `READ_TIMEOUT_AFTER_CRASH` applies instead if a
+/// node exited on its own, because some keys may then be permanently unreadable.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_TIMEOUT_AFTER_CRASH: Duration = Duration::from_secs(5);
-/// Shorter gaps between acknowledged writes are normal on a busy machine.
+/// The shortest gap between acknowledged writes that is reported as a pause. Shorter gaps are
+/// normal on a busy machine.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 
 /// The result of a chaos run.
@@ -100,9 +101,8 @@ struct Run<'a> {
     abort_reason: Option<String>,
 }
 
-/// Injects faults for the duration `duration`, or until Ctrl-C. A fault in progress always runs to
-/// completion. Leaves the cluster running: the caller must stop it, then call
-/// [`ChaosResult::publish`].
+/// Injects faults for `duration`, or until Ctrl-C. A fault in progress always runs to completion.
+/// Leaves the cluster running: the caller must stop it, then call [`ChaosResult::publish`].
 pub async fn run(
     args: &Options,
     clients: usize,
@@ -120,7 +120,8 @@ pub async fn run(
     context.ui.say(format!("`{command}` replays this fault schedule"));
 
     let target = Target { timeout: REQUEST_TIMEOUT, ..cluster.target() };
-    // The mixed clients record the history, so that it covers the whole run.
+    // The full-speed clients record no history. `mixed_clients` record it instead, so that it
+    // covers the whole run.
     let spec = Spec { history_max: 0, ..load::spec("chaos", target.clone(), clients) };
     let load = Load::start(spec);
     let stats = load.stats().clone();
@@ -153,7 +154,7 @@ pub async fn run(
     let (delivery, delivery_record) = actors.finish(read_timeout).await;
     run.compare_nodes().await;
     let Run { routes, faults, problems: node_problems, abort_reason, .. } = run;
-    // Data errors come first, because they show the impact on users.
+    // List data errors first, because they show the impact on users.
     let mut problems = explain::errors_in_data(&verification, &finished);
     problems.extend(explain::impossible_replies(&mixed_results.impossible_replies()));
     problems.extend(explain::wrong_delivery(&delivery));
@@ -258,7 +259,8 @@ impl Run<'_> {
             }
             let from_ns = self.stats.now_ns();
             if let Err(error) = self.inject_fault(&step).await {
-                // From this fault on, failed requests are not counted against the gateway.
+                // The run is being aborted, so do not blame the gateway for requests that failed
+                // after this fault began.
                 self.routes.excuse(from_ns..u64::MAX);
                 return self.abort(&error);
             }
@@ -339,8 +341,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns the ids of all nodes, leader first. The random number `first_follower` selects the
-    /// second one.
+    /// Returns the ids of all nodes, leader first. The random number `first_follower` selects which
+    /// follower comes next.
     fn ids_with_leader_first(&self, leader: u32, first_follower: usize) -> Vec<u32> {
         let mut ids: Vec<u32> = self.cluster.nodes.iter().map(|node| node.id).collect();
         ids.retain(|id| *id != leader);
@@ -351,8 +353,8 @@ impl Run<'_> {
     }
 
     /// Requests a snapshot from one node, round-robin, because a short run writes too little to
-    /// trigger one. After a later kill, some nodes then load a snapshot while others replay more of
-    /// their log.
+    /// trigger a snapshot. When nodes are later killed and restarted, some therefore load a
+    /// snapshot while others replay more of their log.
     async fn request_snapshot(&mut self) {
         let index = self.faults.len() % self.cluster.nodes.len();
         if let Some(status) = &self.cluster.statuses().await[index] {
@@ -388,8 +390,8 @@ impl Run<'_> {
         }
     }
 
-    /// Records a problem for each node that exited on its own, which a node does when it detects
-    /// wrong data.
+    /// Records a problem for each node that exited on its own. A node does that when it detects
+    /// incorrect data.
     fn record_exits(&mut self) {
         for node in &mut self.cluster.nodes {
             if node.check_running().is_err() {
@@ -410,8 +412,8 @@ impl Run<'_> {
 
     /// Checks that no ballot had two leaders, and that all nodes have the same data.
     async fn compare_nodes(&mut self) {
-        // An error means that a node has exited or is lagging. An exit is recorded below, and lag
-        // only makes `compare_states` compare fewer slots.
+        // Ignore errors, which mean that a node has exited or is lagging. An exit is recorded
+        // below, and lag only makes `compare_states` compare fewer slots.
         let _ = self.cluster.wait_until_caught_up(READ_TIMEOUT_AFTER_CRASH).await;
         self.record_exits();
         let logs = self.cluster.nodes.iter().map(|node| {

@@ -99,6 +99,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         async |host: &Host| preflight::check_service(&inventory, &architectures, host).await;
     for found in deploy::remote::fleet::in_parallel(service_hosts, parallel, check).await {
         host_count += usize::from(found.is_ok());
+        // An unreachable gateway or monitor is only a warning, unless no nodes are being checked.
         // An application machine that is powered off must not block `check && up`.
         let result = if nodes.is_empty() { Outcome::Fail } else { Outcome::Warn };
         findings.extend(found.unwrap_or_else(|error| vec![unreachable_finding(&error, result)]));
@@ -172,8 +173,8 @@ fn show(context: &Context, hosts: &[Host], findings: &[Finding]) {
         let found = Vec::from_iter(findings.iter().filter(|finding| finding.result == result));
         let messages =
             found.iter().map(|it| (Some(&*it.node), message!(it.check, it.message.clone())));
-        // Passed checks keep their host addresses instead of being merged, because -v asks for
-        // details.
+        // Do not merge similar messages of passed checks: -v asks for details, so each message
+        // keeps its host's address.
         let hosts = if result == Outcome::Pass { &[] } else { hosts };
         for group in repeats::group(hosts, messages) {
             let Finding { check, message, .. } = found[group.first];

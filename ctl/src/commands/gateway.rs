@@ -86,7 +86,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let Args { seeds, listen, socket, http, tls, ca, hold, memory } = args;
     let tls =
         if tls || ca.is_some() { Some(Trust::of(ca.as_deref())?.client_config()) } else { None };
-    // With `-v`, logging is already initialized.
+    // With `-v`, logging is already initialized, so initialize it here only without `-v`.
     let _log = (context.global.verbose == 0).then(ui::start_service_tracing);
     let options =
         Options { seeds, routes: None, listen, socket, http, tls, hold, memory_bytes_max: memory };
@@ -133,9 +133,10 @@ fn explain_misconfiguration(problems: Vec<Misconfiguration>) -> Error {
     error
 }
 
-/// Returns the process's free memory to the operating system. Left alone, glibc only trims the top
-/// of a heap, and keeps up to 64 MiB of it. The allocator that the nodes use is not an option here:
-/// it reserves so much address space that `paxosctl` would not start under `ulimit -d`.
+/// Returns the process's free memory to the operating system. By default, glibc releases only the
+/// free memory at the top of a heap, and retains up to 64 MiB even there. The allocator that the
+/// nodes use is not an option here: it reserves so much address space that `paxosctl` would not
+/// start under `ulimit -d`.
 fn return_free_memory() {
     // SAFETY: these functions take no pointers, and they acquire the allocator's locks.
     #[cfg(target_env = "gnu")]

@@ -58,7 +58,7 @@ mod tests {
             let name = command.get_name();
             let is_listed = |line: &str| line.get(8..).is_some_and(|rest| rest.starts_with(name));
             let is_shown = match command.is_hide_set() {
-                // Users reach it through `make ssh_up`.
+                // `loopback` is deliberately not in the help: users run it through `make ssh_up`.
                 true if name == "loopback" => true,
                 true => FOOTER.contains(&format!(" {name}")),
                 false => help.lines().any(is_listed),

@@ -104,7 +104,7 @@ fn render(args: &Args) -> Result<String> {
 }
 
 /// Returns the inventory lines for a node. `nth` is the number of earlier nodes on the same
-/// machine. If there are any, the new node gets different ports and directories.
+/// machine. If it is not zero, the node gets its own ports and directories.
 fn describe_node(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
     let mut text =
         format!("\n[[host]]\nname = \"n{id}\"\nid = {id}\n{}", address_and_ssh_lines(host));

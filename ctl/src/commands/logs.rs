@@ -86,8 +86,8 @@ fn past_time(text: &str) -> Result<SystemTime, &'static str> {
     Ok(time.max(UNIX_EPOCH))
 }
 
-/// A host reports at most three gaps: one for the start of its history, one for its output, and one
-/// for its log.
+/// Maximum number of gaps (ranges of missing lines) that a host reports: one if its log starts
+/// after `--since`, one for the node's output file, and one for its log files.
 const GAPS_MAX: usize = 3;
 /// Longer lines are truncated, because `logs -f` buffers many lines when the terminal is slow.
 const LINE_CHARS_MAX: usize = 10_000;
@@ -149,7 +149,8 @@ fn gap_in(line: &str) -> Option<LogGap> {
 
 /// Prints the log lines of all hosts as they arrive, until Ctrl-C or until all streams have ended.
 async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
-    /// Queue slots reserved for gap reports, so that each host can still report dropped lines.
+    /// Queue capacity reserved for `LogEvent::Gap`, so that each host can still report dropped
+    /// lines when the rest of the queue is full.
     const ROOM_FOR_GAPS: usize = 1_024;
     // The queue must fit the initial backlog, which all hosts send at once.
     let queue_capacity =
@@ -195,8 +196,9 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
     }
 }
 
-/// Splits a host's response into lines. The host sends two parts of at most `count` lines each. Any
-/// further lines are ignored, because many short lines would use a lot of memory.
+/// Splits a host's response into lines. The host sends at most `count` lines of the node's output
+/// and `count` lines of its log. Any further lines are ignored, because many short lines would use
+/// a lot of memory.
 fn lines_with_times(node: &str, text: &str, count: usize) -> Vec<Line> {
     let mut time = String::new();
     let lines = text.lines().filter(|line| !line.is_empty() && gap_in(line).is_none());

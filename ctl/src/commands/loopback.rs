@@ -98,7 +98,7 @@ async fn prepare_inventory(
         true => inventory::with_monitor(&old_text),
         false => old_text.clone(),
     };
-    // The inventory refers to the user's key, so create it first.
+    // The inventory refers to the user's ssh key, so create the keys before parsing it.
     sshd::create_keys(&loopback.dir).await?;
     let inventory = inventory::parse(&text)?;
     if base_port.is_some_and(|port| inventory.all_hosts().all(|host| host.client_port != port)) {
@@ -107,8 +107,8 @@ async fn prepare_inventory(
         ))
         .hint("omit BASE_PORT, or first delete the cluster and its data with `make ssh_clean`"));
     }
-    // While part of the cluster is running, only `up` can distinguish its ports from those of other
-    // processes.
+    // Skip the port check if part of the cluster is running, because then only `up` can tell
+    // whether a port is used by the cluster or by another process.
     if !loopback.has_processes() {
         check_ports(&inventory, is_new)?;
     }
@@ -221,13 +221,13 @@ async fn down(loopback: &Loopback, context: &Context) -> Result<()> {
         return Ok(());
     }
     if sshd::is_running(&loopback.dir) && loopback.copied_from.is_none() {
-        // Send the output to a file instead of the terminal, because its hints need the sshd, which
-        // is about to stop.
+        // Capture the output instead of printing it, because the commands that it suggests need the
+        // sshd, which is about to stop.
         let mut command = paxosctl(&["stop", "--all", "--yes"])?;
         let output = command.output().await.map_err(internal("run `paxosctl stop`"))?;
         if !output.status.success() {
             let log = loopback.dir.join("stop.log");
-            // A full disk must not prevent the shutdown.
+            // Ignore errors: a full disk must not prevent the shutdown.
             let _ = fs::write(&log, [output.stdout, output.stderr].concat());
             context.ui.warn(format!(
                 "`paxosctl stop` failed (see {}); stopping the processes with signals",

@@ -215,9 +215,10 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         && let Some(typed_name) = leaving
         && !context.global.dry_run
     {
-        // A compromised host could claim that it was removed, possibly under a made-up id. Query
-        // only the other hosts, and also check the id that the inventory lists for this name. After
-        // `member replace n1 n1`, that id belongs to the new member, so it must remain.
+        // Verify the removal, because a compromised host could falsely claim that it was removed,
+        // possibly under a made-up id. Query only the other hosts, and also check that the id that
+        // the inventory lists for this name is gone. The exception is `member replace n1 n1`, where
+        // the listed id belongs to the new member.
         let is_name_reused = matches!(action, Change::Replace { .. }) && typed_name == node;
         let listed_host = inventory.host(typed_name).filter(|_| !is_name_reused);
         let removed_ids = [*id, listed_host.map_or(*id, |host| host.id)];
@@ -294,7 +295,7 @@ impl apply::Change for MemberCommand<'_> {
 
 impl MemberCommand<'_> {
     /// Describes how many voters the cluster can still lose, for example `redundancy restored: 3 of
-    /// 3 voters caught up, can drop_packets 1 more`.
+    /// 3 voters caught up, can lose 1 more`.
     fn describe_redundancy(&self, redundancy: &Redundancy) -> String {
         let Redundancy { caught_up, voters, missing, .. } = redundancy;
         let restored = match self.action {
@@ -312,8 +313,9 @@ impl MemberCommand<'_> {
 }
 
 /// Removes a departed member's host from the inventory, because `paxosctl` trusts every host listed
-/// there. Returns true if the file was changed, and prints a warning otherwise. `name` comes from
-/// the command line, but `id` comes from an untrusted node, so both must match.
+/// there. Returns true if the file was changed, and prints a warning otherwise. `id` comes from an
+/// untrusted node, so the host is removed only if it also matches `name`, which comes from the
+/// command line.
 fn forget_host(context: &Context, origin: &str, name: &str, id: u32) -> bool {
     let path = context.global.inventory.as_path();
     let edit = || -> Result<(), Box<dyn std::error::Error>> {

@@ -77,8 +77,8 @@ pub struct Migration {
     pub missing: bool,
 }
 
-/// Runs the migration. Ctrl-C cancels it only before the cutover, when applications switch to the
-/// target.
+/// Runs the migration. Ctrl-C cancels it only before the cutover (the point at which applications
+/// switch to the target).
 pub async fn run(request: Migration, context: &Context) -> Result<()> {
     let Migration { cluster: side, options, .. } = &request;
     let verb = if *side == Side::Target { "import" } else { "export" };
@@ -150,8 +150,8 @@ async fn open_cluster(
         "a migration works on the whole cluster, not on selected nodes",
     )?;
     let cluster = Cluster::load(&options.login, context).await?;
-    // Try a direct command first, to diagnose bad credentials, a bad certificate or a firewall. The
-    // gateway would just wait silently.
+    // Send one command directly to the nodes first, to diagnose bad credentials, a bad certificate
+    // or a firewall. In those cases, the gateway would just wait without reporting an error.
     cluster.execute(&["DBSIZE".to_owned()]).await?;
     let Cluster { inventory, target } = cluster;
     let routes = target.nodes.iter().map(|node| (node.clone(), target.route(node).to_owned()));
@@ -176,7 +176,7 @@ async fn open_cluster(
     Ok((gateway, endpoint))
 }
 
-/// Prints the findings of a dry run. Returns an error if one of them is a problem.
+/// Prints the findings of a dry run. Returns an error if any finding has the level `Problem`.
 fn show_findings(findings: &[Finding], context: &Context) -> Result<()> {
     let (mut items, mut lines) = (Vec::new(), String::new());
     for Finding { level, topic, text } in findings {

@@ -37,8 +37,8 @@ use owner::Owner;
 use process::Detached;
 
 pub(super) const DIR: &str = ".monitor";
-/// An empty marker file that `render --private` creates, so that later membership changes preserve
-/// that choice.
+/// An empty marker file that `render --private` creates, so that the target list keeps using
+/// private addresses when a later membership change rewrites it.
 const PRIVATE_MARKER: &str = "private-addresses";
 /// Maximum time for Prometheus or Grafana to become ready. Two seconds are usually enough, but
 /// Prometheus may have to load many days of data.
@@ -253,7 +253,8 @@ async fn write_files(
     Ok(())
 }
 
-/// Returns the identity by which this cluster recognizes its own target list in a directory.
+/// Returns the cluster's name, uuid and hosts, which are used to check whether an existing
+/// Prometheus target list belongs to this cluster.
 fn owner<'a>(inventory: &Inventory, statuses: impl Iterator<Item = &'a NodeStatus>) -> Owner<'_> {
     let uuid = cluster_state::cluster_uuid(statuses);
     Owner {

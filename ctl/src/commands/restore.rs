@@ -134,17 +134,18 @@ fn describe(backup: &CheckedBackup) -> String {
     format!("{}, from {}", backup_file::describe(&backup.facts), members.join(", "))
 }
 
-/// What a restore expects of the cluster that the backup was taken from.
+/// Whether the cluster that the backup was taken from may still be running during the restore.
 pub enum Source {
-    /// No member is running. The restore verifies this if it can read the backup.
+    /// No member of that cluster may be running. The restore verifies this if it can read the
+    /// backup, which lists the members.
     Stopped(Option<CheckedBackup>),
-    /// The restore is a drill.
+    /// The restore is a drill (`--drill`), so the original cluster may keep running.
     MayRun,
 }
 
 impl Source {
-    /// `backup` is `None` if this machine cannot read it. In that case, the user must verify that
-    /// its cluster is down.
+    /// `backup` is `None` if this machine cannot read the backup file. In that case, warns the user
+    /// to verify that the original cluster is down.
     fn of(is_drill: bool, backup: Option<&CheckedBackup>, context: &Context) -> Source {
         match backup {
             _ if is_drill => Source::MayRun,
@@ -241,13 +242,15 @@ impl Change for Restore<'_> {
     }
 
     fn record_nodes(&self, _: &Context) {
-        // Ignore the error, because only `recover` writes this file.
+        // Ignore the error: only `recover` writes this marker file, so it does not exist after a
+        // plain `restore`.
         let _ = std::fs::remove_file(backup_file::unfinished_marker(&self.file.path));
     }
 
     fn confirm(&self, context: &Context, _: &Plan, _: &AllFacts) -> Result<()> {
         (self.confirm)()?;
-        // If this command is interrupted, `up` must not silently create an empty cluster.
+        // Record the cluster as created now, so that a later `up` does not silently create an empty
+        // cluster if this command is interrupted.
         created::record(context, self.desired.inventory);
         Ok(())
     }
@@ -257,8 +260,8 @@ impl Change for Restore<'_> {
     }
 
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
-        // The user may have answered the prompt hours after the first check. Lost hosts may have
-        // booted since then, and their nodes may be serving clients again.
+        // Check again, because the user may have answered the prompt hours after the first check.
+        // Lost hosts may have booted since then, and their nodes may be serving clients again.
         self.ensure_stopped(run.fleet).await?;
         run.resume = self.command_line().into();
         run.execute().await

@@ -116,7 +116,8 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         Some(file) => from_backup::check(file, &spec, context).await?,
         None => Duration::ZERO,
     };
-    // Warn first, because this may be the reason why `prepare` finds a port in use.
+    // Print this warning before calling `prepare`, because it may explain why `prepare` finds a
+    // port in use.
     setup::warn_about_ports(&spec, &context.ui);
     if setup::prepare(&spec, args.keep)? {
         context.ui.say(format!(
@@ -226,7 +227,8 @@ fn exit_code(verdict: &Verdict) -> ExitCode {
 
 /// Stops the gateway, then the nodes. Warns about nodes that had to be killed.
 async fn stop(gateway: LocalGateway, cluster: &mut LocalCluster, context: &Context) {
-    // The gateway needs the nodes to finish its clients' outstanding commands.
+    // Stop the gateway first, because it needs the nodes to finish its clients' outstanding
+    // commands.
     drop(gateway);
     let killed = cluster.stop(STOP_TIMEOUT).await;
     if !killed.is_empty() {
@@ -244,8 +246,8 @@ struct Observer<'a> {
     led_by: Option<(u32, Ballot)>,
     /// Number of elections after the first, including those that the same node won again.
     elections: u64,
-    /// The leader change count that the first leader reported, and the number of changes since
-    /// then.
+    /// The leader change counter as reported by the first leader of this run. `leader_changes`
+    /// counts the changes since then.
     earlier_changes: Option<u64>,
     leader_changes: u64,
     leader: Option<String>,
@@ -279,7 +281,8 @@ impl<'a> Observer<'a> {
         statuses
     }
 
-    /// Starts the next counter interval if it is due. Returns true if it did.
+    /// If `OUTPUT_INTERVAL` has elapsed, saves the client counters of that interval in `recent`,
+    /// starts a new interval, and returns true.
     fn begin_interval(&mut self) -> bool {
         let is_due = self.last_line.elapsed() >= OUTPUT_INTERVAL;
         if is_due {
@@ -295,7 +298,7 @@ impl<'a> Observer<'a> {
         Reading { statuses, stats, recent, recent_seconds: *recent_seconds }
     }
 
-    /// Reports nodes that have died, and restarts those that `paxosctl start` has requested.
+    /// Reports nodes that have died, and restarts any node for which the user ran `paxosctl start`.
     fn supervise_nodes(&mut self, cluster: &mut LocalCluster) {
         for node in &mut cluster.nodes {
             if let Err(died) = node.check_running() {

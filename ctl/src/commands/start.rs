@@ -61,7 +61,7 @@ pub enum Action {
 
 struct Installed<'a> {
     action: Action,
-    /// The verb with the options that select nodes.
+    /// The command as the user would type it, including its `-n` and `-l` options.
     command: Command,
     inventory: &'a Inventory,
     options: &'a Options,
@@ -72,8 +72,8 @@ pub async fn restart(args: Restart, context: &Context) -> Result<()> {
     run(if args.reboot { reboot } else { Action::Restart }, args.options, context).await
 }
 
-/// Starts, restarts, reboots or rolls back the selected hosts. Only `start` also looks for a local
-/// cluster.
+/// Starts, restarts, reboots or rolls back the selected hosts. Only `start` also works with a
+/// `paxosctl run` cluster.
 pub async fn run(action: Action, options: Options, context: &Context) -> Result<()> {
     let (inventory, local) = match action {
         Action::Start => discovery::load(context, cluster::load_inventory)?,
@@ -145,7 +145,8 @@ impl Change for Installed<'_> {
 
 /// Adds a hint on how to proceed after a failed rollback.
 fn with_failed_rollback_hint(error: Error) -> Error {
-    // The previous release may be 0.3, and its host has already reverted to the newer one.
+    // Detect a replay mismatch from the error text, because the previous release may be 0.3, and
+    // the host has already reverted to the newer release.
     let has_different_replay = |it: &Error| {
         let mut reasons = it.causes.iter().map(|cause| node_texts::reason_in(&cause.to_string()));
         reasons.any(|reason| reason == Reason::ReplayMismatch)
@@ -165,8 +166,8 @@ fn with_failed_rollback_hint(error: Error) -> Error {
 
 impl Installed<'_> {
     fn suggest_next_steps(&self, plan: &Plan, context: &Context) {
-        // The undo command names the started nodes. `stop --all` would also stop the nodes
-        // that were running before.
+        // The suggested undo command names only the nodes that were started. `stop --all` would
+        // also stop the nodes that were already running.
         let started = plan.hosts.iter().filter(|host| host.steps.contains(&Step::Start));
         let started: Vec<&str> = started.map(|host| host.name.as_str()).collect();
         context.suggest_next(match self.action {
@@ -201,8 +202,8 @@ fn explain_how_to_keep_rollback(plan: &Plan, context: &Context) {
         );
         return;
     }
-    // Never suggest copying the binary from a host: it would then run on this machine and on all
-    // other hosts.
+    // Never suggest copying the binary from a host: that host may be compromised, and its binary
+    // would then run on this machine and on all other hosts.
     context.ui.hint(format!(
         "`paxosctl up` asks before it reinstalls release {from}, which you rolled back. To keep \
          release {to}, use the `paxosctl` that installed it, or set `binary` under [cluster] in \

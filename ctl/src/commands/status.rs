@@ -96,8 +96,8 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(60);
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// Stop polling this long before the command's deadline, to leave time to show the result.
 const OUTPUT_MARGIN: Duration = Duration::from_millis(200);
-/// `--wait` starts another poll only if this much time would remain after it, assuming that it
-/// takes as long as the last one.
+/// Safety margin for `--wait`: another poll starts only if it is expected to finish this long
+/// before the deadline. A poll is assumed to take as long as the previous one.
 const SPARE_TIME: Duration = Duration::from_millis(500);
 /// Timeout for sshd to accept a connection, which a running host does immediately.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -139,7 +139,8 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
             let within = context.global.timeout.unwrap_or(READ_TIMEOUT);
             let (mut status, mut services) =
                 tokio::join!(reader.read_once(within), read_services(within));
-            // The user cannot type a sudo password within the timeout of one poll, so poll again.
+            // If the user was prompted for a sudo password, the first poll has probably timed out
+            // while they typed it, so poll again.
             if sudo::was_typed().await {
                 let with_ssh = true;
                 reader = StatusReader::new(&inventory, with_ssh).await;
@@ -220,7 +221,8 @@ async fn watch(
             context.ui.json(&services.borrow().json(&status));
         } else {
             context.ui.data(status.headline());
-            // A healthy cluster can have hints too, for example about a modified binary.
+            // Print new hints regardless of the verdict: a healthy cluster can have hints too, for
+            // example about a modified binary.
             let new = status.hints.iter().filter(|hint| !shown_hints.contains(*hint));
             for hint in context.ui.merged(new.cloned()) {
                 context.ui.hint(hint.to_string());
@@ -251,7 +253,8 @@ async fn wait(
         let time_left = deadline.saturating_duration_since(began);
         let mut status = reader.read_once(time_left.min(READ_TIMEOUT)).await;
         let mut services = Services::default();
-        // Gateways and the monitor can only turn a healthy verdict into a degraded one.
+        // Read the gateways and the monitor only once the nodes are healthy, because their only
+        // effect on the verdict is to turn healthy into degraded.
         if wanted == Wanted::Healthy && wanted.is_met_by(&status) {
             let within = deadline.saturating_duration_since(Instant::now()).min(READ_TIMEOUT);
             services = Services::read(&reader.logins.inventory, !args.no_ssh, within).await;
@@ -348,7 +351,8 @@ fn risk(setting: &str) -> Option<&'static str> {
     }
 }
 
-/// Inserts `hint` at the top of the list. Only the divergence hint stays ahead of it.
+/// Inserts `hint` at the top of the list, or second if the nodes have diverged, so that the hint
+/// about the divergence stays first.
 fn insert_urgent_hint(status: &mut ClusterStatus, hint: Hint) {
     let index = if status.verdict == Health::Divergent { 1 } else { 0 };
     status.hints.insert(index, hint);
@@ -406,8 +410,8 @@ impl StatusReader {
         let failed_starts = Vec::from_iter(
             unread.filter_map(|(host, _)| FailedStart::of(host, facts.get(&host.id)?)),
         );
-        // The host facts may show that `up` or `start` would not help, in which case the hints must
-        // not suggest them.
+        // The hosts may report that a request crashes their nodes. `up` or `start` would not help
+        // then, so the hints must not suggest them.
         if let Some(advice) = crashes::mark(&self.logins.inventory, &mut samples, facts) {
             status = health::evaluate(&samples, &self.expectations);
             if advice.is_skip && status.leader.is_none() {
@@ -436,11 +440,13 @@ impl StatusReader {
         status
     }
 
-    /// Inspects the installation on each host whose node requests a check, or reports no status
-    /// because it is down or frozen. Other nodes report a modified binary themselves. The choice
-    /// depends only on the host's own sample, not on its row, because the row also depends on other
-    /// hosts, which may be compromised. If the cluster is unavailable, hosts with running nodes are
-    /// inspected too, because those nodes may be between two crashes.
+    /// Inspects hosts over ssh, and returns hints about their problems along with their facts. A
+    /// host is inspected if its node requests a check, or if the node is down or frozen. A running
+    /// node reports a modified binary itself. If the cluster is unavailable, hosts with running
+    /// nodes are inspected too, because those nodes may be between two crashes.
+    ///
+    /// Hosts are chosen by their own sample rather than by their row in the status table, because
+    /// the row also depends on other hosts, which may be compromised.
     async fn diagnose(
         &self,
         samples: &[Sample],
@@ -456,13 +462,15 @@ impl StatusReader {
                 {
                     reading.status.has_changed_binary
                 }
-                // These failures mean that ssh has just failed, so do not retry it.
+                // Skip a node that needs no check. Also skip a host to which ssh has just failed,
+                // instead of retrying it.
                 Ok(_) | Err(NoResponse(_) | Unreachable(_) | LoginFailed(_)) => continue,
                 Err(_) => false,
             };
             let (id, logins) = (host.id, self.logins.clone());
             let is_unread = sample.outcome.is_err();
-            // Another host can use up the time, so report the timeout instead of staying silent.
+            // A slow host can use up the shared deadline before this host is checked. Report that
+            // instead of silently skipping the check.
             let timeout_hint = Message::from(format!(
                 "ran out of time to check the node binary on {}: `paxosctl status -o wide` checks \
                  it",
@@ -509,10 +517,11 @@ impl StatusReader {
         (hints, facts)
     }
 
-    /// Returns a hint if an interrupted command left the nodes in this state.
+    /// Returns a hint if the node states in `rows` are the result of an interrupted `restore`,
+    /// `up`, `member replace` or `rollback`.
     async fn unfinished(&self, rows: &[Row]) -> Option<String> {
-        // A command's records on the hosts can only be read over ssh, and `fallback` is `None`
-        // without ssh.
+        // The records of an interrupted command are on the hosts and can only be read over ssh.
+        // `fallback` is `None` if ssh is disabled.
         self.fallback.as_ref()?;
         let has_drift = rows.iter().any(|row| row.version_drift);
         for (host, row) in self.hosts.iter().zip(rows) {
@@ -530,7 +539,8 @@ impl StatusReader {
             if is_down && let Ok(Some(hint)) = unfinished::up(&member).await {
                 return Some(hint);
             }
-            // A new member is down until the replacement starts it.
+            // A node that is down may be the new member of an interrupted `member replace` that had
+            // not started it yet.
             if (is_down || has_other_role)
                 && let Ok(Some(hint)) = unfinished::replacement(&member).await
             {
@@ -584,7 +594,8 @@ async fn log_in(inventory: &Inventory, host: &Host) -> Result<Member, Failure> {
     if ssh.jump.is_empty() {
         ssh.connect_timeout = ssh.connect_timeout.min(CONNECT_TIMEOUT);
     }
-    // The login outlives the timeout of a poll, because the user may be typing a password.
+    // Log in from a separate task, so that a poll timeout does not cancel the login while the user
+    // is typing a password.
     tokio::spawn(async move { Session::connect(&destination).await })
         .await
         .map_err(|ended| Failure::NoResponse(ended.to_string()))?

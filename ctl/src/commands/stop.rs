@@ -48,8 +48,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
     let inventory = cluster::load_inventory(context)?;
     let selected = cluster::select_all(context, &inventory)?;
-    // The user may not realize that a selection such as `-l rack=r1` matches all hosts. A selection
-    // therefore never permits losing the quorum, unless the cluster has only one host.
+    // The user may not realize that a selection such as `-l rack=r1` matches all hosts. Selecting
+    // all hosts therefore does not permit losing the quorum the way `--all` does, unless the
+    // cluster has only one host.
     let may_lose_quorum = args.all || inventory.hosts.len() == 1 || args.accept_quorum_loss;
     let quorum = if may_lose_quorum { Quorum::MayBeLost } else { Quorum::Keep };
     let request = apply::request(

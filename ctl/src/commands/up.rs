@@ -186,7 +186,8 @@ fn say_next_steps(context: &Context, plan: &Plan, verb: Verb, has_other_nodes: b
 async fn show_connection_hints(context: &Context, inventory: &Inventory, nodes: &[&Host]) {
     monitor::page::show(context, inventory, nodes).await;
     context.ui.hint("`paxosctl monitor page` shows again how to open the status page");
-    // Otherwise, the next step is `user add`, which prints this hint itself.
+    // If authentication is required, the user's next step is `user add`, which prints this hint
+    // itself.
     if !inventory.requires_auth() {
         context.ui.hint(cluster::auth::gateway_hint(inventory));
     }

@@ -79,7 +79,7 @@ pub enum Action {
     List,
 }
 
-/// Long enough for several elections.
+/// Timeout for a change to the users. It is long enough for several leader elections.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 const OPEN_CLUSTER_WARNING: &str =
     "this cluster is open, so unauthenticated clients have all permissions";
@@ -100,7 +100,8 @@ struct PreparedChange {
     password: Option<String>,
 }
 
-/// Lists or changes the users. A `paxosctl run` cluster is always open, and has no audit log.
+/// Lists or changes the users. A `paxosctl run` cluster never requires authentication, and has no
+/// audit log.
 pub async fn run(action: Action, context: &Context) -> Result<()> {
     let (inventory, local) = discovery::load(context, cluster::load_inventory_quietly)?;
     let hosts = cluster::select(context, &inventory)?;
@@ -151,8 +152,8 @@ pub async fn suggest_first_user(context: &Context, inventory: &Inventory, fleet:
 
 /// Normalizes ACL rules to the form in which a node lists them. The nodes validate their meaning.
 fn rules(text: &str) -> Result<String, &'static str> {
-    // Backquotes are stripped from host responses, so the user list could never confirm such a
-    // rule.
+    // Backquotes are stripped from host responses, so a rule that contains one would never match
+    // the user list that is read back to confirm the change.
     if text.contains('`') {
         return Err("a rule cannot contain a backquote; in a pattern, use ? instead");
     }
@@ -186,7 +187,8 @@ async fn count_connections(
     Ok(connections)
 }
 
-/// Returns the request for a change. For a list or a dry run, prints the result and returns `None`.
+/// Prepares the change that `action` requests, and prompts for its risks. For `user list` or a dry
+/// run, prints the result and returns `None`.
 async fn prepare(
     action: Action,
     found: &CurrentState<'_, impl Node>,
@@ -214,8 +216,8 @@ async fn prepare(
              password is rejected. `paxosctl user remove {name}` undoes this"
         )));
     }
-    // If the risk is already allowed, skip the count, so that an urgent removal does not wait for a
-    // dead host.
+    // If `--allow lockout` was passed, do not count the connections, so that an urgent removal does
+    // not wait for a dead host.
     let is_lockout_allowed =
         context.global.allow.contains(&RiskKind::Lockout) && !context.global.dry_run;
     let mut risks = BTreeSet::new();
@@ -271,8 +273,8 @@ fn describe_connections(connections_by_password: &[u64], is_count_complete: bool
 }
 
 impl PreparedChange {
-    /// Applies the change and reports it. Prints the password even if the outcome is unknown,
-    /// because it may be valid and is not stored anywhere else.
+    /// Applies the change and reports it. Prints the new password even if the outcome is unknown,
+    /// because the password may be valid and is not stored anywhere else.
     async fn send(
         &self,
         nodes: &Nodes<impl Node>,

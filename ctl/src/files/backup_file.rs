@@ -24,8 +24,8 @@ pub const RDB_HINT: &str = "load it into a server of the same version: `redis-se
 const EXTENSION: &str = ".paxos";
 /// The length of a [`stamp`], in characters.
 const STAMP_LEN: usize = "20261221T140211.042Z".len();
-/// Memory limit for verifying a backup. Verification retains no keys, so only a forged file needs
-/// more.
+/// Memory limit for verifying a backup. Verification does not keep the keys in memory, so only a
+/// maliciously crafted file needs more.
 const CHECK_BYTES_MAX: u64 = 1536 << 20;
 
 /// Returns the current time as a timestamp for file names, which then sort chronologically.
@@ -35,7 +35,8 @@ pub fn stamp() -> String {
     format!("{}.{millis:03}Z", rfc3339(now).replace(['-', ':', 'Z'], ""))
 }
 
-/// Returns a new file name in a [`series`].
+/// Returns a file name for a new backup: the cluster's [`series`] prefix followed by the current
+/// time.
 pub fn name(series: &str) -> String {
     format!("{series}-{}{EXTENSION}", stamp())
 }
@@ -84,9 +85,9 @@ pub fn prune(new: &Path, series: &str, keep: usize) -> Result<usize> {
     Ok(old.len())
 }
 
-/// Returns the oldest backups in the directory of the backup `new` that must be deleted for `keep`
-/// to remain. Never returns `new` itself, even if its name sorts first, because the local clock may
-/// have been set back.
+/// Returns the oldest backups that must be deleted so that only `keep` remain in the directory that
+/// holds `new`. Never returns the new backup itself, even if its name sorts first, which can happen
+/// if the local clock was set back.
 fn surplus(new: &Path, series: &str, keep: usize) -> Result<Vec<PathBuf>> {
     let mut old = list(local_file::parent_dir(new), series)?;
     let surplus_count = old.len().saturating_sub(keep);
@@ -107,8 +108,8 @@ pub async fn finish(
     file.sync_all().await.map_err(file_error("write", path))?;
     drop(file);
     let found = check(releases, partial.path()).await?;
-    // Compare only these fields: the host may run another release, which reports different facts
-    // about the same file.
+    // Compare only these fields, because the host may run another release, whose other
+    // `BackupFacts` fields can differ for the same file.
     let fingerprint = |it: &BackupFacts| (it.cluster_uuid.clone(), it.below, it.state_hash.clone());
     if found.as_ref().is_some_and(|found| fingerprint(&found.facts) != fingerprint(expected)) {
         let doing = format!("the backup {} is corrupt", path.display());
@@ -160,7 +161,7 @@ async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Opti
     let mut command = tokio::process::Command::new(&release.path);
     let set_limits = || {
         let limit_of = |bytes| Rlimit { current: Some(bytes), maximum: Some(bytes) };
-        // If the existing limit is lower, it stays in effect.
+        // Ignore errors: if the existing limit is lower, it stays in effect.
         let _ = setrlimit(Resource::Data, limit_of(CHECK_BYTES_MAX));
         Ok(setrlimit(Resource::Core, limit_of(0))?)
     };

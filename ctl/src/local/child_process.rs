@@ -32,8 +32,8 @@ pub fn spawn(mut command: Command) -> io::Result<ChildProcess> {
     unsafe {
         command.pre_exec(move || {
             set_parent_process_death_signal(Some(Signal::KILL))?;
-            // If the parent died before the previous line, the kernel will never kill this child,
-            // so abort before `exec`.
+            // If the parent died before the death signal was set, the kernel will never kill this
+            // child, so abort before `exec`.
             if getppid() == Some(parent) {
                 Ok(())
             } else {

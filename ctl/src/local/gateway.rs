@@ -26,8 +26,9 @@ impl LocalGateway {
         self.running.address()
     }
 
-    /// Returns the target for this gateway's clients. Their timeout exceeds the time for which the
-    /// gateway holds a command, and they do not follow redirects.
+    /// Returns the connection settings for this gateway's clients. Their timeout is longer than the
+    /// time that the gateway may hold a command while no node is available, and they do not follow
+    /// redirects.
     pub fn target(&self) -> Target {
         let open = Target::open(vec![self.address().to_string()]);
         Target { timeout: 2 * self.hold, redirects: Some(Vec::new()), ..open }
@@ -38,7 +39,8 @@ impl LocalGateway {
         self.count("paxos_gateway_moves_total")
     }
 
-    /// Returns the number of writes that were in doubt after a reroute, as `[executed, void]`.
+    /// Returns the number of writes whose outcome the gateway had to determine after a reroute, as
+    /// `[executed, void]`. A void write was not executed.
     pub fn settled_counts(&self) -> [usize; 2] {
         ["executed", "void"]
             .map(|it| self.count(&format!("paxos_gateway_settled_total{{outcome=\"{it}\"}}")))

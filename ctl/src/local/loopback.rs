@@ -1,11 +1,11 @@
 //! The `make ssh_up` cluster, whose hosts are all this machine, reached through a private sshd.
 //!
 //! The checkout holds only the inventory and a symlink. The keys and the host directories live in a
-//! directory under `/var/tmp`, because a node needs a path without spaces. A node also never runs
-//! as root, so it could not access a checkout under `/root`.
+//! cluster directory under `/var/tmp`, because the checkout's path may be unusable: a node needs a
+//! path without spaces, and it never runs as root, so it cannot access anything under `/root`.
 //!
-//! That directory records which checkout owns it, so a copy of a checkout never operates on the
-//! original's cluster even though it has the same symlink.
+//! The cluster directory records which checkout owns it, so a copy of a checkout never operates on
+//! the original's cluster even though it has the same symlink.
 
 pub mod inventory;
 mod processes;
@@ -63,9 +63,11 @@ impl Loopback {
                     .hint("remove this symlink")
             })?;
             let is_ours = match owner(&linked, &checkout) {
-                // A checkout that was moved keeps its cluster.
+                // If the recorded owner no longer exists, assume that this is the same checkout
+                // after a move, and let it keep its cluster.
                 Some(owner) => is_same_dir(&owner, &checkout) || has_vanished(&owner),
-                // Release 0.3 did not record an owner.
+                // Release 0.3 did not record which checkout owns the cluster, so go by the
+                // directory's name.
                 None => linked == derived_dir(parent, &checkout, uid, 0) || !linked.exists(),
             };
             if is_ours {
@@ -73,8 +75,8 @@ impl Loopback {
             }
             copied_from = Some(linked);
         }
-        // The name is derived from the checkout's path, so the cluster can still be found after
-        // `git clean`.
+        // The cluster directory's name is derived from the checkout's path, so the cluster can
+        // still be found after `git clean` removes the symlink.
         let uid = geteuid().as_raw();
         let mut candidates = (0..).map(|index| derived_dir(parent, &checkout, uid, index));
         let dir = candidates
@@ -118,7 +120,8 @@ impl Loopback {
             remove_dir(&self.checkout.join(STATE_DIR))?;
         }
         let user = geteuid();
-        // `.run` keeps the user's umask, because a team may share it.
+        // Create `.run` with the user's umask instead of a fixed mode, because a team may share
+        // that directory.
         let state_dir = self.checkout.join(STATE_DIR);
         fs::create_dir_all(self.checkout.join(".run"))
             .and_then(|()| create_dir(&state_dir, 0o755))
@@ -139,8 +142,8 @@ impl Loopback {
         let hosts = self.hosts_dir();
         create_dir(&hosts, 0o700).map_err(file_error("create", &hosts))?;
         if user.is_root() {
-            // When the directories belong to another account, paxosctl runs the nodes as that
-            // account instead of creating a new one.
+            // Give the host directories to `nobody`. `paxosctl` then runs the nodes as the
+            // directories' owner, instead of creating a new system account.
             std::os::unix::fs::chown(&hosts, Some(NOBODY), Some(NOBODY))
                 .map_err(file_error("change the owner of", &hosts))?;
         }
@@ -200,8 +203,9 @@ pub fn state() -> State {
     }
 }
 
-/// Returns the path of a checkout's cluster directory. A nonzero `index` is needed if a checkout
-/// that was moved still owns the lower ones.
+/// Returns the path of a checkout's cluster directory. `index` selects an alternative name, which
+/// is needed if the names with lower indexes still belong to checkouts that have moved away from
+/// this path.
 fn derived_dir(parent: &Path, checkout: &Path, uid: u32, index: usize) -> PathBuf {
     let text = [checkout.as_os_str().as_bytes(), "\n".repeat(index + 1).as_bytes()].concat();
     parent.join(format!("{NAME_PREFIX}{uid}-{:.8}", deploy::digest::of_bytes(&text)))
@@ -217,8 +221,9 @@ fn uid_in_name(parent: &Path, dir: &Path) -> Option<u32> {
 
 /// Returns the checkout that owns the cluster in `dir`, or `None` if none is recorded.
 ///
-/// A checkout that was moved is recognized by its [`identity`], provided that it is the `current`
-/// one or was only renamed. This prevents a new clone at the old path from taking over its cluster.
+/// If that checkout has moved, it is recognized by its [`identity`], provided that it is `current`
+/// or was renamed within the same parent directory. This prevents a new clone at the old path from
+/// taking over the cluster.
 fn owner(dir: &Path, current: &Path) -> Option<PathBuf> {
     let record = fs::read(dir.join(OWNER_FILE)).ok()?;
     let (id, path) = record.split_at(record.iter().position(|byte| *byte == b'\n')?);
@@ -241,8 +246,8 @@ fn is_same_dir(one: &Path, other: &Path) -> bool {
     identity(one).is_some() && identity(one) == identity(other)
 }
 
-/// True only if `checkout` definitely does not exist. One that this account cannot access may still
-/// exist.
+/// True only if `checkout` definitely does not exist. Returns false if this account cannot access
+/// the path, because the checkout may still be there.
 fn has_vanished(checkout: &Path) -> bool {
     matches!(checkout.try_exists(), Ok(false))
 }

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 
 /// Creates and locks a marker. The lock is held until every process has closed the returned file.
 pub fn hold(path: &Path) -> io::Result<File> {
-    // The old file may belong to another user, or may still be locked by a process.
+    // Delete the old file instead of reusing it, because it may belong to another user or still be
+    // locked by a process.
     let _ = fs::remove_file(path);
     let mark = File::create_new(path)?;
     mark.lock()?;

@@ -28,7 +28,7 @@ impl NodeBinary {
 
     pub fn path(&self) -> Result<PathBuf> {
         let Some(path) = &self.binary else { return deploy::artifacts::release::default_binary() };
-        // A bare file name must not be looked up in PATH.
+        // Make the path absolute, so that a bare file name is not looked up in PATH.
         Ok(std::path::absolute(path).unwrap_or(path.clone()))
     }
 }
@@ -88,8 +88,8 @@ pub fn warn_about_ports(spec: &Spec, ui: &Ui) {
 }
 
 /// Returns the directory for this account's servers: `dir`, or `dir-UID` if `dir` belongs to
-/// another user. Server data is private, so this account could neither use nor remove the other
-/// user's.
+/// another user. Server data is accessible only to its owner, so this account could neither use nor
+/// remove the other user's data.
 pub fn per_account_dir(dir: &Path) -> PathBuf {
     let user = rustix::process::geteuid().as_raw();
     let mut name = dir.file_name().unwrap_or_default().to_owned();

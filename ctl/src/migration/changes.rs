@@ -2,8 +2,9 @@
 //! background task per master.
 //!
 //! The names come from `CLIENT TRACKING … BCAST`, or from keyspace events if the hosting provider
-//! disables tracking. Both miss `SWAPDB` and some consumer group changes, and events also miss
-//! flushes, so the feed also monitors the server's call counts for those commands.
+//! disables tracking. Neither mechanism reports `SWAPDB` or all consumer group changes, and
+//! keyspace events do not report flushes either, so the feed also monitors the server's call counts
+//! for those commands.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -39,7 +40,8 @@ const COMMANDS_ON_GROUPS: [&str; 9] = [
 
 #[derive(Default)]
 pub(crate) struct Changes {
-    /// The names of changed or expired keys. A name may belong to any database.
+    /// The names of changed or expired keys. Notifications do not identify the database, so a name
+    /// may belong to any of them.
     pub(crate) names: HashSet<Bytes>,
     /// Whether all keys must be treated as changed.
     pub(crate) all_keys_changed: bool,
@@ -55,7 +57,8 @@ pub(crate) struct Feed {
     listeners: Vec<mpsc::Sender<ChangesSender>>,
     /// The `commandstats` section as of the last poll.
     statistics: Info,
-    /// False if the changes come from `CLIENT TRACKING`.
+    /// True if the changes come from keyspace events, and false if they come from
+    /// `CLIENT TRACKING`.
     uses_events: bool,
     /// The number of `CONFIG SET` commands that the migration itself has sent since `statistics`
     /// was read.
@@ -63,7 +66,8 @@ pub(crate) struct Feed {
 }
 
 impl Feed {
-    /// Fails with [`Error::CannotFollow`] if this side cannot report changes.
+    /// Starts listening for changes on `side`. Fails with [`Error::CannotFollow`] if that server
+    /// cannot report changes.
     pub(crate) async fn open(side: &mut Server<'_>) -> Result<Feed> {
         let statistics = side.info("commandstats").await?;
         let (server, uses_events) = match track(side).await {
@@ -86,8 +90,8 @@ impl Feed {
         Ok(Feed { listeners, statistics, uses_events, own_config_set_count: 0 })
     }
 
-    /// Records that the migration itself sent a `CONFIG SET`, which does not affect keyspace
-    /// events.
+    /// Records that the migration itself sent a `CONFIG SET`, so that it is not mistaken for a
+    /// client turning keyspace events off.
     pub(crate) fn record_own_config_set(&mut self) {
         self.own_config_set_count += 1;
     }
@@ -114,7 +118,8 @@ impl Feed {
         let [before, now] = [&self.statistics, &statistics].map(|it| calls(it, &[CONFIG_SET]));
         let own_count = std::mem::take(&mut self.own_config_set_count);
         all.all_keys_changed |= self.uses_events && now > before.saturating_add(own_count);
-        // `CONFIG RESETSTAT` clears the counters, so any command may have run undetected before it.
+        // `CONFIG RESETSTAT` clears the call counters, which could hide a command such as
+        // `FLUSHALL`. After a reset, treat all keys as changed.
         all.all_keys_changed |= calls(&statistics, &["config|resetstat"])
             != calls(&self.statistics, &["config|resetstat"])
             || calls(&statistics, &["info"]) < calls(&self.statistics, &["info"]);
@@ -215,11 +220,12 @@ impl Listener {
         }
     }
 
-    /// Records the changed keys named in `reply`. Returns true if `reply` is the reply to the probe
-    /// instead.
+    /// Records the changed keys if `reply` is a change notification. Returns true if it is the
+    /// reply to the probe instead.
     fn record(&mut self, reply: Reply) -> bool {
         let Reply::Array(mut message) = reply else {
-            // An error reply to the probe does not prove that all changes have arrived.
+            // If the probe failed, some notifications may not have arrived, so treat all keys as
+            // changed.
             self.changes.all_keys_changed |= reply.error_code().is_some();
             return true;
         };

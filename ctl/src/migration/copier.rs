@@ -27,14 +27,15 @@ pub(crate) struct Copier<'a> {
     operator: &'a dyn Operator,
     workers: Vec<Worker<'a>>,
     pub(crate) ledger: Ledger,
-    /// The databases in which either side has had keys at any point.
+    /// The databases in which the source or the target has had keys at any point during the
+    /// migration.
     databases: BTreeSet<u32>,
     /// The target's change feed. `None` during the initial copy, or if the target cannot report
     /// changes.
     target_feed: Option<Feed>,
     /// The keys found on the target that the migration leaves unchanged.
     pub(crate) kept: HashSet<Key>,
-    /// The marker key of another migration, if the source has one.
+    /// The marker key that an unfinished migration into the source left there, if any.
     pub(crate) source_marker: Option<Key>,
 }
 
@@ -112,8 +113,8 @@ impl<'a> Copier<'a> {
         Ok(listing)
     }
 
-    /// Returns one key per name for each database in use. Omits marker keys and names that do not
-    /// match the pattern.
+    /// Expands each name into one key per database in use, because change notifications do not
+    /// identify the database. Omits marker keys and names that do not match the pattern.
     async fn keys_named(&mut self, names: &HashSet<Bytes>) -> Result<Vec<Key>> {
         self.find_databases(Side::Source).await?;
         let matches = |name: &[u8]| match self.plan.pattern.as_deref() {
@@ -154,7 +155,8 @@ impl<'a> Copier<'a> {
     }
 
     /// Passes the target's changes since the last call to the ledger. `done` lists the tasks
-    /// completed since then, because the target also reports the migration's own writes.
+    /// completed since then. It is needed to tell application writes apart from the migration's own
+    /// writes, which the target reports too.
     pub(crate) async fn record_target_changes(&mut self, done: &[(Task, Key)]) -> Result<()> {
         let Some(feed) = &mut self.target_feed else { return Ok(()) };
         let changes = match feed.take(&mut self.workers[0].target).await {
@@ -175,8 +177,9 @@ impl<'a> Copier<'a> {
         let mut foreign = Vec::new();
         for key in self.keys_named(&changes.names).await? {
             if written.contains(&*key.name) {
-                // The migration wrote this name itself, but possibly in another database. The
-                // notification does not identify the database, so compare the key.
+                // The migration itself wrote a key with this name, but an application may have
+                // changed the same name in another database. The notification does not identify the
+                // database, so schedule a comparison.
                 self.ledger.recheck(key);
             } else if self.ledger.contains(&key) || self.plan.existing != Existing::Replace {
                 foreign.push(key);
@@ -205,8 +208,8 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Returns a key that an application changed on the source after that key's last task. Does not
-    /// read the target, which applications may already be using.
+    /// Returns a key, if any, that an application changed on the source after the migration last
+    /// copied or compared it. Does not read the target, which applications may already be using.
     pub(crate) async fn find_write(
         &mut self,
         changes: &Changes,
@@ -228,9 +231,10 @@ impl<'a> Copier<'a> {
                 }
             }
         }
-        // A queue can be active even though it is empty whenever it is read, so after a push, a
-        // reported key that is not in the ledger counts as written. A partial migration skips this
-        // rule, because the push may have gone to a key that is not being migrated.
+        // A busy queue can be empty, and therefore absent, every time it is read. If any push
+        // command ran, treat a key that was reported as changed but is not in the ledger as
+        // written. A partial migration skips this rule, because the push may have gone to a key
+        // that is not being migrated.
         let was_queue_used = changes.has_pushes && !changes.all_keys_changed && !is_partial;
         Ok(keys.into_iter().find(|key| was_queue_used && !self.ledger.contains(key)))
     }
@@ -238,8 +242,9 @@ impl<'a> Copier<'a> {
     /// Runs all tasks that are due, and returns how many there were. If `doing` is set, reports
     /// progress under that label.
     pub(crate) async fn round(&mut self, doing: Option<&'static str>) -> Result<usize> {
-        // Read these copies before this round overwrites them. An application may have popped from
-        // one of them, and the target's notification for that is indistinguishable from the one for
+        // Some keys changed on the source again before their last copy was compared. Read them on
+        // the target before this round overwrites them, because an application may have popped from
+        // one there. The target's notification for such a pop is indistinguishable from the one for
         // the migration's own write.
         let uncompared = self.ledger.take_uncompared();
         self.inspect_target(uncompared).await?;
@@ -305,7 +310,8 @@ impl<'a> Copier<'a> {
     }
 
     /// Runs rounds until every key is done or has failed permanently, or until a key changes on the
-    /// target. There must be no postponed keys.
+    /// target. The ledger must have no postponed tasks, or this would keep looping until they
+    /// become due.
     pub(crate) async fn drain(&mut self) -> Result<()> {
         while self.ledger.task_count() > 0 && self.ledger.changed_at_target().is_none() {
             self.round(None).await?;

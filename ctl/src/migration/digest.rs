@@ -13,10 +13,12 @@ const TOLERANCE_MS: i64 = 1_000;
 /// The default is the digest of a key that does not exist.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Digest {
-    /// The hash of all parts that are not in `timed`. `None` if there are no such parts.
+    /// The hash of all parts of the value that have no timestamp (see `timed`). `None` if there are
+    /// no such parts.
     untimed_hash: Option<u64>,
     deadline: Deadline,
-    /// The fields with an expiry time, or a stream's pending entries. Sorted by hash.
+    /// The parts of the value that carry a timestamp: hash or set elements with an expiry time, or
+    /// a stream's pending entries. Sorted by hash.
     timed: Box<[Timed]>,
     pub(crate) is_stream: bool,
 }
@@ -118,15 +120,16 @@ impl Digest {
         self.untimed_hash == other.untimed_hash
     }
 
-    /// Whether only a write can explain the difference between `before` and this value. Expiry and
-    /// imprecise timestamps do not count.
+    /// Whether this value differs from `before` in a way that only a write can explain. Differences
+    /// caused by expiry or by imprecise timestamps do not count.
     pub(crate) fn shows_write_since(&self, before: &Digest, now_ms: i64) -> bool {
-        /// This margin exceeds the allowed clock skew, because a false positive would abort the
-        /// migration.
+        /// A key that expires within this margin is treated as possibly expired. The margin exceeds
+        /// the allowed clock skew, because mistaking expiry for a write would abort the migration.
         const MARGIN_MS: i64 = 5_000;
         let may_have_expired = before.deadline.is_some_and(|ms| is_expired(ms, now_ms + MARGIN_MS));
-        // Two values that are about to expire compare as equal, so the target may still hold an
-        // older value and `before` may never have been copied.
+        // Values that are about to expire compare as equal even if their contents differ. In that
+        // case `before` may never have been copied, so an older value on the target does not
+        // indicate a write.
         let are_both_gone = [self, before].iter().all(|it| it.is_gone(now_ms + MARGIN_MS));
         !self.has_content_of(before) && !may_have_expired && !are_both_gone
     }

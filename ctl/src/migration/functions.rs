@@ -15,8 +15,8 @@ use crate::migration::worker::Worker;
 /// Each library's code, by name.
 type Libraries = BTreeMap<String, Bytes>;
 
-/// Reads the libraries of one master. The inner error is the reason why the server would not list
-/// them.
+/// Reads the function libraries of one master. The inner error is the reason why listing them
+/// failed, such as the server's error reply.
 async fn read(server: &mut Server<'_>, master: usize) -> Result<Parsed<Libraries>> {
     let library = |reply| {
         let pairs = replies::array(reply)?;
@@ -36,7 +36,7 @@ pub(crate) struct LibraryListing {
     pub(crate) libraries: Libraries,
     /// The names of the libraries whose code differs between the masters.
     ambiguous: BTreeSet<String>,
-    /// The error from a master that would not list its libraries.
+    /// The error from a master on which listing the libraries failed.
     list_error: Option<String>,
 }
 
@@ -76,8 +76,8 @@ impl LibraryListing {
 pub(crate) struct ExtraLibraries {
     names: Vec<String>,
     should_delete: bool,
-    /// The error from a target that would not list its libraries, if the plan is to delete the
-    /// extra ones.
+    /// The error from listing the target's libraries, if that failed. Set only if the plan is to
+    /// delete the extra libraries.
     list_error: Option<String>,
 }
 
@@ -91,7 +91,8 @@ impl ExtraLibraries {
         let names = target.libraries.into_keys().filter(|it| !source.libraries.contains_key(it));
         Ok(ExtraLibraries {
             names: names.collect(),
-            // If the source would not list its libraries, it may have these too.
+            // If listing the source's libraries failed, we cannot tell which exist only on the
+            // target, so delete none.
             should_delete: plan.deletes_functions() && source.list_error.is_none(),
             list_error: target.list_error.filter(|_| plan.deletes_functions()),
         })
@@ -121,8 +122,8 @@ impl ExtraLibraries {
 pub(crate) struct Functions {
     /// The libraries copied by the last [`Functions::copy`].
     copied: Libraries,
-    /// The libraries that the migration may delete on the target, because they existed on the
-    /// source or the operator agreed.
+    /// The libraries that the migration may delete on the target: those that it has seen on the
+    /// source, and those that the operator agreed to delete.
     claimed: BTreeSet<String>,
 }
 
@@ -135,20 +136,21 @@ impl Functions {
         self.copied.len()
     }
 
-    /// Copies the source's libraries to the target and verifies them. Deletes claimed libraries
-    /// that the source does not have.
+    /// Copies the source's libraries to the target and verifies them. Deletes the libraries in
+    /// `claimed` that the source does not have.
     pub(crate) async fn copy(
         &mut self,
         Worker { source, target }: &mut Worker<'_>,
         unsupported: &mut Unsupported,
     ) -> Result<()> {
         let found = LibraryListing::at(source).await?;
-        // Delete first, because a function may have moved to a different library.
+        // Delete before loading, because a function may have moved to a different library, and its
+        // name would conflict with the old one.
         self.delete_all_but(&found.libraries, target).await?;
         self.claimed = found.libraries.keys().cloned().collect();
         self.copied.clear();
-        // A target that rejects a library may already have it, in which case it must not count as
-        // skipped.
+        // List the target's libraries first. If the target rejects a library but already has
+        // identical code, the library counts as copied rather than skipped.
         let present = LibraryListing::at(target).await?.into_supported(&mut Unsupported::default());
         for (name, code) in found.into_supported(unsupported) {
             match target.send_to_all(&[b"FUNCTION", b"LOAD", b"REPLACE", &code]).await {
@@ -191,8 +193,8 @@ impl Functions {
         self.delete_all_but(&self.copied, target).await
     }
 
-    /// Deletes the claimed libraries that are not `wanted`. Returns how many of them existed on the
-    /// target.
+    /// Deletes the libraries in `claimed` that are not in `wanted`. Returns how many of them
+    /// existed on the target.
     async fn delete_all_but(&self, wanted: &Libraries, target: &mut Server<'_>) -> Result<usize> {
         let mut deleted = BTreeSet::new();
         for master in 0..target.facts.masters.len() {

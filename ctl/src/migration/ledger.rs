@@ -42,7 +42,7 @@ pub(crate) enum Task {
     /// on the target.
     Copy,
     /// Like `Copy`, but never delete. The migration has not written this key, so a key of the same
-    /// name on the target is not a copy.
+    /// name on the target is the target's own data.
     CopyIfPresent,
     Compare,
     /// Create the key on the target atomically, unless it already exists.
@@ -58,8 +58,9 @@ pub(crate) struct Observation {
     /// The memory that the key will need on the target. Only [`Task::Inspect`] estimates it.
     pub(crate) memory_bytes: usize,
     pub(crate) digest: Digest,
-    /// Whether a copy of this value is guaranteed to have `digest`. False if a change during the
-    /// read may have produced a value that no server can hold.
+    /// Whether writing this value to the target is guaranteed to reproduce `digest`. False if the
+    /// key may have changed between pages of the read, producing a mixed value that no server can
+    /// hold.
     pub(crate) is_consistent: bool,
 }
 
@@ -68,7 +69,7 @@ pub(crate) struct Observation {
 pub(crate) enum Outcome {
     /// The key was written to the target, or deleted there if `None`.
     Copied(Option<Observation>),
-    /// Nothing is left to do. `None` if the key is no longer part of the migration.
+    /// The key needs no further task. `None` if the key is no longer part of the migration.
     Done(Option<Observation>),
     Unsupported(String),
     Differs(Box<Difference>),
@@ -86,7 +87,7 @@ pub(crate) struct Difference {
 #[derive(Default)]
 struct Entry {
     seen: Option<Observation>,
-    /// Whether the target had the value `seen` after the last task.
+    /// Whether the target held the value in `seen` when the key's last task finished.
     is_at_target: bool,
     task: Option<Task>,
     failure_count: u8,
@@ -121,7 +122,8 @@ pub(crate) struct Ledger {
     /// A key that an application changed on the target. The migration must abort, because recopying
     /// the key could bring back a job that was already popped.
     changed_at_target: Option<Key>,
-    /// The keys that changed again before their last copy was compared.
+    /// The keys that changed on the source again before their last copy was compared with the
+    /// target.
     uncompared: Vec<Key>,
 }
 
@@ -187,8 +189,8 @@ impl Ledger {
         }
     }
 
-    /// Returns the keys that the caller must read from the target and pass to
-    /// [`Ledger::check_copy`] before the next round overwrites them.
+    /// Returns the keys whose last copy was never compared. The caller must read them from the
+    /// target and pass them to [`Ledger::check_copy`] before the next round overwrites them.
     pub(crate) fn take_uncompared(&mut self) -> Vec<Key> {
         std::mem::take(&mut self.uncompared)
     }
@@ -239,8 +241,9 @@ impl Ledger {
     fn record(&mut self, task: Task, key: &Key, outcome: Outcome, took: Duration) {
         let entry = self.entries.get_mut(key).expect("a key with a task has an entry");
         self.unsupported.remove(key);
-        // A copy that differs from the expected value indicates a write on the target, provided
-        // that the expected value is reliable: either it is consistent, or the source still has it.
+        // If the target's value differs from what the migration last wrote or saw there, an
+        // application changed it. Conclude this only if the expected value is reliable: either it
+        // was read consistently, or the source still has it.
         if let Outcome::Differs(found) = &outcome
             && let Some(expected) = entry.expected()
             && (entry.is_consistent() || found.original.has_content_of(&expected))
@@ -294,13 +297,14 @@ impl Ledger {
         let copy_us = self.postponed.keys().map(|key| u64::from(self.entries[key].copy_us)).sum();
         let other_streams =
             self.streams.iter().filter(|(key, _)| !self.postponed.contains_key(key));
-        // The comparison takes about half as long as the copy.
+        // Each key is copied and then compared. The comparison takes about half as long as the
+        // copy, hence the factor 3/2.
         Duration::from_micros(copy_us) * 3 / 2
             + other_streams.map(|(_, took)| took).sum::<Duration>()
     }
 
     /// Returns a key that failed permanently, and the reason. Ignores streams while applications
-    /// are running, because a stream can change without a notification.
+    /// are running, because a stream can change without a notification, so a mismatch is expected.
     pub(crate) fn failure(&self, applications_running: bool) -> Option<(&Key, &String)> {
         self.failed
             .iter()

@@ -24,8 +24,8 @@ pub(crate) struct Marker {
     key: String,
     /// The prefix of the marker's value, which is the same for every run with the same plan.
     description: String,
-    /// The value written by this run. `None` until then, or if the user is not permitted to write
-    /// this key.
+    /// The marker value that this run wrote. `None` before it is written, or if the user is not
+    /// permitted to write the marker key.
     written: Option<String>,
 }
 

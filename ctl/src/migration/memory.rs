@@ -42,7 +42,7 @@ pub(crate) fn in_cluster(key: &[u8], value: &Value) -> usize {
     record_bytes + ENTRY_BYTES * (1 + deadline_count + usize::from(collection.has_deadlines))
 }
 
-/// The memory used by one entry in a tree of the store.
+/// The memory used by one entry in a tree of the cluster's key-value store.
 const ENTRY_BYTES: usize = 24;
 const DEADLINE_BYTES: usize = 8;
 
@@ -161,7 +161,7 @@ fn is_integer(element: &Element) -> bool {
 /// Returns the memory used by a key in Redis. This is an upper bound for Redis 7.0 with default
 /// settings; later versions and Valkey use less.
 pub(crate) fn in_redis(key: &[u8], value: &Value) -> usize {
-    /// A hash table entry, plus its share of the buckets while the table is growing.
+    /// The size of a hash table entry, plus its share of the buckets while the table is growing.
     const SLOT_BYTES: usize = 56;
     let string = |bytes: usize| allocated(bytes + if bytes < 256 { 4 } else { 10 });
     // Up to a quarter of a listpack's allocation can be unused.
@@ -197,7 +197,7 @@ pub(crate) fn in_redis(key: &[u8], value: &Value) -> usize {
         Content::Stream(stream) => {
             let words = stream.entries().flat_map(|(_, words)| words);
             let names = stream.group_names().chain(stream.consumer_names());
-            // The first entry allocates a whole node.
+            // The first entry of a stream makes Redis allocate a whole stream node.
             (6 << 10)
                 + words.map(|it| packed(it.len())).sum::<usize>()
                 + 48 * stream.entries().count()

@@ -17,7 +17,7 @@ struct Product {
     tested: (u32, u32),
 }
 
-/// Valkey comes first, because it also reports the Redis version field.
+/// Check for Valkey first, because a Valkey server also reports `redis_version`.
 const PRODUCTS: [Product; 2] = [
     Product { name: "Valkey", field: "valkey_version", tested: (9, 1) },
     Product { name: "Redis", field: "redis_version", tested: (8, 8) },
@@ -79,7 +79,7 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
         add("modules", format!("these modules are not copied: {modules}"));
     }
 
-    // A hosting provider may disable this command.
+    // Treat an error as an empty list, because a hosting provider may disable `ACL USERS`.
     let users = |reply| replies::strings(reply).unwrap_or_default();
     let known = users(target.query(0, &[b"ACL", b"USERS"]).await?);
     let mut missing = users(source.query(0, &[b"ACL", b"USERS"]).await?);
@@ -98,8 +98,9 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
     Ok(all)
 }
 
-/// Returns a warning if a master is newer than every tested version. The comparison cannot detect a
-/// new key property, because it reads keys the same way as the copy does.
+/// Returns a warning if a master is newer than every tested version. Such a version may have key
+/// properties that the migration does not read, and the comparison would not notice their loss,
+/// because it reads keys the same way as the copy does.
 fn untested_version(info: &replies::Info) -> Option<String> {
     let numbers = |version: &str| {
         let mut parts = version.split('.');
@@ -119,7 +120,7 @@ fn untested_version(info: &replies::Info) -> Option<String> {
 fn modules(info: &replies::Info) -> Vec<&str> {
     let names = info.values("module").filter_map(|it| it.strip_prefix("name=")?.split(',').next());
     // Ignore the two modules that are built into Redis 8 or Valkey 9. If applications use them, the
-    // command and key checks report it.
+    // checks for unsupported commands and key types report that.
     let mut names: Vec<&str> = names.filter(|name| !["vectorset", "lua"].contains(name)).collect();
     names.sort_unstable();
     names.dedup();

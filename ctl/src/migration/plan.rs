@@ -67,9 +67,9 @@ pub enum Existing {
 pub trait Operator {
     fn notify(&self, event: Event<'_>);
 
-    /// Whether the migration may replace `replaced` keys on the target, and delete `deleted` keys
-    /// and the `libraries`. `is_resumed` is true if the target has an unfinished migration with the
-    /// same plan.
+    /// Asks whether the migration may overwrite the target's data: replace up to `replaced` keys,
+    /// delete `deleted` keys, and delete the function `libraries`. `is_resumed` is true if the
+    /// target has an unfinished migration with the same plan.
     fn allows_overwrite(
         &self,
         is_resumed: bool,
@@ -112,7 +112,8 @@ pub enum Event<'a> {
         address: &'a str,
         undo: &'a str,
     },
-    /// All keys have been compared. The source must now remain unchanged for a short time.
+    /// All keys have been compared. The migration now waits briefly to verify that nothing writes
+    /// to the source.
     FinalCheck,
     StartApplications {
         /// The number of keys and libraries missing from the target because they cannot be copied.

@@ -131,7 +131,8 @@ impl Findings {
             used.len()
         );
         self.add(Level::Ok, "commands", text);
-        // Servers do not report which commands their scripts have called.
+        // The target's scripts support only some commands, but the source does not report which
+        // commands its scripts call, so we can only warn.
         let runs_scripts = used.keys().any(|it| it.starts_with("eval") || it.starts_with("fcall"));
         if runs_scripts && target.facts.is_paxos {
             let text = "on the target, scripts can call data commands, PING, ECHO, TIME, SELECT, \
@@ -188,7 +189,7 @@ impl Findings {
             let source = &mut copier.sides().source;
             for code in LibraryListing::at(source).await?.into_supported(&mut unsupported).values()
             {
-                // A server stores more than just a library's source code.
+                // Add overhead, because a server stores more than just a library's source code.
                 needed_bytes += 1_024 + 2 * code.len() as u64;
             }
         }

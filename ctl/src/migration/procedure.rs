@@ -15,7 +15,7 @@ use crate::migration::plan::{Event, Existing, Operator, Plan, Summary};
 use crate::migration::worker::Worker;
 use crate::migration::{omissions, replies};
 
-/// The delay between rounds. A key that changes many times during it is copied only once.
+/// The delay between rounds. A key that changes many times during this delay is copied only once.
 const ROUND_DELAY: Duration = Duration::from_millis(100);
 const SHORT_ROUND: Duration = Duration::from_millis(500);
 /// The source must remain unchanged for this long after the final round. This detects most
@@ -226,7 +226,8 @@ impl Migration<'_> {
     }
 
     /// Checks that the migration may change the target's keys, and writes the marker. `common` is
-    /// the number of keys on both sides, and `own` the number only on the target.
+    /// the number of keys that exist on both sides, and `own` is the number that exist only on the
+    /// target.
     async fn claim_target(&mut self, common: usize, own: usize) -> Result<()> {
         let is_resumed = self.marker.was_left(&mut self.copier.sides().target).await?;
         let surplus = ExtraLibraries::find(self.plan, self.copier.sides()).await?;
@@ -296,8 +297,8 @@ impl Migration<'_> {
     async fn list_again(&mut self) -> Result<()> {
         let listing = self.copier.list().await?;
         let only_target = self.assign_all(listing);
-        // Keep these keys. Applications may have created them during the migration, and the
-        // operator has not agreed to delete them.
+        // Keep the keys that exist only on the target. Applications may have created them during
+        // the migration, and the operator has not agreed to delete them.
         self.copier.kept = only_target;
         Ok(())
     }
@@ -311,8 +312,8 @@ impl Migration<'_> {
         Ok(began.elapsed())
     }
 
-    /// Runs rounds until they are short or stop getting shorter. Returns the duration of the last
-    /// one.
+    /// Runs rounds until one takes less than `SHORT_ROUND`, or is no faster than the previous one.
+    /// Returns the duration of the last round.
     async fn catch_up(&mut self) -> Result<Duration> {
         let mut previous = Duration::MAX;
         loop {
@@ -324,9 +325,9 @@ impl Migration<'_> {
         }
     }
 
-    /// Runs the tasks of the final rounds once in advance, to estimate the applications' downtime.
-    /// Their timings from the initial copy are inaccurate, because other keys were being copied in
-    /// parallel.
+    /// Runs the tasks of the final rounds once in advance, to estimate the applications' downtime
+    /// at cutover. The timings measured during the initial copy are too inaccurate for that,
+    /// because other keys were being copied in parallel.
     async fn rehearse(&mut self) -> Result<()> {
         self.catch_up().await?;
         self.copier.ledger.begin_final_rounds();
@@ -335,8 +336,8 @@ impl Migration<'_> {
     }
 
     fn expected_pause(&self, round: Duration) -> Duration {
-        // The current round must finish first. One round then copies and another compares, which
-        // together take about as long as a normal round.
+        // The pause includes two round durations: one for the current round to finish, and one for
+        // the final copy and comparison, which together take about as long as a normal round.
         ROUND_DELAY + 2 * round + self.copier.ledger.postponed_time() + QUIET_PERIOD
     }
 
@@ -461,8 +462,8 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Copies the function libraries. Only then fails if any libraries or keys cannot be copied, so
-    /// that the operator sees all of them in one error.
+    /// Copies the function libraries, then fails if any keys or libraries are unsupported. Checking
+    /// both at this point lets the operator see all of them in one error.
     async fn copy_functions(&mut self) -> Result<()> {
         self.summary.skipped = self.copier.ledger.unsupported();
         if self.plan.copies_functions() {

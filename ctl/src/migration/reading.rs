@@ -11,7 +11,8 @@ use crate::migration::replies::{self, Parsed, UNEXPECTED_FORMAT};
 use crate::migration::server::{Facts, Server};
 use crate::migration::value::{Content, Element, Scanned, Value};
 
-/// The target size of a page. A larger one would delay the server's other clients.
+/// The desired size of a page, the part of a value that one command reads. A larger page would
+/// delay the server's other clients.
 const PAGE_BYTES: usize = 512 << 10;
 const PAGE_ELEMENTS_MAX: usize = 2_000;
 /// The assumed memory usage of a key if the server does not report it.
@@ -33,8 +34,8 @@ enum Next {
     Page {
         cursor: Bytes,
     },
-    /// Read the expiry times of the fields on the last page. `from` is the index of the first such
-    /// field, and `then` is the cursor for the next page.
+    /// Read the expiry times of the fields on the page just read. `from` is the index of the first
+    /// such field, and `then` is the cursor for the next page.
     Deadlines {
         from: usize,
         then: Option<Bytes>,
@@ -168,8 +169,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Adds the replies to the commands from [`Reader::request_next`] to the value, and chooses the
-    /// next step.
+    /// Parses the replies to the commands that [`Reader::request_next`] sent, adds their contents
+    /// to the value, and chooses the next step.
     fn add(&mut self, mut replies: Vec<Reply>, facts: &Facts) -> Parsed<()> {
         let count = self.page_elements;
         if let Next::Page { .. } = self.next {

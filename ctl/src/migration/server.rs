@@ -1,5 +1,5 @@
-//! One side of a migration, with a connection to each of its masters. Only a Redis Cluster has more
-//! than one.
+//! The source or the target of a migration, with a connection to each of its masters. Only a Redis
+//! Cluster has more than one master.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -15,7 +15,8 @@ use crate::migration::plan::Endpoint;
 use crate::migration::replies::{self, Info, Parsed};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The reply timeout. It exceeds the time that a gateway waits for a node.
+/// The reply timeout. It is longer than the time that a gateway may hold a command while no node is
+/// available.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum reply size: twice the maximum string length in Redis.
 const REPLY_BYTES_MAX: usize = 1 << 30;
@@ -24,8 +25,8 @@ const REPLY_BYTES_MAX: usize = 1 << 30;
 const WINDOW_BYTES: usize = 512 << 10;
 /// The default Redis limit on the size of one command argument.
 const ARG_BYTES_MAX: usize = 512 << 20;
-/// These errors concern only one key, which may simply have changed. Any other error aborts the
-/// migration.
+/// Error codes that concern only one key, and may simply mean that the key changed while it was
+/// being read. Any other error aborts the migration.
 const PER_KEY_ERRORS: [&str; 4] = ["ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP"];
 
 /// The masters and capabilities of one side, discovered over the first connection.
@@ -68,8 +69,8 @@ impl Facts {
             let [first, last, master] = replies::first(replies::array(range)?)?;
             let [host, port] = replies::first(replies::array(master)?)?;
             let host = match replies::text(host).unwrap_or_default() {
-                // An empty host means the host that was queried, which is this machine if `address`
-                // is a Unix socket.
+                // An empty host field refers to the server that was queried. If `address` is a Unix
+                // socket, that server is on this machine.
                 host if host.is_empty() => {
                     address.rsplit_once(':').map_or("127.0.0.1", |(host, _)| host).to_owned()
                 }
@@ -104,8 +105,9 @@ pub(crate) struct Server<'a> {
     pub(crate) facts: Rc<Facts>,
     connections: Vec<Connection>,
     selected: u32,
-    /// Whether a closed connection may be replaced. False for listening connections, because
-    /// reconnecting restores only authentication and the selected database.
+    /// Whether a closed connection may be replaced. False for connections that listen for key
+    /// changes, because reconnecting restores only authentication and the selected database, not
+    /// the subscription.
     may_reconnect: bool,
 }
 
@@ -286,8 +288,8 @@ impl<'a> Server<'a> {
 
     /// Returns the numbers of all non-empty databases.
     pub(crate) async fn used_databases(&mut self) -> Result<BTreeSet<u32>> {
-        // A paxos-node may lag. It catches up before a read such as `DBSIZE`, but not before
-        // `INFO`.
+        // Send `DBSIZE` first to make a lagging paxos-node catch up. It does so before a read, but
+        // not before `INFO`.
         self.send_to_all(&[b"DBSIZE"]).await?;
         let info = self.info("keyspace").await?;
         Ok(info.lines("db").filter_map(|(number, _)| number.parse().ok()).collect())

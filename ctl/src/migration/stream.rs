@@ -115,8 +115,8 @@ impl Stream {
         }
     }
 
-    /// Adds the replies to the commands from [`Stream::request_next`]. Returns true if the stream
-    /// is complete.
+    /// Parses the replies to the commands from [`Stream::request_next`], and adds their contents to
+    /// the stream. Returns true if the whole stream has been read.
     pub(crate) fn add(&mut self, mut replies: Vec<Reply>, count: usize) -> Parsed<bool> {
         let items = array(replies.remove(0))?;
         let item_count = items.len();
@@ -210,7 +210,8 @@ impl Stream {
         })
     }
 
-    /// Returns all parts that a copy must have, except the pending entries.
+    /// Returns all parts of the stream that must be equal on source and target, except the pending
+    /// entries.
     pub(crate) fn without_deliveries(&self) -> impl Hash {
         let groups = self.groups.iter();
         let groups = groups.map(|it| (&it.name, it.last_delivered, it.entries_read, &it.consumers));
@@ -225,8 +226,9 @@ impl Stream {
 
     /// Appends the commands that create this stream. The key must not exist.
     pub(crate) fn write(&self, key: &[u8], out: &mut Pipeline) {
-        // Some IDs need a placeholder entry, which is removed below. Only an existing entry can
-        // become pending, and `XADD` needs an entry to create an empty stream.
+        // Add temporary placeholder entries, which are removed below, in two cases: for pending IDs
+        // whose entries were deleted, because only an existing entry can become pending, and for an
+        // empty stream, because `XADD` cannot create one without an entry.
         let mut placeholders = self.deleted_pending();
         if self.entries.is_empty() {
             placeholders.insert(Id(1));
@@ -252,7 +254,8 @@ impl Stream {
         let (last, added) = (arg(self.last_id), arg(self.entries_added));
         let deleted = arg(self.max_deleted_id);
         out.push(&[b"XSETID", key, &last, b"ENTRIESADDED", &added, b"MAXDELETEDID", &deleted]);
-        // This comes last, because a group cannot have read more entries than were added.
+        // Set the groups' read counters after `XSETID`, because a group cannot have read more
+        // entries than were added.
         for Group { name, last_delivered, entries_read, .. } in &self.groups {
             let read = arg(entries_read.unwrap_or(-1));
             out.push(&[

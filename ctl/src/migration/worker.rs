@@ -1,4 +1,5 @@
-//! Runs one task on a batch of keys, over dedicated connections to both sides.
+//! Runs one task, such as a copy or a comparison, on a batch of keys. Each worker has its own
+//! connections to the source and the target.
 
 use futures_util::future::try_join;
 use redis_client::resp::Reply;
@@ -16,7 +17,8 @@ use crate::migration::value::{Content, Scanned, Value};
 /// A worker holds about this much data at a time, unless a single key is larger.
 const GROUP_BYTES: usize = 4 << 20;
 /// [`Task::Add`] builds a key under a temporary name: the key's name with this suffix. A prefix
-/// could be outside the key patterns that the user is permitted to write.
+/// would not work, because the resulting name might not match the ACL key patterns that the user
+/// may write to.
 const TEMP_SUFFIX: &[u8] = b":paxosctl:part";
 
 pub(crate) struct Worker<'a> {
@@ -24,7 +26,8 @@ pub(crate) struct Worker<'a> {
     pub(crate) target: Server<'a>,
 }
 
-/// A source value that the target can store, or the outcome that ends the task for this key.
+/// A value read from the source that the target can store. `Err` holds the key's outcome if there
+/// is nothing to write or compare, for example because its type is unsupported.
 type Checked = Result<(Value, Option<Observation>), Outcome>;
 
 impl Worker<'_> {

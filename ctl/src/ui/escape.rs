@@ -9,8 +9,8 @@ use serde_json::ser::{Formatter, Serializer};
 /// The character that starts every terminal escape sequence.
 const ESCAPE: &str = "\x1b";
 
-/// Stands in for the escape character in our own color codes until the text is printed. It is
-/// random, so a host cannot forge it.
+/// A placeholder for the escape character in our own color codes, replaced just before the text is
+/// printed. It is random, so that text from a host cannot contain it.
 static OWN_ESCAPE: LazyLock<String> = LazyLock::new(|| {
     format!("<{}>", deploy::digest::random(16).expect("the system provides random bytes"))
 });
@@ -50,7 +50,8 @@ pub(super) fn write_json(out: impl Write, value: &impl serde::Serialize) -> io::
     Ok(value.serialize(&mut Serializer::with_formatter(out, EscapedJson))?)
 }
 
-/// Also escapes the control characters that `serde_json` leaves in strings.
+/// A JSON formatter that also escapes the control characters that `serde_json` leaves unescaped in
+/// strings.
 struct EscapedJson;
 
 impl Formatter for EscapedJson {
@@ -79,8 +80,8 @@ fn escape(text: &str, replace: impl Fn(char) -> String) -> String {
 mod tests {
     use super::*;
 
-    /// Writes to the clipboard, returns to the start of the line, starts an escape sequence with a
-    /// single character, and reverses the text direction.
+    /// A string of control sequences that write to the clipboard, return to the start of the line,
+    /// start an escape sequence with a single character, and reverse the text direction.
     const HOSTILE: &str = "\x1b]52;c;cm0gLXJm\x07\rok\u{9b}2J\u{202e}é";
 
     #[test]

@@ -19,7 +19,8 @@ use super::view::View;
 /// How often each item's layout is recomputed, so that it adapts when the terminal is resized.
 const LAYOUT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Global, because a process has only one terminal. `None` while there is no live output.
+/// The live output state, or `None` while there is none. It is global because a process has only
+/// one terminal.
 static LIVE: Mutex<Option<Live>> = Mutex::new(None);
 
 struct Live {

@@ -7,7 +7,8 @@ mod host_tokens;
 use api::messages::{Message, Part};
 use hosts::Host;
 
-/// Placeholder for the subject host in a pattern's commands. No host can have this name.
+/// Replaces the host name in a message's commands while messages are compared. No real host can
+/// have this name.
 const ANY_HOST: &str = "*";
 
 /// One message about one or more hosts.
@@ -55,8 +56,8 @@ pub fn group<'a>(
 }
 
 impl Group<'_> {
-    /// Rewrites part of the first message so that it applies to all the group's hosts. The caller
-    /// prints their names next to it.
+    /// Rewrites `message`, which is a part of the group's first message, so that it applies to all
+    /// hosts in the group. The caller prints the host names next to it.
     pub fn for_all(&self, message: impl Into<Message>) -> String {
         let message = map_texts(message.into(), |text| host_tokens::generalize(text, &self.hosts));
         match self.hosts.first() {
@@ -93,7 +94,8 @@ fn shown_subject(message: &Message) -> Option<&str> {
     (message.parts.iter().any(selects) || mentions(message, name)).then_some(name)
 }
 
-/// True if `message` contains the name in a position that cannot take a list of hosts.
+/// True if `message` contains the host name in its text or in a command argument. Unlike a `-n`
+/// option, these cannot be extended to a list of hosts.
 fn mentions(message: &Message, name: &str) -> bool {
     message.parts.iter().any(|part| match part {
         Part::Text(text) => host_tokens::has_name(text, name),

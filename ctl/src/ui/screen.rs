@@ -1,8 +1,8 @@
 //! The region of the terminal where `indicatif` draws the live output.
 //!
 //! By default, `indicatif` leaves the cursor below its rows, and counts them to return to the first
-//! one. That count is wrong after a resize, because most terminals reflow their rows. Here, the
-//! cursor instead rests on the first row, and each frame replaces everything below it.
+//! one. That count is wrong after a resize, because most terminals reflow their rows. In this
+//! module, the cursor instead rests on the first row, and each frame replaces everything below it.
 //!
 //! The size that the terminal reports may be outdated, and the terminal may be resized in the
 //! middle of a frame, so returning to the first row must not depend on the width: see [`codes`].
@@ -20,14 +20,14 @@ use super::view::Space;
 
 const ERASE_ROW: &str = "\r\x1b[2K";
 const ERASE_BELOW: &str = "\x1b[J";
-/// Moves the cursor down, scrolling if necessary. With `\n`, a frame would arrive in pieces and
-/// flicker.
+/// Moves the cursor down, scrolling if necessary. `\n` is not used, because the frame would then
+/// reach the terminal in pieces and flicker.
 const DOWN: &str = "\x1bD";
 const UP: &str = "\x1b[A";
 const WRAP_OFF: &str = "\x1b[?7l";
 const WRAP_ON: &str = "\x1b[?7h";
 
-/// All clones share the same state.
+/// A terminal wrapper that `indicatif` draws to. All clones share the same state.
 #[derive(Clone, Debug)]
 pub(super) struct Screen {
     term: Term,
@@ -63,7 +63,8 @@ impl Screen {
     pub(super) fn space(&self) -> Space {
         let state = self.state();
         let (rows, columns) = state.size;
-        // The last row is reserved for the cursor, to erase whatever is below a frame.
+        // Reserve the last terminal row: the cursor must move there to erase whatever is below a
+        // frame.
         let rows = usize::from(rows).saturating_sub(1).max(1);
         Space { columns: columns.into(), rows: (!state.has_ended).then_some(rows) }
     }

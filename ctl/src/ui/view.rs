@@ -2,18 +2,18 @@
 //! does no I/O.
 //!
 //! In a narrow terminal, sentences and facts wrap, and tables drop their optional columns. A table
-//! that is still too wide continues below. In a terminal with few rows, a live view drops its tips
-//! and notes first.
+//! that is still too wide is split by columns into several sections. In a terminal with few rows, a
+//! live view drops its tips and notes first.
 
 use console::measure_text_width;
 
 use super::{Cell, Style, paint};
 
-/// A longer cell does not widen its column. Otherwise one long string from a host would add padding
-/// to every row.
+/// Maximum column width. A longer cell does not widen its column, because one long string from a
+/// host would otherwise add padding to every row.
 const COLUMN_CHARS_MAX: usize = 200;
 const COLUMN_GAP: usize = 2;
-/// The width of `hint: `.
+/// The indentation of wrapped lines, which equals the width of `hint: `.
 const WRAP_INDENT: usize = 6;
 const FACT_GAP: &str = "   ";
 
@@ -21,8 +21,8 @@ const FACT_GAP: &str = "   ";
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {
     pub(super) columns: usize,
-    /// `None` for ordinary, scrolling output, in which a long command or path stays on one line so
-    /// that the user can copy it.
+    /// The number of rows available to a live view. `None` for ordinary, scrolling output, in which
+    /// a long command or path stays on one line so that the user can copy it.
     pub(super) rows: Option<usize>,
 }
 
@@ -280,7 +280,8 @@ fn column_widths(rows: &[Vec<Cell>]) -> Vec<usize> {
     widths
 }
 
-/// Lays out a table. If it is too wide, drops `optional` columns, then continues in sections below.
+/// Lays out a table. If it is too wide, drops the `optional` columns. If it is still too wide,
+/// splits it by columns into several sections.
 fn table(rows: &[Vec<Cell>], optional: &[usize], space: Space, color: bool) -> Vec<String> {
     let widths = column_widths(rows);
     let mut shown: Vec<usize> = (0..widths.len()).collect();

@@ -34,8 +34,8 @@ fn won_ballots(log: &str) -> impl Iterator<Item = Option<&str>> {
 
 /// Compares the state hashes published by all nodes. Returns the number of slots for which every
 /// node has the same hash. Returns 0 if a node does not respond or no slot is common to all nodes,
-/// because that proves nothing (PITFALLS 53). Returns an error naming the first slot at which two
-/// nodes differ.
+/// because the comparison then proves nothing (PITFALLS 53). Returns an error naming the first slot
+/// at which two nodes differ.
 pub fn compare_states(statuses: &[Option<NodeStatus>]) -> Result<usize, String> {
     struct Seen<'a> {
         first_node: &'a str,

@@ -31,7 +31,8 @@ pub enum Fault {
     FullAll,
     SlowLeader,
     SlowFollower,
-    /// Corrupts a journal segment. It keeps this name because `-o json` prints variant names.
+    /// Corrupts a journal segment. Do not rename this variant, because `-o json` prints variant
+    /// names.
     DamagedDisk,
     Clock,
     Transfer,

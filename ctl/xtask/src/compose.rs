@@ -85,9 +85,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Keeps packets for the containers' subnet on this machine, because their network only exists
-/// between `make up` and `make down`. This needs root but Docker does not, so a failure is only a
-/// warning.
+/// Prevents packets for the containers' subnet from leaving this machine, which they could do while
+/// the Docker network does not exist (before `make up` and after `make down`). This needs root but
+/// Docker does not, so a failure is only a warning.
 fn keep_packets_local(subnet: &str, context: &Context) {
     if ::lab::keep_on_this_machine(subnet).is_err() {
         context.ui.warn(format!(

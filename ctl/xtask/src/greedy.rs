@@ -94,7 +94,7 @@ struct Outcome {
     measured: Measurement,
     /// The longest timer delay in the consensus thread of any node.
     late_ms: f64,
-    /// The longest timer delay in threads that only sleep.
+    /// The longest timer delay in control threads that only sleep, for comparison with `late_ms`.
     idle_late_ms: f64,
     /// The most CPU time spent in one event-loop iteration on any node.
     work_ms: f64,

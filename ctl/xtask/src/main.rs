@@ -63,7 +63,8 @@ enum Tool {
 impl Tool {
     fn job(self, context: &Context) -> Job<'_> {
         match self {
-            // Ctrl-C also reaches the child processes, and they exit.
+            // These tools need no Ctrl-C handling of their own: the signal also reaches their child
+            // processes, which then exit.
             Tool::Suite(suite) => Job::new(Unsupported, Cooperative, async { suite.run() }),
             Tool::Dist(args) => Job::new(Unsupported, Cooperative, async { dist::build(args) }),
             Tool::Lines { dir } => Job::new(Unsupported, Cooperative, async {

@@ -18,8 +18,9 @@ pub fn root() -> PathBuf {
 /// Returns a command that runs in the root directory.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    // Cargo set these variables for this process. Some build scripts watch them and would rerun.
-    // Variables from a parent `make` would override those of the `make` we run.
+    // Remove the variables that Cargo set for this process, because some build scripts watch them
+    // and would rerun. Also remove `MAKEFLAGS`, through which a parent `make` would override the
+    // variables of the `make` we run.
     for (name, _) in env::vars_os() {
         let name = name.to_string_lossy();
         if ["CARGO_PKG_", "CARGO_MANIFEST_", "MAKEFLAGS"].iter().any(|it| name.starts_with(it)) {

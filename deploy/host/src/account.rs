@@ -45,7 +45,8 @@ impl Account {
     }
 
     /// Finds an account by name or uid. A statically linked binary cannot load NSS modules (for
-    /// LDAP and similar), so this falls back to `getent` and uses `id`.
+    /// LDAP and similar), so this falls back to the `getent` command, and reads the groups with the
+    /// `id` command.
     pub(crate) fn find(name_or_uid: &str) -> Option<Account> {
         let matches = |account: &Account| {
             account.name == name_or_uid || account.uid.to_string() == name_or_uid
@@ -76,8 +77,8 @@ impl Account {
         })
     }
 
-    /// Returns the account with this name, creating it if necessary. It gets a shell and a home
-    /// directory only if `logs_in` is set.
+    /// Returns the account with this name, creating it if necessary. A new account gets a shell and
+    /// a home directory only if `logs_in` is set.
     pub(crate) fn create(name: &str, logs_in: bool) -> Result<Account> {
         if Account::find(name).is_none() {
             let (home, shell) = match logs_in {
@@ -108,11 +109,12 @@ impl Account {
         }
     }
 
-    /// Runs `work` with this account's privileges, so that the account cannot escalate through
-    /// symlinks in its directories.
+    /// Runs `work` with this account's privileges, so that the account cannot escalate its
+    /// privileges by planting symlinks in its directories.
     ///
-    /// Linux tracks credentials per thread. The thread keeps root as its *saved* user ID, so the
-    /// account cannot ptrace it. A process that the thread spawns loses the saved ID as well.
+    /// Linux tracks credentials per thread, so `work` runs on a separate thread. That thread keeps
+    /// root as its *saved* user ID, so the account cannot ptrace it. Processes that the thread
+    /// spawns do not keep root as their saved ID.
     pub(crate) fn run<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         if self.uid == current_uid() {
             return work();
@@ -130,12 +132,12 @@ impl Account {
         self.set_credentials(Uid::from_raw(self.uid))
     }
 
-    /// Switches this thread to the account's user and groups. It can only switch back to the user
-    /// `saved`.
+    /// Switches this thread to the account's user and groups. Afterwards, the only user it can
+    /// switch back to is `saved`.
     fn set_credentials(&self, saved: Uid) -> Result<()> {
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
         // The account must not inherit the login session's keyring or capabilities. If the kernel
-        // or container does not support these two calls, there is nothing to inherit.
+        // or container does not support the next two calls, there is nothing to inherit.
         let _ = clear_ambient_capability_set();
         // SAFETY: a null pointer requests a new anonymous keyring.
         unsafe { libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, 0_usize) };

@@ -2,8 +2,9 @@
 //! systemd or cron starts the agent at boot. No other code starts or stops a node.
 //!
 //! - After a crash or a signal, the agent restarts the confirmed deployment from `state.json`.
-//! - SIGTERM and SIGHUP to the agent only restart the node, because cron would not start a new
-//!   agent. A `Stop` request stops both, and so does SIGINT, which systemd uses to stop the unit.
+//! - On SIGTERM or SIGHUP, the agent restarts the node but does not exit, because cron would not
+//!   start a new agent. A `Stop` request stops both the node and the agent, and so does SIGINT,
+//!   which systemd uses to stop the unit.
 //! - An *unconfirmed deployment* runs only once. Unless it is confirmed, it is rolled back when its
 //!   process exits or its deadline passes. Killing `paxosctl` therefore never leaves a node down or
 //!   a bad release in place.
@@ -47,20 +48,21 @@ pub(crate) const FINAL_EXITS: [i32; 2] = [4, 74];
 const RESTART_DELAY_MIN: Duration = Duration::from_millis(100);
 const RESTART_DELAY_MAX: Duration = Duration::from_secs(10);
 /// How long to wait for the data disk. At boot, cron and `systemd --user` may start the agent
-/// before it is mounted.
+/// before the disk is mounted.
 const DISK_TIMEOUT: Duration = Duration::from_secs(600);
 const DISK_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long an unconfirmed agent waits for its first request before it starts the confirmed
-/// deployment.
+/// How long an agent that is itself part of an unconfirmed deployment waits for its first request.
+/// If none arrives, it starts the confirmed deployment.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Agent {
     deploy: Dir,
-    /// The last state that contained a deployment. Retained if the file is lost.
+    /// The most recent contents of `state.json` that named a deployment. Still used if the file is
+    /// lost.
     state: State,
-    /// The data directory used at the last start.
+    /// The data directory that the node was last started with.
     data: Option<Dir>,
     node: Option<Node>,
     old_processes: OldProcesses,
@@ -168,14 +170,16 @@ impl Agent {
         for node in self.node.iter_mut().chain(&mut self.old_processes.leaving) {
             node.kill_if_due();
         }
-        // A process that is still stopping may hold the ports.
+        // Do not start a new process while an old one is still stopping, because the old one may
+        // still hold the ports.
         let may_start = self.exit_code.is_none() && self.old_processes.kill_at().is_none();
         match &self.node {
             None if may_start && now >= self.start_at => self.start(),
             Some(node) if node.deadline().is_some_and(|at| now >= at) => {
                 let seconds = node.unconfirmed.as_ref().map_or(0, |timed| timed.seconds);
                 let why = format!("paxosctl did not confirm the change within {seconds} s");
-                // An unconfirmed gateway may be serving its clients just fine, so drain it.
+                // An unconfirmed gateway may be serving clients without problems, so drain it
+                // instead of terminating it.
                 let has_predecessor = self.old_processes.predecessor.is_some();
                 self.undo(&why, if has_predecessor { Node::drain } else { Node::terminate });
             }
@@ -186,8 +190,8 @@ impl Agent {
         }
     }
 
-    /// Reloads the state, but keeps the last known one if the file is missing or contains no
-    /// deployment.
+    /// Reloads `state.json`. Keeps the previously loaded state if the file is missing or contains
+    /// no deployment.
     fn read_state(&mut self) {
         if let Ok(state @ State { current: Some(_), .. }) = State::read(&self.deploy) {
             self.state = state;
@@ -218,7 +222,8 @@ impl Agent {
         let settings = self.deploy.read(&layout::settings(&deployment.settings)).ok().flatten();
         let is_gateway = settings.as_deref().is_some_and(is_gateway_settings);
         let data_dir = settings.and_then(|text| data_dir_in(&text));
-        // Even if the settings file is missing, the node's error must reach its log.
+        // If the settings file is missing, fall back to the installed data directory, so that the
+        // node's error still reaches its log.
         let data_dir =
             data_dir.or_else(|| Some(self.state.installation.as_ref()?.setup.data_dir.clone()));
         self.data = data_dir.map(|path| Dir::at(Path::new(&path)));
@@ -260,9 +265,10 @@ impl Agent {
         }
     }
 
-    /// Returns true while the data directory's volume is not mounted, because the directory may
-    /// hold a stale copy. Also returns true for up to [`DISK_TIMEOUT`] while the directory has no
-    /// identity, because the node would exit as unformatted and never be restarted.
+    /// Returns whether node startup must be delayed. That is the case while the data directory's
+    /// volume is not mounted, because the directory underneath may hold a stale copy of the data.
+    /// It is also the case, for up to [`DISK_TIMEOUT`], while the directory has no identity file,
+    /// because the node would exit as unformatted and never be restarted.
     fn must_wait_for_disk(&mut self) -> bool {
         let Some(data) = &self.data else { return false };
         let is_unmounted = volume::is_missing(&data.path, &self.state);
@@ -304,7 +310,8 @@ impl Agent {
                 return Err(ErrorKind::Interrupted.into());
             }
             if nofile.is_some() {
-                // If the limit is too high, the node keeps its account's limit.
+                // Ignore errors: if `nofile` is higher than allowed, the node keeps its account's
+                // open-file limit.
                 let _ = rustix::process::setrlimit(
                     Resource::Nofile,
                     Rlimit { current: nofile, maximum: nofile },
@@ -317,7 +324,8 @@ impl Agent {
         command.spawn()
     }
 
-    /// Opens the node's output file. Creates nothing in a directory that does not hold a node.
+    /// Opens the node's output file. Returns `None`, and creates nothing, if the data directory has
+    /// no identity file.
     fn output(&self) -> Option<File> {
         let data = self.data.as_ref().filter(|data| data.has(layout::IDENTITY))?;
         data.create(layout::LOG_DIR, 0o700).ok()?;
@@ -371,8 +379,9 @@ impl Agent {
         self.restart_delay = (2 * self.restart_delay).min(RESTART_DELAY_MAX);
     }
 
-    /// Logs why the unconfirmed deployment failed, and saves the reason for the next report.
-    /// Switches back to the predecessor process, if there is one.
+    /// Logs why the unconfirmed deployment failed, and stores the reason so that the agent's next
+    /// [`Report`] includes it. If the confirmed gateway process is still running, switches back to
+    /// it.
     fn fail_deployment(&mut self, TimedDeployment { unconfirmed, .. }: TimedDeployment, why: &str) {
         let output = self.data.as_ref().and_then(|data| data.read_tail(layout::OUTPUT, 4096).ok());
         let rolled_back_to =
@@ -386,8 +395,8 @@ impl Agent {
         }
     }
 
-    /// Rolls back the running unconfirmed deployment, and calls `dismiss` on its process. The
-    /// confirmed deployment runs next.
+    /// Rolls back the running unconfirmed deployment, and calls `dismiss` to drain or terminate its
+    /// process. The confirmed deployment runs next.
     fn undo(&mut self, why: &str, dismiss: fn(&mut Node)) {
         if let Some(node) = &mut self.node
             && let Some(timed) = node.unconfirmed.take()
@@ -397,11 +406,13 @@ impl Agent {
         }
     }
 
-    /// Stops the node gracefully. It is restarted unless the host is shutting down.
+    /// Handles SIGTERM or SIGHUP by stopping the node gracefully. The node is then restarted,
+    /// unless the host is shutting down.
     fn on_signal(&mut self, name: &str) {
         self.undo(&format!("the agent received {name}"), Node::terminate);
         self.stop_children();
-        // systemd stops its own unit with SIGINT, including at shutdown.
+        // If the agent runs as a systemd unit, there is no need to check for a shutdown: systemd
+        // stops the unit with SIGINT instead.
         let is_unit = matches!(self.state.boot, Boot::System | Boot::User);
         if !is_unit && is_shutting_down() {
             self.stop();
@@ -425,15 +436,17 @@ impl Agent {
         }
     }
 
-    /// Returns whether a gateway is running, in which case a second process may start. Two nodes
-    /// must never share a data directory.
+    /// Returns whether the running process is a gateway. Only then may a second process start
+    /// alongside it, because two nodes must never share a data directory.
     fn runs_gateway(&self) -> bool {
         self.node.as_ref().is_some_and(|node| node.is_gateway && node.kill_at.is_none())
     }
 
-    /// Handles one request from root or the agent's own account, and responds with a report.
+    /// Handles one request from root or the agent's own account, and responds with the agent's
+    /// current state.
     async fn reply(&mut self, mut stream: UnixStream) -> io::Result<()> {
-        // Any account on the host can connect to an abstract socket.
+        // Check the caller's uid, because any account on the host can connect to an abstract
+        // socket.
         if ![0, current_uid()].contains(&stream.peer_cred()?.uid()) {
             return Ok(());
         }
@@ -496,7 +509,8 @@ impl Agent {
     }
 
     fn report(&self) -> Report {
-        // The next start waits for this process to exit.
+        // If no current process is running, report an old one that is still stopping, because the
+        // next start has to wait for it to exit.
         let ending = self.old_processes.all().find(|node| node.kill_at.is_some());
         let awaited_dir = self.data.as_ref().filter(|_| self.waits_for_disk_since.is_some());
         Report {
@@ -509,10 +523,10 @@ impl Agent {
     }
 }
 
-/// Returns whether systemd is shutting down the host. systemd would wait a long time for an agent
-/// that does not exit, whereas other init systems soon kill all processes.
+/// Returns whether systemd is shutting down the host. Only systemd needs this check: it would wait
+/// a long time for an agent that does not exit, whereas other init systems soon kill all processes.
 fn is_shutting_down() -> bool {
-    // During a shutdown, systemd may not respond at all.
+    // During a shutdown, systemd may not respond at all, so treat a timeout as a shutdown too.
     let is_up = |reply: Output| ["starting", "running", "degraded"].contains(&reply.stdout.trim());
     let mut ask = process::command("systemctl");
     ask.arg("is-system-running");

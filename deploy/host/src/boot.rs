@@ -41,13 +41,14 @@ pub(crate) fn has_cron() -> bool {
 }
 
 /// Returns whether the node's account is allowed to have a crontab. If the account exists, this
-/// runs `crontab`, because only root may read cron's allow and deny lists.
+/// tests it by running `crontab`, because only root may read cron's allow and deny lists.
 pub(crate) fn may_have_crontab(site: &Site) -> bool {
     let Some(node) = &site.node else {
         let read_list = |path| std::fs::read_to_string(path).ok();
         return cron_lists_allow_node(read_list("/etc/cron.allow"), read_list("/etc/cron.deny"));
     };
-    // `crontab -l` uses the same exit code for a missing crontab and for denied access.
+    // `crontab -l` uses the same exit code for a missing crontab and for denied access, so check
+    // its output.
     let is_denied = |output: String| CRONTAB_DENIALS.iter().any(|words| output.contains(words));
     !node.tool(&["crontab", "-l"], "").is_err_and(|failure| is_denied(failure.to_string()))
 }
@@ -116,8 +117,8 @@ pub(crate) fn enable(site: &Site, installation: &Installation, boot: Boot) -> Re
     }
 }
 
-/// Removes every unit and crontab line that starts this agent, except `kept`. It searches for them,
-/// because the state file may be lost. A running agent is not affected.
+/// Removes every unit and crontab line that starts this agent, except `kept`. Searches for them
+/// instead of relying on `state.json`, which may be lost. A running agent is not affected.
 pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
     if !matches!(kept, Some((Boot::Cron, _))) && crontab(site).contains(&watch_command(site)) {
         replace_cron_line(site, None)?;
@@ -125,7 +126,8 @@ pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
     let boot = systemd_instance(site);
     for name in own_units(site) {
         if kept != Some((boot, &name)) {
-            // systemd may not be running. Once the unit is gone, a leftover symlink starts nothing.
+            // Ignore errors, because systemd may not be running. A leftover symlink is harmless
+            // once the unit file is gone.
             let _ = systemctl(site, boot, &["disable", &name]);
             units_dir(site, boot).remove(&name)?;
             let _ = systemctl(site, boot, &["daemon-reload"]);
@@ -163,7 +165,7 @@ pub(crate) fn launch(site: &Site, setup: &Setup, boot: Boot) -> Result<()> {
 /// one.
 pub(crate) fn stop_unit(site: &Site, unit: &str, boot: Boot) {
     if let Boot::System | Boot::User = boot {
-        // The unit file may be missing.
+        // Ignore errors, because the unit file may be missing.
         let _ = systemctl(site, boot, &["stop", "--", unit]);
     }
 }
@@ -192,9 +194,9 @@ pub(crate) fn launch_unconfirmed(
     launch(site, &unconfirmed.setup, boot)
 }
 
-/// Removes the temporary unit of an unconfirmed deployment, if any, and always runs
-/// `before_reload`. systemd reloads its units only afterwards, because it would otherwise apply the
-/// old limits to a running node.
+/// Removes the temporary unit of an unconfirmed deployment, if there is one. Runs `before_reload`
+/// in either case, and only then makes systemd reload its units. An earlier reload would apply the
+/// old unit's resource limits to the running node.
 pub(crate) fn remove_temporary_unit(
     site: &Site,
     unit: &str,
@@ -209,8 +211,8 @@ pub(crate) fn remove_temporary_unit(
     systemctl(site, systemd_instance(site), &["daemon-reload"]).map(drop)
 }
 
-/// A unit in this directory overrides the installed unit of the same name. A reboot clears the
-/// directory.
+/// Returns the directory for temporary units. A unit there overrides the installed unit of the same
+/// name. A reboot clears the directory.
 fn temporary_units_dir(site: &Site) -> Dir {
     match site.owner.uid {
         0 => Dir::at(Path::new("/run/systemd/system.control")),
@@ -259,8 +261,8 @@ fn crontab(site: &Site) -> String {
 /// Removes this agent's lines from the crontab and appends `new_line`.
 fn replace_cron_line(site: &Site, new_line: Option<String>) -> Result<()> {
     let node = site.account()?;
-    // Other clusters under the same account may be editing the crontab concurrently. They all lock
-    // the home directory.
+    // Lock the home directory, because other clusters under the same account may be editing the
+    // crontab concurrently. They take the same lock.
     let home = node.run(|| Ok(File::open(&node.home).or_else(|_| File::open("/")).ok()))?;
     let _ = home.as_ref().map(File::lock);
     let (table, own_command) = (crontab(site), format!(" {} ", watch_command(site)));

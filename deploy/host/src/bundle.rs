@@ -1,5 +1,5 @@
-//! Collects the items of `paxosctl debug bundle`. Bundles are meant to be shared, so no item
-//! contains client data. `paxosctl` removes secrets from the settings.
+//! Collects the files (*items*) that go into a `paxosctl debug bundle`. Bundles are meant to be
+//! shared, so no item contains client data. `paxosctl` removes secrets from the settings.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use Source::{Data, Deploy, Logs, Node, Process, Settings, System, Tool};
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 const ITEM_BYTES_MAX: u64 = 4 << 20;
 
-/// Where a part of an item comes from.
+/// One source of content for a file in the debug bundle.
 #[derive(Clone, Copy, Debug)]
 pub enum Source {
     /// The node binary, run with these arguments.
@@ -26,7 +26,7 @@ pub enum Source {
     /// The node's response to this admin request.
     Admin(&'static Request),
     /// A system command with its arguments. The placeholders `DEPLOY`, `DATA` and `UNIT` stand for
-    /// the two directories and the systemd unit.
+    /// the deploy directory, the data directory and the systemd unit.
     Tool(&'static str),
     Deploy(&'static str),
     Data(&'static str),
@@ -37,7 +37,7 @@ pub enum Source {
     Logs,
 }
 
-/// The file name and the parts of each item.
+/// The files in a debug bundle, each with the sources that are concatenated to produce it.
 pub const ITEMS: [(&str, &[Source]); 21] = [
     ("status.json", &[Node("get /status")]),
     ("metrics.txt", &[Node("get /metrics")]),

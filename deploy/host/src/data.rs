@@ -50,8 +50,8 @@ pub(crate) fn inspect(site: &Site, readers: &IdentityReaders<'_>) -> Result<Data
             data_dir_of_settings.filter(|path| Path::new(path) != site.data.path).filter(has_data);
         match site.data.list("") {
             Ok(names) => describe(site, readers, &names, &mut directory),
-            // A parent of the data directory may be inaccessible, in which case only root can tell
-            // that it is blank.
+            // The node's account may be unable to enter a parent of the data directory. Root has
+            // already checked that the directory is blank, so this is not an error.
             Err(_) if is_blank && site.is_root() => {}
             Err(_) => {
                 let why = format!(
@@ -75,7 +75,8 @@ fn describe(
 ) {
     let data = &site.data;
     let first_line = |name: &str| Some(data.read(name).ok()??.lines().next()?.to_owned());
-    // Prefer files written by `restore` over the operator's. `UNFINISHED_BACKUP` sorts last.
+    // Prefer files written by `restore` over files that the operator put there. Among the former,
+    // `UNFINISHED_BACKUP` wins because it sorts last.
     let backups = names.iter().filter(|name| name.starts_with(layout::BACKUP_PREFIX));
     directory.backup = backups.max_by_key(|name| layout::is_restore_file(name)).cloned();
     directory.missing_backup = first_line(UNFINISHED_BACKUP);
@@ -108,9 +109,9 @@ fn describe(
     });
 }
 
-/// Returns the directories that hold data of previous nodes. A hint from `up` tells the operator to
-/// move arbitrary files into a `replaced-XXXXXX` directory, so such a directory counts only if it
-/// contains a node identity.
+/// Returns the directories that hold data of previous nodes. A `replaced-XXXXXX` directory counts
+/// only if it contains a node identity, because a hint from `up` tells operators to move unrelated
+/// files into directories with such names.
 fn old_data<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
     let is_old = |name: &&String| {
         let Some(suffix) = name.strip_prefix(SET_ASIDE_PREFIX) else { return false };
@@ -124,10 +125,11 @@ fn old_data<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
     names.iter().filter(is_old).collect()
 }
 
-/// Runs each release until one can read the data directory's identity. Returns `None` if there is
-/// no binary to run.
+/// Runs each release's binary in turn until one can read the data directory's identity. Returns
+/// `None` if there is no binary to run.
 fn query_identity(site: &Site, readers: &IdentityReaders<'_>) -> Option<Data> {
-    // Use the data directory from the inventory, because the data may have been moved.
+    // Override `data_dir` in the settings with the path from the inventory, because the data may
+    // have been moved.
     let data_dir_line = format!("data_dir = \"{}\"", site.data.path.display());
     let lines = readers.settings.as_ref()?.lines();
     let lines =
@@ -164,7 +166,8 @@ fn read_identity(data: &Dir) -> Option<Identity> {
 }
 
 pub(crate) fn format(site: &Site) -> Result<()> {
-    // An agent that is waiting for a previous node's disk would start the new node too early.
+    // Stop the agent first. If it is still waiting for a previous node's disk, it would start the
+    // new node as soon as the directory is formatted, which is too early.
     supervisor::keep_stopped(site)?;
     install::create_data_dir(site)?;
     node::run_binary_checked(site, &["format"], CHANGE_TIMEOUT)?;
@@ -213,8 +216,9 @@ pub(crate) fn retire(site: &Site, &Retire { id, configuration }: &Retire) -> Res
 
 /// Moves the data into a new `replaced-TIME` directory and returns its path.
 ///
-/// A marker file in the data directory names the backup until it has been copied. While that file
-/// exists, `up` refuses to start the node, because the new cluster would be empty.
+/// If `backup` is given, a marker file in the data directory holds its name until the backup has
+/// been copied to this host. While the marker exists, `up` refuses to start the node, because the
+/// new cluster would be empty.
 pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
     supervisor::keep_stopped(site)?;
     install::create_data_dir(site)?;
@@ -313,7 +317,8 @@ pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result
     if site.node.is_some() && !diagnosis::is_new_disk(site) {
         site.as_node(|| remove_data(data, expected.as_deref()))?;
     }
-    // The directory remains if it is a mount point, or if only root could recreate it.
+    // Ignore errors: the directory is left in place if it is a mount point, or if only root could
+    // recreate it.
     let _ = fs::remove_dir(&data.path);
     install::uninstall(site)?;
     install::forget_node(site)?;
@@ -329,7 +334,8 @@ pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result
     Ok(())
 }
 
-/// Removes the data, the backups and the old data. Fails if the incarnation is not the `expected` one.
+/// Removes the node's data, its backups and the data of previous nodes. Fails if the directory's
+/// incarnation (the random id assigned when it was formatted) is not `expected`.
 fn remove_data(data: &Dir, expected: Option<&str>) -> Result<()> {
     if let Some(found) = read_identity(data).filter(|it| Some(&*it.incarnation) != expected) {
         return fail(format!(

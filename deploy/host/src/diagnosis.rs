@@ -37,7 +37,8 @@ fn mount_problem(site: &Site, directory: Directory) -> Option<DirectoryProblem> 
 }
 
 /// Returns a problem if the file system of `path` is not mounted, is read-only, or is mounted
-/// `noexec` (deploy directory only). `mounts` and `fstab` are the contents of the two mount tables.
+/// `noexec` (deploy directory only). `mounts` and `fstab` are the contents of `/proc/self/mounts`
+/// and `/etc/fstab`.
 fn check_mounts(
     directory: Directory,
     path: &Path,
@@ -81,7 +82,8 @@ fn owner_problem(site: &Site, directory: Directory) -> Option<DirectoryProblem> 
 /// it.
 fn owner_problem_for_root(site: &Site, directory: Directory) -> Option<DirectoryProblem> {
     let path = site.path_of(directory);
-    // The owner of a symlink could point it at another node's data.
+    // The data directory itself may have a non-root owner, but a symlink to it may not, because the
+    // symlink's owner could point it at another node's data.
     let is_data_dir = |place: &Path| {
         directory == Directory::Data && !place.is_symlink() && real_path(place) == real_path(path)
     };
@@ -114,7 +116,7 @@ fn owner_problem_for_root(site: &Site, directory: Directory) -> Option<Directory
 /// itself is excluded, because the account will own it.
 fn inaccessible_to_node(site: &Site, directory: Directory) -> Option<PathBuf> {
     let path = site.path_of(directory);
-    // A symlink may resolve through other directories.
+    // Check the resolved path too, because a symlink may lead through other directories.
     let mut on_path = Vec::new();
     for path in [path, &real_path(path)] {
         let above = path.ancestors().skip(usize::from(directory == Directory::Data));
@@ -122,7 +124,8 @@ fn inaccessible_to_node(site: &Site, directory: Directory) -> Option<PathBuf> {
     }
     let mut on_path = on_path.into_iter().rev();
     if site.node.is_none() {
-        // A new account has no group membership or ACL entry that could grant access.
+        // The node's account does not exist yet. It will have no group membership or ACL entry that
+        // could grant access, so only the "others" bits matter.
         return on_path
             .find(|place| place.metadata().is_ok_and(|found| found.mode() & libc::S_IXOTH == 0));
     }

@@ -15,7 +15,8 @@ use crate::failure::{Context, Result, fail};
 
 /// Size limit for text files. No settings file is larger, and `paxosctl` would not accept one.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
-/// File name prefix for files that are still being written. The node ignores such files.
+/// File name prefix for files that are still being written. The node ignores files with this
+/// prefix.
 const PARTIAL_PREFIX: &str = "replaced-part.";
 
 /// Who may access a new file, in addition to its owner.
@@ -39,9 +40,9 @@ pub(crate) struct Dir {
 #[derive(Debug)]
 enum Base {
     ByPath,
-    /// All files are accessed through this descriptor, so it does not matter if another account
-    /// replaces the directory after its owner was checked. Only files owned by root or by this
-    /// process's account can be opened.
+    /// An open descriptor for the directory. All files are accessed through it, so another account
+    /// gains nothing by replacing the directory after its owner was checked. Only files owned by
+    /// root or by this process's account can be opened.
     Pinned(File),
     Missing,
 }
@@ -70,7 +71,8 @@ impl Dir {
         matches!(self.base, Base::Missing)
     }
 
-    /// Returns the current canonical path of a pinned directory.
+    /// Returns the current canonical path of a directory opened with [`Dir::pin`], or `None` for
+    /// any other.
     pub(crate) fn opened_path(&self) -> Option<PathBuf> {
         let Base::Pinned(file) = &self.base else { return None };
         Some(fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).unwrap_or_default())
@@ -200,8 +202,8 @@ impl Dir {
         self.sync(directory)
     }
 
-    /// Only the holder of the operator lock writes files, so any partial file is left over from a
-    /// power failure.
+    /// Removes partially written files. Only the holder of the operator lock writes files, so no
+    /// write is in progress and any partial file is left over from a power failure.
     fn remove_partial_files(&self, directory: &str) -> Result<()> {
         for partial in self.list(directory)?.iter().filter(|it| it.starts_with(PARTIAL_PREFIX)) {
             let _ = fs::remove_file(self.join(directory).join(partial));
@@ -238,7 +240,8 @@ fn create_private(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Copies `source` into `file` and returns its digest. Binaries use the label-aware digest.
+/// Copies `source` into `file` and returns its digest. For a binary, this is the
+/// architecture-independent digest described in [`config::label`].
 fn copy_and_digest(source: &mut dyn Read, file: &mut File, readers: Readers) -> io::Result<String> {
     if matches!(readers, Readers::AllExecutable) {
         io::copy(source, file)?;
@@ -268,7 +271,7 @@ pub(crate) fn is_missing(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
-/// Returns false if either file is missing.
+/// Returns whether both paths refer to the same inode. Returns false if either file is missing.
 pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
     let id = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
     id(one).is_some_and(|one| Some(one) == id(other))

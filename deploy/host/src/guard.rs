@@ -5,8 +5,8 @@
 //! privileges of `serve`. If the deployment fails, the guard restarts the confirmed agent. A reboot
 //! has the same effect, because only a confirmation changes the files used at boot.
 //!
-//! The guard and `paxosctl` requests are serialized by a lock on the file that records the
-//! deployment.
+//! A lock on the file that records the deployment prevents the guard from acting at the same time
+//! as a `paxosctl` request.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -47,19 +47,19 @@ enum Record {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct PendingDeployment {
     /// A random id. It is passed as the new agent's last argument, so that a hung agent can be
-    /// found.
+    /// found by its command line.
     id: String,
     timed: TimedDeployment,
     /// The unit's file name.
     unit: String,
 }
 
-/// An exclusive lock on the record. While it is held, no other process can start, confirm or roll
-/// back an agent deployment.
+/// An exclusive lock on the file that records the unconfirmed agent deployment. While it is held,
+/// no other process can start, confirm or roll back such a deployment.
 pub(crate) struct DeploymentLock<'a> {
     site: &'a Site,
-    /// An error here matters only when a deployment starts, because it must be possible to stop a
-    /// node on a full disk.
+    /// The locked record file, or the error from opening it. The error is fatal only when starting
+    /// a deployment, because it must be possible to stop a node on a full disk.
     file: Result<File>,
     record: Record,
 }
@@ -167,8 +167,8 @@ impl DeploymentLock<'_> {
         Ok(())
     }
 
-    /// Rolls back to the confirmed agent, unless the node of the pending deployment is still
-    /// running.
+    /// Rolls back to the confirmed agent if the pending deployment has failed, meaning that its
+    /// node is no longer running.
     pub(crate) fn roll_back_if_failed(&mut self) -> Result<()> {
         let Some(pending) = self.pending() else { return Ok(()) };
         let report = match node::request(self.site, &AgentRequest::Report) {
@@ -199,8 +199,8 @@ impl DeploymentLock<'_> {
         end_result.and(launch_result)
     }
 
-    /// Clears the record. If a deployment is pending, stops its agent and returns whether its node
-    /// was running.
+    /// Clears the deployment record. If a deployment is pending, stops its agent and returns
+    /// whether its node was running.
     pub(crate) fn abandon(&mut self) -> Result<bool> {
         let was_running = self
             .pending()
@@ -226,7 +226,8 @@ impl DeploymentLock<'_> {
 fn stop_unconfirmed_agent(site: &Site, pending: &PendingDeployment) -> Result<bool> {
     // If the agent does not stop on request, assume that its node was running.
     let was_running = installation::stop_agent(site).unwrap_or(true);
-    // Any process could have these arguments, so do not send the signal as root.
+    // Send the signal as the node's account, not as root, because any account could start a process
+    // with a matching command line.
     site.as_node(|| {
         for pid in processes_of(site, &pending.id) {
             let _ = kill_process(pid, Signal::KILL);

@@ -51,12 +51,13 @@ pub(crate) fn create_data_dir(site: &Site) -> Result<()> {
     })
 }
 
-/// Changes the owner of a root-owned directory and its files to `account`. A data directory must be
-/// empty. Only root can replace its parent directories.
+/// Makes `account` the owner of a root-owned directory and its files. A data directory must be
+/// empty. Does nothing unless only root can replace the directory and its parents.
 fn chown_directory(directory: Directory, path: &Path, account: &Account) -> Result<()> {
     let doing = format!("change the owner of {} to {}", path.display(), account.name);
     if !is_controlled_by_root(path) {
-        // Usually the account already owns it. If not, the account's next operation on it fails.
+        // Usually the account already owns the directory. If not, the account's next operation on
+        // the directory fails.
         return Ok(());
     }
     let opened = OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY).open(path);
@@ -73,8 +74,8 @@ fn chown_directory(directory: Directory, path: &Path, account: &Account) -> Resu
     fchown(opened, Some(account.uid), Some(account.gid)).cannot(&doing)
 }
 
-/// Creates an account for ssh logins and makes it the owner of both directories. Checks both
-/// directories before changing anything.
+/// Creates an account for ssh logins and makes it the owner of the deploy and data directories.
+/// Checks both before changing anything.
 pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstrap) -> Result<()> {
     if !site.is_root() {
         return fail(format!("{} is not root and cannot prepare the host", site.owner.name));
@@ -133,7 +134,8 @@ fn check_can_chown(site: &Site, directory: Directory, name: &str, uid: Option<u3
         Some((place, _)) => return reject_foreign(&place),
         None => {}
     }
-    // Any command run with a root login leaves these two files on every host in its inventory.
+    // The lock file and the audit log do not count as use: any `paxosctl` command run with a root
+    // login leaves them on every host in its inventory.
     let is_restricted = path.metadata().is_ok_and(|found| !is_writable_by_others(&found));
     let is_unused = |name: &String| {
         config::is_file_system_entry(name)
@@ -163,8 +165,8 @@ fn add_ssh_keys(account: &Account, keys: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Creates the node's account before its binary first runs. Fails if the deploy directory is
-/// unsafe.
+/// Creates the node's account if needed, so that the node binary can be run. Fails if the deploy
+/// directory is unsafe.
 fn prepare(site: &mut Site) -> Result<()> {
     diagnosis::ensure_usable(site, Directory::Deploy)?;
     if site.node.is_none() {
@@ -179,7 +181,8 @@ fn prepare(site: &mut Site) -> Result<()> {
 pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     prepare(site)?;
     if !site.is_root() && setup.allows_systemd && process::has_systemd() && !boot::lingers(site) {
-        // polkit may allow this. If it does, `systemd --user` needs a moment to start.
+        // polkit may allow an unprivileged account to enable lingering. If that succeeds,
+        // `systemd --user` needs a moment to start.
         if site.owner.tool(&["loginctl", "enable-linger"], "").is_ok() {
             std::thread::sleep(Duration::from_secs(1));
         }
@@ -198,8 +201,8 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     let directory = |name: &str| format!("{}/{name}", layout::AGENTS);
     remove_old(site, names.collect(), directory, |deployment| &deployment.agent)?;
     let own_agent = installation::store_own(site, setup)?;
-    // This binary must go through an unconfirmed deployment first, unless the host has no agent to
-    // roll back to.
+    // Keep the confirmed agent installed, because this binary must first pass an unconfirmed
+    // deployment. Install this binary directly only if the host has no agent to roll back to.
     let current = State::read(&site.deploy)?.current;
     let confirmed = current.and_then(|current| installation::stored(site, &current).ok());
     installation::install(site, &confirmed.unwrap_or(own_agent))?;
@@ -227,7 +230,7 @@ pub(crate) fn uninstall(site: &Site) -> Result<()> {
     site.deploy.remove(layout::BINARY)
 }
 
-/// Removes the node's settings, so that the host is blank for the next node.
+/// Removes the node's settings, so that a new node can be installed on this host.
 pub(crate) fn forget_node(site: &Site) -> Result<()> {
     State::change(&site.deploy, |state| {
         state.current = None;
@@ -254,7 +257,8 @@ pub(crate) fn put_release(site: &mut Site, source: &mut dyn Read, digest: &str) 
     let mut test = site.account()?.command(site.deploy.path.join(layout::release(name)));
     let tested = site.as_node(|| process::tool(test.arg("--version"), ""));
     if tested.is_err() {
-        // Otherwise the next `up` would skip this check and stop a node to deploy this release.
+        // Remove the broken release. Otherwise the next `up` would find it already stored, skip
+        // this check, and stop a node to deploy it.
         site.deploy.remove(&directory(name))?;
     }
     tested.map(drop)
@@ -309,7 +313,8 @@ pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result
     if reloaded.is_ok() || node::running(site)?.is_none_or(|now| now.pid != running.pid) {
         return Ok(());
     }
-    // The file must match what the node is using. Otherwise the next `up` would see no changes.
+    // Restore the old file, so that it matches the settings the node is still using. Otherwise the
+    // next `up` would see no changes.
     match before {
         Some(before) => site.deploy.write(layout::ACCESS, readers, &before)?,
         None => site.deploy.remove(layout::ACCESS)?,
@@ -322,7 +327,7 @@ fn node_only_readers(site: &Site) -> Result<Readers> {
 }
 
 /// Replaces or removes the backup job's settings and secret variables. Writes the variables first,
-/// because new settings trigger a job.
+/// because the agent starts a job as soon as the settings change.
 pub(crate) fn write_backup_job(site: &Site, request: WriteBackupJob) -> Result<()> {
     let (deploy, readers) = (&site.deploy, node_only_readers(site)?);
     match request.environment {

@@ -17,7 +17,7 @@ use crate::state::{Installation, State};
 use crate::{boot, digest, layout};
 
 pub(crate) const OWN_BINARY: &str = "/proc/self/exe";
-/// Timeout for an agent to respond after it is launched, and for it to start the node.
+/// Timeout for an agent to respond after it is launched, and for the agent to start the node.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// The launch is retried at this interval, because systemd ignores a start request while the
 /// previous agent is still stopping.
@@ -31,7 +31,8 @@ pub(crate) fn own_digest() -> Result<String> {
         .cannot("read the paxos-host binary")
 }
 
-/// Stores this binary and its unit for `setup`, without activating them.
+/// Stores this `paxos-host` binary and the systemd unit generated from `setup`, without activating
+/// them.
 pub(crate) fn store_own(site: &Site, setup: Setup) -> Result<Installation> {
     let unit =
         boot::unit(&site.deploy.path, site.account_name, &setup, boot::systemd_instance(site));
@@ -70,7 +71,8 @@ fn has_binary(site: &Site, file: &str, installation: &Installation) -> bool {
         && site.deploy.binary_digest(file).as_ref() == Some(&installation.binary)
 }
 
-/// `permission` is one permission, with its bit set for owner, group and others.
+/// Returns whether the node's account has `permission` on the file. `permission` is a mode mask
+/// with the same bit set for owner, group and others, such as `0o444`.
 fn allows_node(site: &Site, file: &str, permission: u32) -> bool {
     // If root owns the files, the "others" bits apply to the node. Otherwise the node's account is
     // the owner.

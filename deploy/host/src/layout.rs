@@ -7,7 +7,7 @@
 //!   releases/NAME/paxos-node    a node binary
 //!   node-NAME.toml              the settings that a node reads only at startup
 //!   watchers/NAME/paxos-host    an agent binary
-//!   watchers/NAME/NAME.json     a setup from the inventory, and the unit that agent generated for it
+//!   watchers/NAME/NAME.json     setup from the inventory, and the unit generated from it
 //!   watchers/trial              the record of the last unconfirmed agent deployment
 //!   access.toml                 the reloadable settings; a rollback never reverts them
 //!   backup.json                 when and how the host sends backups
@@ -57,10 +57,11 @@ pub const LOG_DIR: &str = "trace";
 pub const OUTPUT: &str = "trace/node.out";
 /// The [`OUTPUT`] of the previous run. After a crash, it shows the reason.
 pub const PREVIOUS_OUTPUT: &str = "trace/node.out.1";
-/// A new node loads the file whose name has this prefix, then removes it.
+/// A new node loads its initial data from the backup file whose name has this prefix, then removes
+/// the file.
 pub const BACKUP_PREFIX: &str = "backup-";
-/// Exists until `restore` has copied the entire backup. Contains the name that the complete copy
-/// will have.
+/// A marker file that exists until `restore` has copied the entire backup. It contains the file
+/// name that the complete copy will have.
 pub const UNFINISHED_BACKUP: &str = "backup-unfinished";
 /// The node ignores directories whose names have this prefix.
 pub const SET_ASIDE_PREFIX: &str = "replaced-";

@@ -13,7 +13,8 @@ use crate::files::{Dir, is_missing};
 use crate::layout::LOCK;
 use crate::protocol::{Failure, Held, Holder};
 
-/// Acquiring the lock is retried, because a command that merely inspects it also holds it briefly.
+/// Acquiring the lock is retried, because a command that only checks who holds the lock also takes
+/// it briefly.
 const ATTEMPTS: usize = 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 

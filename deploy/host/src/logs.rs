@@ -12,8 +12,8 @@ use crate::protocol::{LogGap, PIECE_BYTES, ReadLogs};
 use crate::tail::{self, Selection, Tail};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// With `follows`, the maximum number of new lines per poll. Older lines are dropped, because a
-/// node that floods its log could otherwise exhaust this process's memory.
+/// In follow mode, the maximum number of new lines sent per poll. Older lines are dropped, because
+/// a node that floods its log could otherwise exhaust this process's memory.
 const NEW_LINES_MAX: usize = 2_000;
 
 /// Follows files that grow and get rotated.
@@ -23,8 +23,8 @@ struct Reader<'a> {
     tails: BTreeMap<u64, Tail>,
 }
 
-/// Sends the last lines of the node's output (a panic, for example), then those of its log. With
-/// `follows`, keeps sending new lines until `has_ended` returns true.
+/// Sends the last lines of the node's stdout and stderr (a panic, for example), then the last lines
+/// of its log. If `request.follows` is set, keeps sending new lines until `has_ended` returns true.
 pub(crate) fn send(
     data: &Dir,
     request: &ReadLogs,
@@ -34,7 +34,8 @@ pub(crate) fn send(
     let grep = request.grep.as_deref().unwrap_or_default();
     let mut reader = Reader { data, tails: BTreeMap::new() };
     let mut selection = Selection { count: request.lines, grep, since: request.since };
-    // Without `since`, the user asked only for the last lines, so truncation is not a gap.
+    // Without `since`, the user asked only for the last lines, so omitting earlier lines is
+    // expected and is not reported as a gap.
     let mut gap_if_truncated = request.since.map(|_| LogGap::OverLimit);
     if let Some(gap) = initial_gap(data, request) {
         send_lines([line_of(gap)].into(), send)?;
@@ -70,7 +71,7 @@ fn line_of(gap: LogGap) -> String {
         .expect("the gap is later than the requested time, which is after 1970")
 }
 
-/// Returns a gap if the oldest line of the log is newer than the requested time.
+/// Returns a [`LogGap`] if the log does not reach back to the requested `since` time.
 fn initial_gap(data: &Dir, request: &ReadLogs) -> Option<LogGap> {
     let since = request.since?;
     let time = log_files(data).iter().find_map(|name| tail::first_time(data.open(name).ok()?))?;

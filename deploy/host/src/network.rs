@@ -40,7 +40,8 @@ fn connect(target: &Target) -> Connection {
     best
 }
 
-/// Returns the outcome of the last attempt, with the time of the fastest one.
+/// Connects to `address` up to `target.attempts` times. Returns the outcome of the last attempt,
+/// with the duration of the fastest one.
 fn connect_to(address: SocketAddr, target: &Target) -> Connection {
     let (mut took_us, mut stream) = (u64::MAX, None);
     for _ in 0..target.attempts.max(1) {
@@ -67,7 +68,8 @@ fn read_status(mut stream: TcpStream) -> String {
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
     let (mut response, mut length) = (vec![0; RESPONSE_BYTES_MAX], 0);
     let _ = stream.write_all(REQUEST);
-    // A zero timeout is an error, which ends the loop at the deadline.
+    // At the deadline the remaining time is zero, which `set_read_timeout` rejects, so the loop
+    // ends.
     while stream.set_read_timeout(Some(deadline.saturating_duration_since(Instant::now()))).is_ok()
         && let Ok(count @ 1..) = stream.read(&mut response[length..])
     {

@@ -1,5 +1,5 @@
-//! Queries the agent about the node, and runs short-lived `paxos-node` subcommands. These always
-//! run as the node's account.
+//! Queries the agent about the node, and runs short-lived `paxos-node` subcommands. The subcommands
+//! always run as the node's account.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -24,7 +24,8 @@ pub(crate) const PROCESS_GRACE_PERIOD: Duration = Duration::from_secs(2);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
-/// Sends a piece of a file to `paxosctl`. The second argument is the total file length, or 0.
+/// Sends a piece of a file to `paxosctl`. The second argument is the total file length, or 0 if
+/// that is unknown.
 pub(crate) type SendData<'a> = &'a mut (dyn FnMut(&[u8], u64) -> Result<()> + Send);
 
 /// Sends a request to the agent. Returns `None` if no agent is running.
@@ -58,7 +59,7 @@ pub(crate) fn report(site: &Site, sent: &AgentRequest) -> Result<Option<Report>>
 }
 
 /// Returns the pid of the process that has the journal's lock file open. Does not try to take the
-/// lock, because that would make a node that is just starting fail.
+/// lock, because a node that was starting at the same moment would then fail.
 fn pid_using_data(site: &Site) -> Option<u32> {
     let find = || {
         let pid: u32 = site.data.read(layout::JOURNAL_LOCK).ok()??.trim().parse().ok()?;
@@ -73,9 +74,10 @@ pub(crate) fn running(site: &Site) -> Result<Option<Running>> {
     Ok(request(site, &AgentRequest::Report)?.and_then(|response| response.report.node))
 }
 
-/// Returns a command for the installed binary of the running deployment, or of the confirmed one if
-/// none is running. The node can forge the pid in the agent's report, so the running process's own
-/// executable is used only if the confirmed release is missing.
+/// Returns a command that runs the installed node binary of the running deployment, or of the
+/// confirmed deployment if no node is running. Falls back to `/proc/PID/exe` only if the confirmed
+/// release's file is missing, because the pid comes from the agent's report, which the node can
+/// forge.
 fn command(site: &Site, running: Option<&Running>) -> Result<Command> {
     let state = State::read(&site.deploy)?;
     let deployment = running.map_or_else(|| state.deployment(), |node| Ok(&node.deployment))?;
@@ -178,7 +180,8 @@ pub fn run_for_operator(arguments: &[&str]) -> std::result::Result<u8, Failure> 
     let installation = State::read(&Dir::at(deploy_dir))?.installation;
     let data_dir = installation.map(|it| it.setup.data_dir).unwrap_or_default();
     let mut site = Site::enter(Privileges::Owner, deploy_dir.to_owned(), data_dir.into())?;
-    // The node's account needs no ownership check: it already runs a binary from root's directory.
+    // Only root needs the ownership check. The node's account skips it, because it is already
+    // running a binary from this directory.
     if site.is_root() {
         site.pin()?;
     }

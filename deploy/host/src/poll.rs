@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 /// The interval between attempts, and the overall deadline.
 ///
 /// The caller makes the attempts and calls [`Poll::next_try`] between them. The deadline therefore
-/// never interrupts an attempt, and every sleep is followed by one.
+/// never interrupts an attempt, and every sleep is followed by another attempt.
 #[derive(Clone, Copy, Debug)]
 pub struct Poll {
     interval: Duration,

@@ -16,7 +16,7 @@ use crate::protocol::Output;
 
 /// Timeout for system tools such as `systemctl`.
 const TOOL_TIMEOUT: Duration = Duration::from_secs(20);
-/// Maximum length of stdout and of stderr, each.
+/// Maximum length of a child's stdout. The same limit applies separately to its stderr.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 pub(crate) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -100,8 +100,8 @@ pub(crate) fn run(command: &mut Command, input: &str, timeout: Duration) -> Resu
     outcome
 }
 
-/// Runs the command in its own session, so that it has no terminal to inject input into and its
-/// children can be killed with it.
+/// Makes the command run in its own session. It then has no controlling terminal to inject input
+/// into, and its children can be killed along with it.
 pub(crate) fn detach(command: &mut Command) {
     // SAFETY: the closure only makes a system call.
     unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };

@@ -38,7 +38,8 @@ pub trait Request: Into<AnyRequest> {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Frame<T> {
-    /// This many raw bytes follow the line. `total_bytes` is the length of the whole file, or 0.
+    /// A piece of a file: `bytes` raw bytes follow this frame's JSON line. `total_bytes` is the
+    /// length of the whole file, or 0 if that is unknown.
     Data {
         bytes: usize,
         total_bytes: u64,
@@ -134,8 +135,8 @@ impl AnyRequest {
             | AnyRequest::AskNode(AskNode { seconds, .. }) => seconds.saturating_add(2),
             AnyRequest::Put(put) => 30 + put.bytes / BYTES_PER_SECOND_MIN,
             AnyRequest::Wipe(_) => 3600,
-            // Effectively unlimited: a stalled download is aborted much earlier, and the user
-            // interrupts `logs -f`.
+            // Effectively unlimited: a stalled download is aborted much earlier, and `logs -f` runs
+            // until the user interrupts it.
             AnyRequest::Download(_) | AnyRequest::ReadLogs(ReadLogs { follows: true, .. }) => {
                 7 * 24 * 3600
             }

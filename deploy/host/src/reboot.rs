@@ -30,8 +30,8 @@ pub(crate) fn test(site: &Site) -> Result<()> {
 /// operator lock is held until then. In that case the node is restarted, unless an operator had
 /// stopped it.
 ///
-/// The node is stopped first, so that it can still transfer leadership and no other command counts
-/// on it. It is not marked as stopped, so it starts at boot without `paxosctl`.
+/// The node is stopped first, so that it can still transfer leadership and other commands do not
+/// count it as available. It is not marked as stopped, so it starts at boot without `paxosctl`.
 pub(crate) fn run(site: &Site, timeout: Duration) -> Result<()> {
     let is_stopped = State::read(&site.deploy)?.is_stopped;
     installation::stop_agent(site)?;

@@ -76,8 +76,8 @@ fn set_kill_timer(limit: Duration) {
     unsafe { libc::alarm(u32::try_from(limit.as_secs()).unwrap_or(u32::MAX)) };
 }
 
-/// Detects that the connection has closed while a request is running, and tells the next command to
-/// wait.
+/// Waits for the connection to close, even while a request is running. Then records in the lock
+/// file that the holder is about to exit, so that the next command waits for the lock.
 fn watch_for_disconnect() {
     let mut stdin = libc::pollfd { fd: 0, events: libc::POLLRDHUP, revents: 0 };
     // SAFETY: the pointer is valid for one element.
@@ -111,8 +111,8 @@ impl Read for Payload<'_> {
 
 /// Executes one request. Returns the final frame of the response, as a line.
 fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) -> Result<String> {
-    // These two requests may run with the login account's privileges, and access none of the node's
-    // files.
+    // Open and check the deploy directory first, except for `Bootstrap` and a plain `Exec`. Those
+    // two may run with the login account's privileges, and access none of the node's files.
     if !matches!(request, AnyRequest::Exec(Exec { as_node: false, .. }) | AnyRequest::Bootstrap(_))
     {
         site.pin()?;
@@ -235,8 +235,8 @@ fn send_audit(site: &Site, lines: usize) -> Result<()> {
         .try_for_each(|piece| send_data(piece, 0))
 }
 
-/// Fails if the lock file cannot be written. Creates nothing. An existing lock file passes even on
-/// a full disk, so that the node can still be stopped.
+/// Fails if the lock file cannot be written. Creates nothing. If the lock file already exists, the
+/// check passes even on a full disk, so that the node can still be stopped.
 fn test_lock(site: &Site) -> Result<()> {
     let creates = false;
     match lock::open(&site.deploy, creates) {

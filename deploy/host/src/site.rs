@@ -6,7 +6,7 @@
 //!   account, which owns only the data directory. Root creates that directory, but never opens a
 //!   file in it or runs a node binary; such work goes through [`Site::as_node`].
 //! - *Any other login account* owns both directories and runs the node. If root finds that the
-//!   directories belong to such an account, it drops its privileges immediately.
+//!   directories belong to such an account, `paxos-host` drops its privileges immediately.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -22,10 +22,10 @@ use crate::protocol::{Cause, Directory, DirectoryProblem, Failure, NODE_ACCOUNT}
 /// The privileges with which requests are executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Privileges {
-    /// Those of the deploy directory's owner.
+    /// The privileges of the deploy directory's owner.
     Owner,
-    /// Those of the login account. Only requests that access none of the node's files work in this
-    /// mode.
+    /// The privileges of the login account. Only requests that access none of the node's files work
+    /// in this mode.
     Login,
 }
 
@@ -38,13 +38,14 @@ pub(crate) struct Site {
     pub(crate) owner: Account,
     /// The node's account. `None` until root has created it.
     pub(crate) node: Option<Account>,
-    /// The name of the account that root creates for this directory.
+    /// The name of the account that root creates to run this deploy directory's node, gateway or
+    /// monitor.
     pub(crate) account_name: &'static str,
 }
 
 impl Site {
-    /// Determines the accounts for the two directories. If root has assigned the directories to
-    /// another account, this process switches to it.
+    /// Determines which accounts access the deploy and data directories. If root has assigned the
+    /// directories to another account, this process switches to that account.
     ///
     /// Call this before the process starts any threads, and call [`Site::pin`] before each request.
     pub(crate) fn enter(
@@ -86,8 +87,9 @@ impl Site {
             let cause = if self.is_root() { Cause::ForeignOwner } else { Cause::NotOwnedByLogin };
             return Err(problem(Directory::Deploy, path, cause));
         }
-        // Even if another account controls a parent, root may still work in its own directory. A
-        // symlink, however, could point to any directory that root owns.
+        // Root may use a directory that it owns even if another account controls a parent. That is
+        // not safe if the path contains a symlink, because the other account could point it at any
+        // directory that root owns.
         let is_via_symlink = deploy.opened_path().is_some_and(|real| real != *path);
         if self.is_root() && is_via_symlink && !is_path_controlled_by_root(&deploy) {
             return Err(match find_exposure(path) {
@@ -153,13 +155,15 @@ fn find_non_root(name: &str) -> Option<Account> {
 }
 
 /// Returns whether only root controls the directory's path, and that path still resolves to the
-/// pinned directory. Another account may have controlled the path at the time it was pinned.
+/// open (pinned) directory. The second check is needed because another account may have controlled
+/// the path when the directory was opened.
 fn is_path_controlled_by_root(pinned: &Dir) -> bool {
     is_controlled_by_root(&pinned.path) && is_same_file(&pinned.path, &pinned.join(""))
 }
 
-/// Returns the account that root has assigned the directories to, if any. Owning a parent of the
-/// deploy directory is not enough, because root could then not use its own installation.
+/// Returns the non-root account that root has assigned the directories to, if any. An account that
+/// owns only a parent of the deploy directory does not count: switching to it would lock root out
+/// of its own installation.
 fn non_root_owner(deploy_dir: &Path, data_dir: &Path) -> Option<u32> {
     let given_to = |path| match find_exposure(path)? {
         (_, Exposure::OwnedBy { uid }) => Some(uid),

@@ -1,8 +1,9 @@
 //! The `state.json` file, which determines what the host runs after a crash or reboot. It is
 //! replaced atomically.
 //!
-//! Only the agent's memory records that an unconfirmed deployment is running. A rollback therefore
-//! needs no write, so it works on a full disk, and a power failure rolls back implicitly.
+//! The fact that an unconfirmed deployment is running is kept only in the agent's memory. A
+//! rollback therefore needs no write, so it works on a full disk, and a power failure rolls back
+//! implicitly.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,22 +22,23 @@ pub(crate) struct State {
     pub(crate) current: Option<Deployment>,
     /// The deployment before `current`. `None` after a rollback.
     pub(crate) previous: Option<Deployment>,
-    /// The last unconfirmed deployment that an operator started. No other one can be confirmed,
-    /// because the node can send requests to its agent too.
+    /// The last unconfirmed deployment that an operator started. Only this one may be confirmed,
+    /// because a compromised node could ask its agent to start a different one.
     #[serde(rename = "allowed_trial")]
     pub(crate) allowed_unconfirmed: Option<UnconfirmedDeployment>,
     /// True if an operator stopped the node.
     pub(crate) is_stopped: bool,
-    /// True from a `Hold` request until the next `Start` or `Select`.
+    /// True if an operator stopped this particular node with a `Hold` request. Cleared by the next
+    /// `Start` or `Select`.
     pub(crate) is_held: bool,
     /// The agent that starts at boot.
     pub(crate) installation: Option<Installation>,
     pub(crate) boot: Boot,
-    /// The files of `installation`, with their digest names. The node verifies them, so that
-    /// `paxosctl status` can detect corruption without an ssh login.
+    /// The files of `installation`, each with a prefix of its digest. The node verifies them, so
+    /// that `paxosctl status` can detect corruption without an ssh login.
     pub(crate) boot_files: BTreeMap<PathBuf, String>,
-    /// Release 0.3 drops this field when it writes the file, so the record never outlives a change
-    /// by that release.
+    /// The volume that holds the data directory. Release 0.3 drops this field when it rewrites the
+    /// file, so a change made by that release never leaves a stale record behind.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) data_volume: Option<DataVolume>,
 }
@@ -46,16 +48,18 @@ pub(crate) struct State {
 pub(crate) struct DataVolume {
     pub(crate) data_dir: PathBuf,
     pub(crate) mount_point: PathBuf,
-    /// False for `/`, and for a bind mount from the file system of its parent directory.
+    /// Whether the mount point is on a different device than its parent directory. False for `/`,
+    /// and for a bind mount within the parent's file system.
     pub(crate) has_own_device: bool,
-    /// The digest of the `starts` file. Set from an operator's stop until the next start.
+    /// The digest of the node's `starts` file, which changes at every start. Recorded when an
+    /// operator stops the node, and cleared at the next start.
     pub(crate) starts_digest: Option<String>,
 }
 
 /// A deployment's agent, and how it is started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Installation {
-    /// The digest of its `paxos-host`.
+    /// The digest of the agent's `paxos-host` binary.
     #[serde(rename = "program")]
     pub(crate) binary: String,
     pub(crate) setup: Setup,
@@ -131,7 +135,8 @@ pub(crate) fn last_data_dir(deploy: &Dir) -> Option<String> {
 
 /// Extracts the data directory from the contents of a settings file.
 pub(crate) fn data_dir_in(settings: &str) -> Option<String> {
-    // `paxosctl` writes this file, and accepts only paths that need no TOML escaping.
+    // No TOML parser is needed: `paxosctl` writes this file, and accepts only paths that need no
+    // escaping.
     let line = settings.lines().find_map(|line| line.strip_prefix("data_dir = "))?;
     Some(line.trim().trim_matches('"').to_owned())
 }
@@ -147,8 +152,8 @@ mod tests {
 
     use super::*;
 
-    /// Agents from different releases read the same file, and an agent that cannot read it starts
-    /// no node.
+    /// Agents from different releases must be able to read the same `state.json`, because an agent
+    /// that cannot read it does not start the node.
     #[test]
     fn state_from_another_release_is_read_and_preserved() {
         let name = "0123456789ab";

@@ -43,7 +43,8 @@ pub(crate) fn containing_mount<'a>(path: &Path, mounts: &'a [Mount<'a>]) -> Opti
 pub(crate) fn volatile(directory: &Path) -> Option<Volatile> {
     let table = read_system_file("/proc/self/mounts");
     let mounts = mounts(&table);
-    // A symlink to persistent storage can itself be on volatile storage.
+    // Also check the directories that contain symlinks on the path, because a symlink to persistent
+    // storage can itself be on volatile storage.
     let symlink_parents =
         directory.ancestors().filter(|target| target.is_symlink()).filter_map(Path::parent);
     symlink_parents.chain([directory]).find_map(|target| why_volatile(&real_path(target), &mounts))
@@ -52,7 +53,8 @@ pub(crate) fn volatile(directory: &Path) -> Option<Volatile> {
 /// Returns why a reboot or power failure can lose the files in `path`, or `None` if they are safe.
 fn why_volatile(path: &Path, mounts: &[Mount<'_>]) -> Option<Volatile> {
     let mount = containing_mount(path, mounts)?;
-    // An overlay writes to its upper directory, which is not visible from inside a container.
+    // An overlay file system stores writes in its upper directory, so check that directory too. It
+    // is not visible from inside a container.
     let upper = mount.options.iter().find_map(|option| option.strip_prefix("upperdir="));
     let upper = upper.map(Path::new).filter(|upper| upper.exists());
     if is_in_memory(mount)
@@ -94,7 +96,8 @@ pub(crate) fn is_manually_mounted(directory: &Path) -> bool {
 /// Returns whether `path` is on a disk that would not be mounted at the next boot. `at_boot` lists
 /// the mount points that are mounted at boot.
 fn is_unlisted(path: &Path, mounts: &[Mount<'_>], at_boot: &[&Path]) -> bool {
-    // A container has no fstab entries; its mounts are provided from outside.
+    // If `/` is not listed, this is a container: it has no fstab entries, because its mounts are
+    // provided from outside.
     if !at_boot.contains(&Path::new("/")) {
         return false;
     }

@@ -1,5 +1,5 @@
 //! Starts and stops the node, and confirms or rolls back deployments. The agent does the actual
-//! work; this module sends it requests and writes the state file.
+//! work; this module sends requests to the agent and writes the state file.
 
 use std::time::Instant;
 
@@ -17,8 +17,8 @@ use crate::site::Site;
 use crate::state::{Installation, State};
 use crate::{layout, node, volume};
 
-/// Ensures that the node is running, and waits for its process. An unconfirmed deployment may
-/// replace the agent first.
+/// Ensures that the node is running, and waits for its process. If an unconfirmed deployment
+/// includes a new agent, the agent is replaced first.
 pub(crate) fn start(
     site: &Site,
     Start { restarts, keeps_clients, unconfirmed, confirm_seconds }: Start,
@@ -39,16 +39,16 @@ pub(crate) fn start(
             state.allowed_unconfirmed.clone_from(&unconfirmed);
         }
     })?;
-    // The operator has confirmed any volume change. Ignore errors, because a node must start even
-    // on a full disk.
+    // Record the data directory's current volume. If it has changed, the operator has already
+    // confirmed that. Ignore errors, because a node must start even on a full disk.
     let _ = volume::record(site);
     if restarts || unconfirmed.is_some() || old_pid.is_none() {
         // A new node process is about to start, which ends any earlier unconfirmed agent
         // deployment.
         lock.abandon()?;
     }
-    // A unit's sandbox keeps the mounts it had at startup, so a data directory that has appeared
-    // since then is hidden or read-only.
+    // Restart an idle agent. A systemd unit's sandbox keeps the mounts it had at startup, so a data
+    // directory that has appeared since then would be hidden or read-only.
     let is_idle = |report: Report| report.node.is_none() && report.old_processes.is_empty();
     if state.boot == Boot::System && report(site, &AgentRequest::Report)?.is_some_and(is_idle) {
         installation::stop_agent(site)?;
@@ -128,8 +128,8 @@ pub(crate) fn confirm(
 ) -> Result<Option<FailedDeployment>> {
     let mut lock = DeploymentLock::acquire(site);
     lock.roll_back_if_failed()?;
-    // The agent starts nothing while `response` is alive, so it cannot roll back between this check
-    // and the write.
+    // The agent starts no process until `response` is dropped, so it cannot roll back between the
+    // check below and the write to `state.json`.
     let response = node::request(site, &AgentRequest::AwaitConfirmation)?;
     let report = response.as_ref().map(|response| &response.report);
     let node = report.and_then(|report| report.node.as_ref());
@@ -164,7 +164,7 @@ pub(crate) fn undo(
 ) -> Result<Option<FailedDeployment>> {
     let mut lock = DeploymentLock::acquire(site);
     let response = report(site, &AgentRequest::Undo(unconfirmed.clone()));
-    // The agent is unconfirmed too, so restore the confirmed agent.
+    // If this deployment also replaced the agent, restore the confirmed agent as well.
     if lock.is_pending(unconfirmed) {
         lock.roll_back_if_failed()?;
         lock.roll_back("the new agent (paxos-host) did not roll back when asked to")?;
@@ -193,13 +193,14 @@ fn forbid_retry(site: &Site, unconfirmed: &UnconfirmedDeployment) {
 /// Stops the node and its agent, and records that they must stay down after a reboot.
 pub(crate) fn stop(site: &Site) -> Result<Stopped> {
     let mut lock = DeploymentLock::acquire(site);
-    // Stop the node even on a full disk.
+    // Ignore a failed write, because the node must stop even on a full disk.
     let is_recorded = !site.deploy.has(layout::STATE)
         || State::change(&site.deploy, |state| state.is_stopped = true).is_ok();
     let began = Instant::now();
     let was_unconfirmed_running = lock.abandon()?;
     let was_running = installation::stop_agent(site)? || was_unconfirmed_running;
-    // Ignore errors: without this record, moving the data merely requires a confirmation.
+    // Ignore errors. If this record is missing, the operator merely has to confirm a later move of
+    // the data to another volume.
     let _ = volume::record_stop(site);
     Ok(Stopped { was_running, was_killed: began.elapsed() >= STOP_TIMEOUT, is_recorded })
 }
@@ -221,11 +222,11 @@ pub(crate) fn keep_stopped(site: &Site) -> Result<()> {
     }
 }
 
-/// Stops the node, and makes `deployment` the confirmed one directly.
+/// Stops the node, and marks `deployment` as confirmed without testing it first.
 pub(crate) fn select(site: &Site, deployment: Deployment) -> Result<()> {
     let agent = verified_agent(site, &deployment)?;
-    // The agent may be about to restart a crashed node, or may be waiting for a previous node's
-    // disk.
+    // Stop the agent even though the node is down: it may be about to restart a crashed node, or
+    // may be waiting for a previous node's disk.
     stop(site)?;
     State::change(&site.deploy, |state| {
         state.current = Some(deployment);

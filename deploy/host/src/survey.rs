@@ -1,4 +1,4 @@
-//! Collects the host state that all plans are based on, without changing anything.
+//! Collects the host state that `paxosctl` bases its plans on, without changing anything.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -27,8 +27,8 @@ const BAD_SETTINGS: i32 = 78;
 pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     let deploy = &site.deploy;
     let mut report = node::report(site, &AgentRequest::Report)?;
-    // Read the state after the report, because a confirmation writes the state before the agent
-    // stops reporting the deployment as unconfirmed.
+    // Read `state.json` after querying the agent. A confirmation writes the file before the agent
+    // stops reporting the deployment as unconfirmed, so this order cannot miss it.
     let state = State::read(deploy)?;
     if let Some(node) = report.as_mut().and_then(|report| report.node.as_mut()) {
         // Ignore an unconfirmed deployment that no operator started, or that has been confirmed
@@ -37,8 +37,8 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
             .take_if(|unconfirmed| state.allowed_unconfirmed.as_ref() != Some(unconfirmed));
     }
     let running = report.as_ref().and_then(|report| report.node.as_ref());
-    // While a deployment is unconfirmed, it counts as current and the confirmed one counts as
-    // previous.
+    // While an unconfirmed deployment is running, report it as `current` and the confirmed
+    // deployment as `previous`.
     let (current, previous) = match running.and_then(|node| node.unconfirmed.as_ref()) {
         Some(unconfirmed) if state.current.is_some() => {
             (Some(&unconfirmed.deployment), &state.current)
@@ -109,7 +109,8 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         survey.diagnosis = data::diagnose(site);
     }
     if is_release_intact && matches!(survey.data.content, Data::Identity(_)) {
-        // This subcommand loads the settings first, just like a normal start.
+        // `paxos-node crashes` loads the settings first, just like a normal start, so it also
+        // reveals invalid settings.
         match data::crashes(site) {
             Ok(Output { status: 0, stdout, .. }) => survey.crashes = Some(stdout),
             Ok(Output { status: BAD_SETTINGS, .. }) => survey.rejects_settings = true,
@@ -155,14 +156,15 @@ fn intact_releases(site: &Site) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Returns `members.toml`, or the node's own copy of it.
+/// Returns `members.toml` from the deploy directory, falling back to the node's copy in the data
+/// directory.
 fn members(site: &Site) -> Result<Option<String>> {
     let own_copy = || site.as_node(|| site.data.read(layout::MEMBERS)).ok().flatten();
     Ok(site.deploy.read(layout::MEMBERS)?.or_else(own_copy))
 }
 
 /// Describes the running node. The release name is derived from the digest of the binary that is
-/// actually running. Returns `None` if the process has exited since the report.
+/// actually running. Returns `None` if the process has exited since the agent reported it.
 fn process(site: &Site, node: &Running, intact_releases: &[String]) -> Option<Process> {
     let Running { pid, deployment, uptime_seconds, .. } = node.clone();
     let installed = site.deploy.path.join(layout::release(&deployment.release));
@@ -219,7 +221,8 @@ fn describe_agent(
     let Some(installed) = &state.installation else { return };
     let stored = current.and_then(|current| installation::stored(site, current).ok());
     supervisor.setup = Some(stored.as_ref().unwrap_or(installed).setup.clone());
-    // A power failure may have struck between a confirmation and the installation of its agent.
+    // The confirmed agent may not be installed yet, if a power failure occurred between the
+    // confirmation and the installation.
     let is_installed = supervisor.unconfirmed.is_some() || stored.as_ref() == Some(installed);
     supervisor.can_start_alongside &= stored.as_ref() == Some(installed);
     supervisor.is_outdated = !is_installed || stored.is_none_or(|it| it.binary != own_digest);
@@ -235,7 +238,8 @@ fn identity_readers(survey: &Survey) -> IdentityReaders<'_> {
     let current = survey.current.as_ref().map(|deployment| &deployment.release);
     let mut releases: Vec<&String> = survey.releases.iter().collect();
     releases.sort_by_key(|name| (Some(*name) != running, Some(*name) != current));
-    // Modified settings may be invalid, and the resulting error would look like data corruption.
+    // Use the settings only if they match their digest. Modified settings may be invalid, and the
+    // resulting error would look like data corruption.
     let is_intact = |text: &&String| {
         survey
             .current
@@ -245,8 +249,8 @@ fn identity_readers(survey: &Survey) -> IdentityReaders<'_> {
     let settings = survey.settings.as_ref().filter(is_intact);
     IdentityReaders {
         releases: releases.into_iter().map(String::as_str).collect(),
-        // The access settings are irrelevant to the identity and may be missing, so substitute
-        // minimal ones.
+        // The settings in `access.toml` do not affect the identity and may be missing, so
+        // substitute minimal ones.
         settings: settings.map(|text| format!("{text}clients = \"open\"\n")),
     }
 }

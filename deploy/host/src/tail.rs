@@ -19,7 +19,8 @@ pub struct Selection<'a> {
 }
 
 impl Selection<'_> {
-    /// Requests one extra line, which reveals whether `count` truncates the result.
+    /// Requests one extra line, so that the caller can tell whether more than `count` lines
+    /// matched.
     pub fn with_one_more(self) -> Self {
         Selection { count: self.count.saturating_add(1), ..self }
     }
@@ -42,8 +43,8 @@ impl Tail {
     }
 
     /// Applies `selection` to the complete lines added since the last call. A line without a
-    /// timestamp, such as a panic message, counts as old only if a later line or the whole file is
-    /// old.
+    /// timestamp, such as a panic message, counts as older than `since` only if a later line, or
+    /// the file's mtime, is older than `since`.
     pub fn read(&mut self, selection: Selection<'_>) -> io::Result<VecDeque<String>> {
         let Selection { count, grep, mut since } = selection;
         let (metadata, mut lines) = (self.file.metadata()?, VecDeque::new());
@@ -72,7 +73,8 @@ impl Tail {
                     lines.clear();
                     continue;
                 }
-                // All following lines were written later, even if the clock was set back.
+                // Stop filtering by time: all following lines were written later, even if the clock
+                // was set back.
                 since = None;
             }
             if !text.is_empty() && text.contains(grep) {

@@ -20,7 +20,8 @@ pub(crate) fn compare(site: &Site, state: &State) -> Volume {
     let Some(record) = record_for(&site.data.path, state) else { return Volume::Unrecorded };
     let Some(present) = mount_point_of(&site.data.path) else { return Volume::Unrecorded };
     let recorded = record.mount_point.display().to_string();
-    // A copy that includes the last start was made deliberately, after the node was stopped.
+    // If the `starts` file is the same as when the operator stopped the node, the data is not
+    // stale: it was deliberately moved after the stop.
     let is_moved = || record.starts_digest.is_some() && record.starts_digest == starts_digest(site);
     if !is_mounted(record) && !is_moved() {
         Volume::NotMounted { mount_point: recorded }
@@ -51,7 +52,8 @@ pub(crate) fn record(site: &Site) -> Result<()> {
     State::change(&site.deploy, |state| state.data_volume = data_volume)
 }
 
-/// Fingerprints the data that a stopped node left on its volume, so that the operator can move it.
+/// Records the digest of a stopped node's `starts` file. If the operator later moves the data to
+/// another volume, this digest shows that the copy is up to date.
 pub(crate) fn record_stop(site: &Site) -> Result<()> {
     let state = State::read(&site.deploy)?;
     if record_for(&site.data.path, &state).is_none_or(|record| !is_mounted(record)) {
@@ -80,8 +82,9 @@ fn mount_point_of(path: &Path) -> Option<String> {
 
 fn is_mounted(record: &DataVolume) -> bool {
     let table = read_system_file("/proc/self/mounts");
-    // Inside systemd's sandbox, the data directory is always a mount point. Without its volume,
-    // however, it is on the same device as its parent.
+    // Inside systemd's sandbox, the data directory is always a mount point, even if its volume is
+    // missing. Also compare devices: without its volume, the directory is on the same device as its
+    // parent.
     storage::mounts(&table).iter().any(|mount| mount.target == record.mount_point)
         && (!record.has_own_device || has_own_device(&record.mount_point))
 }

@@ -1,9 +1,9 @@
 //! Selects the TLS certificate for each node's client port. The certificate is stored in the
 //! reloadable part of `node.toml`, so `up` can install and replace it without a restart.
 //!
-//! A host keeps its certificate as long as it is valid. This way all operators get the same plan,
-//! and most plans do not need the operator's private keys. A host may be compromised, so its
-//! certificate is verified before it is kept.
+//! An installed certificate is reused as long as it is valid, so that all operators get the same
+//! plan and most plans do not need the operator's private keys. It is verified before reuse,
+//! because its host may be compromised.
 
 mod authority;
 mod external;
@@ -146,8 +146,8 @@ fn from_files(
     installed: Option<Pair>,
 ) -> Result<Pair> {
     let chain = files::chain(certificate)?;
-    // An installed certificate is not re-verified, because its expiry would otherwise block all
-    // other changes.
+    // Do not re-verify a certificate that is already installed. Otherwise, once it expired, it
+    // would block all other changes.
     if let Some(pair) = installed.filter(|pair| pair.chain == chain) {
         return Ok(pair);
     }
@@ -161,7 +161,8 @@ fn verify_file(ca: Option<&Path>, certificate: &Path, names: &[&str]) -> Result<
     verified.map_err(|error| Error { doing, ..error })
 }
 
-/// Returns whether an installed certificate was issued by a CA other than the one in the inventory.
+/// Returns whether an installed certificate was issued by a CA other than the one that the
+/// inventory names.
 pub(crate) fn is_from_other_ca(tls: &Tls, installed: &ClientTls) -> bool {
     match (Trust::of(tls.certificates.ca()), Chain::parse(&installed.certificate)) {
         (Ok(trust), Ok(chain)) => trust.is_unknown_issuer(&chain, expiry(&chain).min(*NOW)),
@@ -170,8 +171,8 @@ pub(crate) fn is_from_other_ca(tls: &Tls, installed: &ClientTls) -> bool {
 }
 
 /// Returns the names that the `old` certificate covers and the `new` one does not. The list is
-/// empty if `old` was issued for a different `advertise` address, because that means the host has
-/// moved.
+/// empty if `old` was issued for a different `advertise` address: the host has moved, so dropping
+/// its old names is expected.
 pub(crate) fn lost_names(host: &Host, old: &ClientTls, new: &ClientTls) -> Vec<String> {
     let names =
         |tls: &ClientTls| Chain::parse(&tls.certificate).map(|chain| trust::names_in(&chain));
@@ -200,8 +201,8 @@ pub(crate) fn describe(pem: &str) -> String {
     }
 }
 
-/// Returns the digest of a `node.toml` for a saved plan. A certificate issued by this plan is
-/// excluded, because it differs on every run.
+/// Returns the digest of a `node.toml`, to be recorded in a saved plan. A certificate that this
+/// plan issues is excluded from the digest, because every run generates a different one.
 pub(crate) fn pin(
     inventory: &Inventory,
     node_toml: &str,
@@ -225,7 +226,8 @@ pub(crate) fn pin(
 /// The result of [`check`] for a certificate that clients accept.
 pub(crate) struct Checked {
     pub(crate) description: String,
-    /// Advice for the operator, if the certificate will still expire soon after `up` has run.
+    /// Advice for the operator. Set if the certificate expires soon and the next `up` will not
+    /// replace it.
     pub(crate) warning: Option<String>,
 }
 

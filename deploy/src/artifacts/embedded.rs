@@ -69,8 +69,8 @@ impl EmbeddedBinary {
         let cache = cache.join("paxosctl");
         let path = cache.join(digest::name(&self.digest)).join("paxos-node");
         let written = open_current_exe().and_then(|own| self.write(own, &path));
-        // Record the time of last use for `remove_unused`. Errors are ignored, because a binary
-        // that is removed too early is simply extracted again.
+        // Record the time of last use for `remove_unused`. Errors are ignored: at worst, the binary
+        // is evicted too early and extracted again.
         let _ = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
         remove_unused(&cache);
         let is_intact = written.map_err(|error| {

@@ -30,10 +30,11 @@ pub(crate) fn read(path: &Path) -> Result<Option<BTreeMap<String, String>>> {
     Ok(Some(variables))
 }
 
-/// Parses `NAME=value`. The error is a hint for the operator.
+/// Parses `NAME=value`. On failure, returns a hint for the operator.
 ///
-/// Rejects values that a shell would interpret differently. The operator sources the same file to
-/// fetch a backup, and would otherwise discover the mismatched password only then.
+/// Rejects values that a shell would interpret differently. The operator sources the same file in a
+/// shell to fetch a backup, and would otherwise discover only then that the backup job used a
+/// different password.
 fn variable(line: &str) -> Result<(&str, &str), &'static str> {
     let is_name = |name: &str| {
         name.starts_with(|c: char| !c.is_ascii_digit())

@@ -26,21 +26,24 @@ pub(crate) const ARCH_MISMATCH_HINT: &str = "use a `paxosctl` built by `make dis
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
     pub path: PathBuf,
-    /// The result of [`digest::of_binary_for`].
+    /// The binary's digest, as computed by [`digest::of_binary_for`].
     pub digest: String,
     pub bytes: u64,
-    /// `None` if the binary has no [`config::Marker`].
+    /// The store versions that the binary supports, or `None` if it has no [`config::Marker`].
     pub store_versions: Option<StoreVersions>,
-    /// `None` if both this binary and the `paxos-host` installed with it may run on any host.
+    /// Set if this binary, or the `paxos-host` installed with it, is a development build that may
+    /// run only on the operator's machine.
     pub local_only: Option<LocalOnly>,
 }
 
-/// Restricts a development build to hosts on the operator's machine: loopback hosts and labs.
+/// Restricts a development build to hosts on the operator's machine: loopback hosts, and the hosts
+/// that `cargo xtask lab` simulates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalOnly {
     /// A sentence that names the binary and its [`portable::defect`].
     pub defect: String,
-    /// The boot id of the operator's machine, which its namespaces and containers share.
+    /// The kernel boot id of the operator's machine. Namespaces and containers on that machine
+    /// report the same id, which identifies them as local.
     pub boot_id: String,
 }
 

@@ -13,7 +13,7 @@ use paxos_host::protocol::{Identity, Setup};
 use crate::digest;
 use crate::error::{Error, Kind, Result};
 
-/// Returns how the host supervises its process: the unit name, the allowed supervisors and the
+/// Returns the service settings for a host: the systemd unit name, the allowed supervisors and the
 /// resource limits.
 ///
 /// One machine may run several clusters, even with the same name. The unit name therefore contains

@@ -17,7 +17,7 @@ use crate::error::{Error, Kind, Result};
 use crate::remote::fleet::Member;
 use crate::remote::ssh::quote;
 
-/// The secrets that the monitor should have.
+/// The alert receivers' secrets that should be installed on the monitor.
 pub(crate) enum WantedSecrets {
     /// The contents of the secrets file, or `None` if the receivers use no secrets.
     Known(Option<Secret>),
@@ -82,7 +82,7 @@ pub(crate) async fn has_amtool(member: &Member) -> Result<bool> {
     member.call("look up an executable", FindProgram("amtool".to_owned())).await
 }
 
-/// Has the monitor send a test alert. Returns an empty list if no receivers are configured.
+/// Asks the monitor to send a test alert. Returns an empty list if no receivers are configured.
 pub async fn send_test(member: &Member, within: Duration) -> Result<Vec<Delivery>> {
     let doing = "send a test alert";
     let seconds = within.as_secs();

@@ -1,4 +1,5 @@
-//! The findings about client port certificates that `check` and the `up` plan report.
+//! Checks each node's TLS certificate, and produces the findings that `check` and the `up` plan
+//! report.
 
 use api::messages::{Message, message};
 use hosts::Inventory;

@@ -131,7 +131,7 @@ pub enum NodeState {
     /// The node is running, but its data directory is gone, so its votes would not survive a
     /// restart.
     LostData,
-    /// The node is running, but its data directory is stale (see [`status::older_copies`]).
+    /// The node is running, but its data directory is stale (see [`status::stale_members`]).
     StaleDisk,
     /// An interrupted command left an unconfirmed deployment on the host, which may therefore
     /// restart the node soon.
@@ -146,8 +146,8 @@ pub enum NodeState {
 
 /// Determines whether a node is caught up, and if not, why it does not count toward the quorum.
 ///
-/// A node is caught up if it lags slot `goal` by at most `slack` slots. Nodes are polled at
-/// slightly different times while clients keep writing, so if `slack` is 0, take `goal` from an
+/// A node is caught up if its applied slot is at most `slack` slots behind `goal`. Nodes are polled
+/// at slightly different times while clients keep writing, so if `slack` is 0, take `goal` from an
 /// earlier poll.
 ///
 /// `has_leader` is true if any node knows of a leader. Without a leader, no node counts as
@@ -227,7 +227,8 @@ impl ClusterState {
     /// Returns whether every member, including learners, has persisted the removal of node `id`.
     pub fn is_removal_persisted(&self, id: u32) -> bool {
         let knows_removal = |member: u32| {
-            // Trust only this member's own host, because another host could impersonate it.
+            // Accept a member's status only from that member's host, because another host could
+            // impersonate the member.
             let reports = self.hosts.iter().filter(|(it, _)| it.host.id == member);
             let mut known = reports.filter_map(|(_, report)| Some(&report.status()?.configuration));
             known.any(|known| known.removed.contains(&id) && !known.change_in_progress)
@@ -284,9 +285,9 @@ pub(crate) fn no_leader<'a>(
 /// Amends an error that was derived from `reports` to account for the hosts in `unreachable`, which
 /// could not be queried.
 ///
-/// If the missing reports could disprove the error, the errors of those hosts replace it, so that
-/// "unreachable" is never reported as "down". A failed safety check is kept, and the host errors
-/// are appended to it.
+/// If those hosts' reports could have disproved the error, it is replaced with their errors, so
+/// that "unreachable" is never reported as "down". An error from a failed safety check is
+/// preserved, and the hosts' errors are appended to it.
 pub fn explain(error: Error, reports: &BTreeMap<u32, NodeReport>, unreachable: &[Error]) -> Error {
     let Err(cause) = Error::merge(unreachable.to_vec()) else { return error };
     match error.kind {
@@ -300,7 +301,8 @@ pub fn explain(error: Error, reports: &BTreeMap<u32, NodeReport>, unreachable: &
         .and(cause),
         Kind::Guard if reports.is_empty() => cause,
         Kind::Unavailable | Kind::Guard => error.and(cause),
-        // The planner knows only that a host is missing, so substitute the error that says why.
+        // The planner knows only that a host's facts are missing, so substitute that host's
+        // connection error, which explains why.
         Kind::Ssh if error.hints.is_empty() && error.others.is_empty() => {
             let own = unreachable.iter().find(|own| own.host == error.host);
             own.cloned().unwrap_or(error)
@@ -309,8 +311,9 @@ pub fn explain(error: Error, reports: &BTreeMap<u32, NodeReport>, unreachable: &
     }
 }
 
-/// Returns whether a node without a report could be the leader. That is possible if another node
-/// follows it, or if most voters did not report.
+/// Returns whether the leader could be one of the nodes that could not be queried. That is possible
+/// if a responding node names such a node as its leader, or if a majority of the voters could not
+/// be queried.
 fn leader_may_be_unreachable(reports: &BTreeMap<u32, NodeReport>) -> bool {
     let statuses = || reports.values().filter_map(NodeReport::status);
     // Without a running node, we do not even know which hosts are voters.
@@ -340,7 +343,8 @@ mod tests {
     #[test]
     fn cluster_is_reported_down_only_if_no_unreachable_host_could_be_leader() {
         use NodeReport::Stopped;
-        // The reports of n1, n2 and so on. The rest of the three hosts reject the ssh login.
+        // Each case lists the reports of n1, n2 and so on. Any of the three hosts that has no
+        // report rejected the ssh login.
         for (reports, expected) in [
             (vec![], Kind::Ssh),
             (vec![Stopped], Kind::Ssh),

@@ -14,13 +14,13 @@ const ALTERNATIVES: &str = "give the crashing nodes more memory, or roll back to
      release with `paxosctl rollback`. As long as a quorum is running, you can also replace them \
      with `paxosctl member replace`";
 
-/// What one node has done with a request.
+/// Whether a node has applied or skipped a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     NotApplied,
     Applied,
     Skipped,
-    /// Holds the reason why it is unknown.
+    /// It is unknown whether the node applied the request. Holds the reason.
     Unknown(&'static str),
 }
 
@@ -28,16 +28,17 @@ fn reports(facts: &AllFacts) -> impl Iterator<Item = &CrashReport> {
     facts.values().filter(|found| !found.is_removed).filter_map(|found| found.crashes.as_ref())
 }
 
-/// Returns the crash at the highest log position. That node has applied the requests that caused
-/// all other crashes.
+/// Returns the crash at the highest log position. The node that crashed there has already applied
+/// the earlier requests on which other nodes crashed.
 pub(crate) fn latest(facts: &AllFacts) -> Option<&Crash> {
     reports(facts).filter_map(|report| report.crash.as_ref()).max_by_key(|crash| crash.position)
 }
 
-/// Returns the request of an interrupted `skip`: some node is set to skip it, but no node has
-/// advanced past it.
+/// Returns the request that an interrupted `skip` was handling: some node is set to skip that
+/// request, but no node has advanced past it.
 fn unfinished(facts: &AllFacts) -> Option<Position> {
-    // If several requests in one slot were skipped, the longest list contains the newest one.
+    // A node's list of skipped requests is ranked by its last slot, then by length: if several
+    // requests in one slot were skipped, the longest list ends with the newest.
     let recency = |report: &&CrashReport| Some((report.skipped.last()?.slot, report.skipped.len()));
     let newest = reports(facts).max_by_key(recency)?;
     let position = *newest.skipped.last()?;
@@ -63,8 +64,8 @@ fn has_applied(found: &Facts, position: Position) -> bool {
 /// Returns whether node `id` has applied or skipped the request at `position`.
 pub(crate) fn stage(id: u32, position: Position, facts: &AllFacts) -> Stage {
     let Some(found) = facts.get(&id) else { return Stage::Unknown("its host cannot be queried") };
-    // If there is no crash at this position, an earlier, interrupted run already performed this
-    // check.
+    // If no node reports a crash at this position, we are resuming an interrupted `skip`, which
+    // already did the crash time check below.
     let crash = latest(facts).filter(|crash| crash.position == position);
     match &found.crashes {
         Some(report) if report.skipped.contains(&position) => Stage::Skipped,
@@ -77,8 +78,9 @@ pub(crate) fn stage(id: u32, position: Position, facts: &AllFacts) -> Stage {
     }
 }
 
-/// Returns an error if any node has applied the request, or may have. The operator vouches for the
-/// nodes in `unchecked`, but cannot override evidence that a node applied it.
+/// Returns an error if any node has applied the request, or may have. The operator can exempt nodes
+/// whose state is unknown by listing them in `unchecked`, but cannot exempt a node that is known to
+/// have applied the request.
 pub(crate) fn ensure_not_applied(
     hosts: &[&Host],
     position: Position,
@@ -97,8 +99,9 @@ pub(crate) fn ensure_not_applied(
     Error::merge(hosts.iter().filter_map(rejection).collect())
 }
 
-/// Returns an error if any journal contains a state hash that includes the request. Unlike the
-/// record of applied slots, this evidence survives a power failure.
+/// Returns an error if any journal contains a state hash that covers the request's slot, which
+/// proves that the request was applied. Unlike a node's record of its applied slots, this evidence
+/// survives a power failure.
 pub(crate) fn ensure_not_confirmed(disks: &[Survey], position: Position) -> Result<()> {
     let slot = position.slot;
     if disks.iter().all(|disk| disk.confirmed_slot < slot) {
@@ -115,7 +118,7 @@ fn applied_by(host: &Host, position: Position) -> String {
     )
 }
 
-/// Returns the error with which `skip` fails if the node `name` may have executed the request.
+/// Returns the error that `skip` reports if the node `name` may have executed the request.
 pub(crate) fn unknown(name: &str, why: &str) -> Error {
     Error::new(Kind::Guard, CANNOT_SKIP)
         .because(format!("it is unknown whether {name} executed the request: {why}"))

@@ -17,20 +17,20 @@ use crate::role;
 #[serde(from = "String")]
 pub struct SanitizedText(String);
 
-/// The name of a value.
+/// Identifies one value in a node's state: a setting, the certificate, the release or the agent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Key {
     /// A `node.toml` key qualified by its table, such as `behaviour.lease_ms`.
     Setting(SanitizedText),
-    /// The value is the expiry time of the client port's certificate. The private key is never
+    /// The client port's certificate, represented by its expiry time. The private key is never
     /// included.
     Certificate,
     Release,
-    /// The value is the name of the `paxos-host` that runs the node.
+    /// The agent, represented by the name of the `paxos-host` binary that runs the node.
     #[serde(rename = "watcher")]
     Agent,
-    /// A key that a newer release recorded in a history.
+    /// An unknown key, which a newer release wrote to a host's history.
     #[serde(untagged)]
     Other(SanitizedText),
 }
@@ -74,7 +74,7 @@ impl Values {
         }
         let mut settings: toml::Table = toml::from_str(node_toml).unwrap_or_default();
         let mut values = BTreeMap::new();
-        // Copy only known keys from this table, because it contains a private key.
+        // Copy only known keys from the `[tls]` table, because it contains a private key.
         if settings.remove("tls").is_some()
             && let Some(tls) = certificates::installed(node_toml)
         {
@@ -88,8 +88,8 @@ impl Values {
         for (name, value) in &settings {
             match value.as_table() {
                 Some(table) => {
-                    // Truncate the table name: it is repeated for every key, so a host could use it
-                    // to exhaust memory.
+                    // Truncate the table name: it is repeated for every key, so a compromised host
+                    // could exhaust our memory with a very long name.
                     for (key, value) in table {
                         add_setting(format!("{name:.50}.{key}"), value);
                     }

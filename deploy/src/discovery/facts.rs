@@ -1,5 +1,5 @@
-//! Gathers facts about the hosts, meaning their current state. Plans are based solely on these
-//! facts.
+//! Gathers facts about the hosts: a description of each host's current state. Plans are based
+//! solely on these facts.
 
 use std::collections::BTreeMap;
 
@@ -37,24 +37,26 @@ pub struct Facts {
     pub user: String,
     /// Name of the host's init process (PID 1), for example systemd.
     pub init: String,
-    /// Name of the `paxos-host` that comes with this `paxosctl`.
+    /// Name of the `paxos-host` binary that this `paxosctl` would install.
     #[serde(rename = "offered_watcher")]
     pub offered_agent: String,
     /// Names of the releases on the host, oldest first. Omits any release whose binary was modified
     /// after installation.
     pub releases: Vec<String>,
-    /// The unconfirmed deployment if there is one, otherwise the confirmed one.
+    /// The host's active deployment: the unconfirmed one if there is one, otherwise the confirmed
+    /// one.
     pub current: Option<Deployment>,
     /// Digests of files on the host, by name: [`SETTINGS`], `access.toml`, `inventory.toml`,
-    /// `preset.toml`, `members.toml` (or the node's own copy of it in the data directory), and
-    /// `wiping`, which marks an interrupted wipe.
+    /// `preset.toml`, `members.toml` (or its copy in the data directory), and `wiping`, which marks
+    /// an interrupted wipe.
     pub files: BTreeMap<String, String>,
-    /// These digests are never printed, because they would help an attacker guess a weak password.
+    /// Digests of the backup job's files. They are never printed, because they would help an
+    /// attacker guess a weak password.
     #[serde(skip)]
     pub backup_job: BackupDigests,
     #[serde(skip)]
     pub alert_secrets_digest: Option<String>,
-    /// The settings of `current` that the node reads only at startup.
+    /// The part of the current deployment's settings that the node reads only at startup.
     #[serde(skip)]
     pub settings: String,
     /// All settings in `node.toml`.
@@ -71,7 +73,8 @@ pub struct Facts {
     /// The store versions supported by the release in `previous`.
     #[serde(skip)]
     pub previous_store_versions: Option<StoreVersions>,
-    /// The store versions that the snapshots require. Omitted if the node reports its status.
+    /// The store versions that the snapshots require. `None` if the node is running and reports its
+    /// status.
     #[serde(skip)]
     pub stored_versions: Option<StoreVersions>,
     /// The previous data directory, if the inventory names a new one and the data has not been
@@ -85,7 +88,7 @@ pub struct Facts {
     pub supervisor: SupervisorState,
     pub data: Data,
     pub is_data_dir_missing: bool,
-    /// The name of a subdirectory of the data directory that holds a node.
+    /// The name of a subdirectory of the data directory that holds a node's data, if there is one.
     pub nested_node: Option<String>,
     pub data_volume: Volume,
     /// The error that the node itself reports. Base decisions on
@@ -94,10 +97,10 @@ pub struct Facts {
     pub start_error: Option<StartError>,
     /// Name of the backup in the data directory. The node loads and deletes it on first startup.
     pub backup: Option<String>,
-    /// Name of a backup that an interrupted run did not finish copying.
+    /// Name of a backup that an interrupted command did not finish copying to this host.
     pub missing_backup: Option<String>,
-    /// Names of the backups that have replaced data on this host. The replaced data is kept in
-    /// `replaced-TIME` directories.
+    /// Names of the backups that were restored over existing data on this host. The old data is
+    /// kept in `replaced-TIME` directories.
     pub replaced_by: Vec<String>,
     /// Paths of directories that hold data from previous nodes, such as `replaced-TIME`.
     pub old_data: Vec<String>,
@@ -111,9 +114,9 @@ pub struct Facts {
     pub volatile_deploy_dir: Option<Volatile>,
     pub volatile_data_dir: Option<Volatile>,
     /// True if the host used to have a node but has lost its deploy directory, leaving only the
-    /// boot entry.
+    /// boot entry (systemd unit or crontab line).
     pub has_orphaned_boot_entry: bool,
-    /// The inventory that the last `up` saved on the host, which has the members' last known
+    /// The inventory that the last `up` saved on the host. It supplies the members' last known
     /// addresses. Empty if a node is running, because the node reports these addresses itself.
     #[serde(skip)]
     pub previous_inventory: String,
@@ -136,7 +139,7 @@ pub type AllFacts = BTreeMap<u32, Facts>;
 pub struct PreviousDeployment {
     #[serde(flatten)]
     pub deployment: Deployment,
-    /// The contents of its settings file.
+    /// The contents of that deployment's settings file.
     #[serde(skip)]
     pub text: String,
 }
@@ -179,7 +182,7 @@ impl Facts {
         self.current.as_ref().is_some_and(|current| !self.releases.contains(&current.release))
     }
 
-    /// Returns whether the settings of `current` were modified after installation.
+    /// Returns whether the current deployment's settings file was modified after installation.
     pub fn has_modified_settings(&self) -> bool {
         let found = self.current.as_ref().zip(self.files.get(SETTINGS));
         found.is_some_and(|(current, digest)| digest::name(digest) != current.settings)
@@ -191,8 +194,8 @@ impl Facts {
             && [SETTINGS, layout::ACCESS].iter().all(|name| self.files.contains_key(*name))
     }
 
-    /// Returns the name of a modified part of the installation, if any. These names also appear in
-    /// JSON output.
+    /// Returns the name of a modified part of the installation, such as "binary", or `None` if
+    /// nothing was modified. These names also appear in JSON output.
     pub fn modified_part(&self) -> Option<&'static str> {
         let runs_other_release =
             self.process.as_ref().is_some_and(|it| it.release != it.deployment.release);
@@ -209,15 +212,16 @@ impl Facts {
                 "settings file"
             })
         } else {
-            // On a new host, `state.json` is written before this file.
+            // On a new host, `state.json` is written before `access.toml`. If only `access.toml`
+            // exists, `state.json` must have been lost.
             let was_installed =
                 self.files.contains_key(layout::ACCESS) && self.identity().is_some();
             (self.current.is_none() && was_installed).then_some("file state.json")
         }
     }
 
-    /// Returns a warning if a part that is needed for the next start or boot was modified or
-    /// deleted.
+    /// Returns a warning if anything that the node needs for its next start, or to start at boot,
+    /// was modified or deleted.
     pub fn modification_warning(&self, host_name: &str) -> Option<Finding> {
         let boot_entry =
             self.supervisor.has_lost_boot_entry.then_some("boot entry (unit or crontab)");

@@ -1,5 +1,5 @@
-//! A host's change history: who changed its node, and how. It protects the cluster from an outdated
-//! inventory without requiring any state on the operator's machine.
+//! A host's change history: who changed its node, and how. It lets `paxosctl` detect an outdated
+//! inventory that would undo recent changes, without keeping any state on the operator's machine.
 //!
 //! Each host records only its own changes, so a compromised host cannot hide changes made to other
 //! hosts.
@@ -13,7 +13,8 @@ use crate::discovery::differences::{Difference, Key, SanitizedText, Values};
 
 /// The name of the history file in `deploy_dir`. It contains one line of JSON.
 pub const FILE: &str = crate::layout::HISTORY;
-/// Keeps a host's facts below the maximum response size that `paxosctl` accepts.
+/// Size limit for the recorded changes. It keeps a host's facts below the maximum response size
+/// that `paxosctl` accepts.
 const CHANGES_BYTES_MAX: usize = 48 << 10;
 const CHANGES_MAX: usize = 50;
 
@@ -36,7 +37,7 @@ struct Change {
 pub struct Author {
     /// An RFC 3339 timestamp, from the clock of the operator's machine.
     pub when: SanitizedText,
-    /// The [`crate::connectivity::audit::operator`].
+    /// Who made the change, as returned by [`crate::remote::audit::operator`].
     pub who: SanitizedText,
 }
 
@@ -84,13 +85,14 @@ impl History {
     /// to `wanted`.
     ///
     /// An outdated inventory is missing *all* changes after some point in time. If `wanted` keeps a
-    /// newer change but reverts an older one, that is an ordinary edit. The release is evaluated
-    /// separately, because an operator may have a new `paxosctl` and an old inventory, or the
-    /// reverse. So is the certificate, because even an outdated inventory keeps a renewed
-    /// certificate.
+    /// newer change but reverts an older one, it is therefore not outdated, just edited. The
+    /// release is evaluated separately from the settings, because an operator may have a new
+    /// `paxosctl` and an old inventory, or the reverse. The certificate is also evaluated
+    /// separately, because even an outdated inventory keeps a renewed certificate.
     pub fn undone(&self, present: &Values, wanted: &Values) -> Vec<(&Author, &Difference)> {
         let mut undone = Vec::new();
-        // Each of these keys forms its own group. All other keys share the group `None`.
+        // The release, the agent and the certificate are each evaluated as a separate group. All
+        // other keys share the group `None`.
         let group_of = |key: &Key| {
             matches!(key, Key::Release | Key::Agent | Key::Certificate).then(|| key.clone())
         };
@@ -110,8 +112,8 @@ impl History {
         undone
     }
 
-    /// Returns the differences made by rollbacks, except those whose old value a later change
-    /// reinstalled.
+    /// Returns the differences made by rollbacks. Omits a difference if a later change reinstalled
+    /// the value that was rolled back.
     pub fn rolled_back(&self) -> Vec<(&Author, &Difference)> {
         let mut parts: Vec<(&Author, &Difference)> = Vec::new();
         for Change { author, differences, is_rollback } in &self.changes {
@@ -126,9 +128,9 @@ impl History {
     }
 }
 
-/// Assumes that `wanted` predates the changes in `missed`, and returns the parts of them that it
-/// would undo. Returns nothing if `wanted` keeps any of these changes, because that disproves the
-/// assumption.
+/// Assumes that `wanted` predates the changes in `missed`, and returns the differences in `missed`
+/// that applying `wanted` would undo. Returns nothing if `wanted` includes any of these changes,
+/// because then it cannot predate them.
 fn undone_if_missed<'a>(
     missed: &[(&'a Author, Vec<&'a Difference>)],
     present: &Values,
@@ -165,7 +167,8 @@ fn undone_if_missed<'a>(
 mod tests {
     use super::*;
 
-    /// Operators who use different releases share this file.
+    /// Operators who use different releases share the history file, so unknown keys must survive a
+    /// rewrite.
     #[test]
     fn history_written_by_another_release_is_preserved() {
         for key in [r#"{"setting":"id"}"#, r#""release""#, r#""of_tomorrow""#] {

@@ -20,8 +20,8 @@ pub(crate) fn goes_down_with(other: &Machine, rebooted: &Machine) -> bool {
         && (rebooted.processes == other.processes || rebooted.processes == ROOT_PID_NAMESPACE)
 }
 
-/// Returns whether the host rebooted between two readings. A restarted container keeps its
-/// machine's boot id, but gets a new init process.
+/// Returns whether the host rebooted between the readings `before` and `now`. A restarted container
+/// keeps its machine's boot id, but gets a new init process.
 pub(crate) fn has_booted(before: &Machine, now: &Machine) -> bool {
     before.boot_id != now.boot_id || before.init_started != now.init_started
 }

@@ -64,7 +64,7 @@ struct Inspection {
 const SAMPLES: usize = 4;
 const SYNCS: usize = 200;
 
-/// Reads a host's clock and facts, and has it test its ports and disk.
+/// Reads a host's clock and facts, and runs the port and disk tests on it.
 async fn inspect(member: Member) -> Result<Inspection> {
     let mut best_reading = read_clock(&member).await?;
     for _ in 1..SAMPLES {

@@ -22,18 +22,19 @@ pub enum StartFailure {
     /// The host cannot use one of its two directories, for example because the file system is
     /// read-only.
     Directory(DirectoryProblem),
-    /// The host has the settings of the node with this name, as happens when it was cloned from
-    /// another host.
+    /// The host has the settings of a different node, `name`, as happens when the host is a clone
+    /// of that node's host.
     OtherNode { name: String },
     /// The inventory names a new `data_dir`, but the data is still in the `previous` one.
     DataDirChanged { previous: String },
     /// The volume on which the node last ran is not mounted.
     NotMounted { mount_point: String },
-    /// The data directory holds no node, and is on a different volume than when the node last ran.
+    /// The data directory holds no node data, and is on a different volume than when the node last
+    /// ran.
     OtherVolume { recorded: String, present: String },
-    /// The data directory holds no node, but this subdirectory does.
+    /// The data directory holds no node data, but this subdirectory of it does.
     Nested { subdirectory: String },
-    /// The data directory holds no node, and the host has no record of its volume.
+    /// The data directory holds no node data, and the host has no record of which volume it was on.
     UnknownVolume,
     /// The data directory does not exist, although its volume is mounted.
     MissingDirectory,
@@ -53,13 +54,14 @@ pub enum DataState {
     /// The node must not vote with this data again, and needs a rebuild.
     Lost,
     /// The data is intact, but has diverged from that of other nodes. An operator must choose which
-    /// to keep.
+    /// copy to keep.
     Diverged,
 }
 
 impl StartFailure {
-    /// Returns the root cause, or `None` if no problem is known or the host has never had a node
-    /// that could start. A running node has a failure if it would be unable to restart.
+    /// Returns the root cause of a node's inability to start. Returns `None` if no problem is
+    /// known, or if the host never had a fully installed node. A running node also yields a failure
+    /// if it would be unable to restart.
     pub fn of(host: &Host, facts: &Facts) -> Option<StartFailure> {
         if let Some(problem) = facts.problems.iter().find(|it| diagnosis::prevents_start(it)) {
             return Some(StartFailure::Directory(problem.clone()));
@@ -199,8 +201,8 @@ impl StartFailure {
     }
 }
 
-/// Determines why the data directory holds no node, or why it may hold only a stale copy underneath
-/// a mount point.
+/// Determines why the data directory holds no node data. Also detects an unmounted volume, in which
+/// case any data found is only a stale copy underneath the mount point.
 fn location_failure(facts: &Facts) -> Option<StartFailure> {
     // With a journal but no identity file, the node itself reports a corrupt data directory.
     let holds_no_node = matches!(facts.data, Data::Blank | Data::Unidentified { .. })
@@ -313,7 +315,7 @@ fn rebuild(name: &str) -> Message {
 }
 
 /// Returns the node's account name for use in a command that root will run. The name comes from the
-/// inventory, because a host must not be able to influence such a command.
+/// inventory, because a compromised host must not be able to influence such a command.
 fn account<'a>(host: &'a Host, facts: &Facts) -> &'a str {
     match host.ssh.user.as_deref() {
         _ if facts.user == "root" || facts.user == NODE_ACCOUNT => NODE_ACCOUNT,

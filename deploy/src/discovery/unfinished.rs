@@ -1,7 +1,7 @@
-//! Detects a command that started but did not finish, using a host's audit log, which is the only
-//! record of which command ran. After such a command, the state of the nodes alone would suggest
-//! the wrong next step: `up` would undo a rollback, `start` cannot finish an installation or a
-//! restore, and `member add` would keep the member that is being replaced.
+//! Detects a command that started but did not finish. This uses a host's audit log, which is the
+//! only record of which command ran. After such a command, a hint based only on the state of the
+//! nodes would suggest the wrong next step: `up` would undo a rollback, `start` cannot finish an
+//! installation or a restore, and `member add` would keep the member that is being replaced.
 //!
 //! The host may be compromised, so the hints never include text from its audit log.
 
@@ -121,8 +121,8 @@ fn sets_aside(restore: &Entry) -> bool {
     restore.what.split(' ').nth(1) == Some("--set-aside")
 }
 
-/// Returns the newest entry for `verb` that did not succeed, or `None` if a later command has since
-/// set the nodes' release or data.
+/// Returns the newest audit entry for `verb` that did not succeed, or `None` if a later command
+/// superseded it by setting the nodes' release or data.
 fn last_unfinished(entries: &[Entry], verb: AuditedCommand) -> Option<&Entry> {
     for entry in entries.iter().rev() {
         let command = AuditedCommand::of(entry);

@@ -1,4 +1,5 @@
-//! The state shared by all steps of a run, and the quorum checks made between steps.
+//! The state shared by all steps of a run (one execution of a plan), and the quorum checks made
+//! between steps.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,7 +27,7 @@ pub struct Run<'a> {
     /// Timeout for all nodes to become healthy, including journal replay.
     pub healthy_within: Duration,
     pub catch_up_within: Duration,
-    /// Timeout from the reboot request until the host has started its node.
+    /// Maximum time from the reboot request until the host has started its node.
     pub boots_within: Duration,
     /// The command that resumes an interrupted run, for use in error hints.
     pub resume: Message,
@@ -156,8 +157,8 @@ impl<'a> Run<'a> {
         Error::merge(errors)
     }
 
-    /// Runs a step for each of its hosts in sequence. For steps that need no connection to those
-    /// hosts.
+    /// Runs a step for each of its hosts in sequence. Use this for steps that need no connection to
+    /// those hosts.
     pub(crate) async fn one_by_one(
         &self,
         hosts: &[&HostPlan],

@@ -17,7 +17,7 @@ use crate::manage::admin;
 use crate::poll::Poll;
 use crate::remote::fleet::{Fleet, Member};
 
-/// `--settle` can raise this timeout.
+/// Maximum time to wait for a scrub. `--settle` can raise it.
 const SCRUB_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -62,7 +62,8 @@ pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
     findings
 }
 
-/// Has the node verify and repair its files. Fails if corruption remains or the scrub times out.
+/// Asks the node to verify and repair its files. Fails if corruption remains or the scrub times
+/// out.
 pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
     let name = &member.host.name;
     match scrub(member, run.healthy_within.max(SCRUB_TIMEOUT)).await? {
@@ -105,7 +106,8 @@ async fn scrub(member: &Member, within: Duration) -> Result<Option<ScrubOutcome>
             }));
         }
         match read(member).await? {
-            // The node restarted, and the new process never received the request.
+            // The counters went backward, so the node restarted, and the new process never received
+            // the scrub request.
             Some(now)
                 if (now.finished_count, now.age_ms) < (latest.finished_count, latest.age_ms) =>
             {

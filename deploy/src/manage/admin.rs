@@ -62,7 +62,8 @@ pub async fn request(member: &Member, request: &Request) -> Result<Result<Value,
     if let Some(rejection) = Rejection::of(&output) {
         return Ok(Err(rejection));
     }
-    // `Member::parse` would truncate the member list, which is a single long string.
+    // Parse the JSON directly, because `Member::parse` would truncate the member list, which is a
+    // single long string.
     let response = serde_json::from_str(&output.stdout).map(Ok);
     response.map_err(|cause| member.session.error(Kind::Remote, &doing).because(cause))
 }
@@ -81,8 +82,8 @@ pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeSta
     }
 }
 
-/// Sends `change` to the leader, retrying until its configuration satisfies `is_done`. Once the
-/// leader accepts the command, the change must become visible within `visible_within`.
+/// Sends `change` to the leader, retrying until the leader's configuration satisfies `is_done`.
+/// Once the leader accepts the request, the change must become visible within `visible_within`.
 pub async fn change(
     fleet: &Fleet,
     visible_within: Duration,

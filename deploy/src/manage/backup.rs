@@ -74,8 +74,8 @@ pub async fn take(
         .collect();
     followers.sort_by_key(|(_, other)| other.applied_slot);
     let sources = followers.into_iter().rev().map(|(member, _)| member).chain([leader]);
-    // If the installation was modified on every node, use the leader anyway: a questionable backup
-    // is better than none.
+    // If every node's installation was modified, take the snapshot on the leader anyway: a
+    // questionable backup is better than none.
     let source = first_unmodified(sources, &found, progress).unwrap_or(leader);
     let mut attempt = 1;
     loop {
@@ -156,8 +156,8 @@ async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
     }
 }
 
-/// Requests a snapshot of all slots before `below` from a node, and waits until it is complete.
-/// Returns the first slot after the snapshot, which may be higher than `below`.
+/// Asks a node to write a snapshot that covers all slots before `below`, and waits until it is
+/// complete. Returns the first slot after the snapshot, which may be higher than `below`.
 async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u64> {
     let error = || source.session.error(Kind::Remote, "write a snapshot");
     let name = &source.host.name;

@@ -20,8 +20,8 @@ use crate::error::{Error, Kind, Result};
 use crate::plan::newest_configuration;
 use crate::remote::fleet::{Fleet, Member};
 
-/// The addresses of previous members come from untrusted hosts, and probing each one costs a thread
-/// on every host.
+/// Maximum number of addresses to probe. The addresses of previous members come from untrusted
+/// hosts, and probing each one costs a thread on every host.
 const ADDRESSES_MAX: usize = 100;
 
 /// A member of the previous cluster that the operator considers lost.
@@ -45,8 +45,8 @@ impl LostMember {
     }
 }
 
-/// Identifies the nodes of the previous cluster. An address alone is not enough, because another
-/// process may be using it now.
+/// The information that identifies a node as part of the previous cluster. An address alone is not
+/// enough, because another process may be using it now.
 #[derive(Clone, Debug, Default)]
 pub struct PreviousCluster {
     /// The cluster UUID and node id of each formatted data directory.
@@ -82,7 +82,8 @@ impl PreviousCluster {
                 || others.any(|other| self.peers.contains(&other.peer)))
     }
 
-    /// Identifies the sender of an HTTP response to a `/status` request.
+    /// Uses the HTTP response to a `/status` request to determine whether a member or some other
+    /// process is listening.
     fn identify(&self, response: &str) -> Listener {
         let mut headers = [httparse::EMPTY_HEADER; 100];
         let mut head = httparse::Response::new(&mut headers);
@@ -99,8 +100,8 @@ impl PreviousCluster {
                 }
             }
             (Ok(Complete(_)), Some(200)) => Listener::Other,
-            // The headers are incomplete, the node denies this machine access to the endpoint, or
-            // the node is still replaying its journal.
+            // Inconclusive: the headers are incomplete, or this may be a node that denies access to
+            // the endpoint or is still replaying its journal.
             (_, None | Some(200 | 403 | 500..)) => Listener::Unknown,
             (_, Some(_)) => Listener::Other,
         }
@@ -149,8 +150,8 @@ pub fn outside(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
     previous_hosts(facts, |host| !is_inside(host))
 }
 
-/// Returns the hosts that match `which`, from the inventories that `up` saved on the hosts. The
-/// copy on a removed node's host may be outdated, so it is ignored.
+/// Returns the hosts that match `which`, from the copies of the inventory that `up` saved on the
+/// hosts. Ignores the copy on a removed node's host, which may be outdated.
 fn previous_hosts(facts: &AllFacts, which: impl Fn(&Host) -> bool) -> Vec<LostMember> {
     let copies = facts.values().filter(|facts| !facts.is_removed);
     let saved_hosts =
@@ -175,7 +176,8 @@ pub async fn ensure_not_running(
     doing: &str,
     hint: &str,
 ) -> Result<Vec<String>> {
-    // The value is true for HTTP ports, where `/status` is fetched as well.
+    // Maps each address to whether it is an HTTP port. On HTTP ports, the probe also fetches
+    // `/status`.
     let http_ports = lost.iter().map(|member| (member.http.clone(), true));
     let others = lost.iter().flat_map(|member| member.others.iter().cloned());
     let addresses: BTreeMap<String, bool> =
@@ -219,8 +221,8 @@ pub async fn ensure_not_running(
     })
 }
 
-/// Like [`ensure_not_running`], but for the members listed in a backup. This covers blank hosts,
-/// which have no record of other members.
+/// Like [`ensure_not_running`], but for the members listed in a backup. This is needed when
+/// restoring onto blank hosts, which have no record of the previous members.
 pub async fn ensure_backup_source_not_running(
     fleet: &Fleet,
     backup: &CheckedBackup,
@@ -280,8 +282,8 @@ fn evaluate<'a>(
                     unknown_listener.get_or_insert((&*member.name, *report, Listener::Unknown));
                 }
                 (_, Some(_)) => {}
-                // All reported connections were refused. An address without a report did not
-                // respond.
+                // Every connection that got a response was refused. Count the member as down only
+                // if all its addresses responded, because a timeout produces no report.
                 (_, None) => {
                     found_down_count += usize::from(reports.len() == member.addresses().count())
                 }
@@ -395,8 +397,9 @@ mod tests {
         {
             assert_eq!(identified(unknown), Listener::Unknown, "{unknown}");
         }
-        // The hosts have a new cluster UUID after an interrupted `restore`. This node lists one of
-        // their addresses as a member, so it belongs to the previous cluster.
+        // The hosts have a new cluster UUID after an interrupted `restore`. This node has a
+        // different UUID, but lists one of those hosts as a member, so it belongs to the previous
+        // cluster.
         let [name, client, http] = ["n4", "", ""].map(str::to_owned);
         let peer = "10.0.0.4:7380".to_owned();
         let member = Member { id: 4, name, role: MemberRole::Voter, peer, client, http };

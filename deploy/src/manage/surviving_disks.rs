@@ -39,9 +39,10 @@ pub async fn survey(fleet: &Fleet, ids: &[u32], trusted: &[u32]) -> Vec<(Member,
 /// data, because the cluster can then continue without recovery.
 ///
 /// A voter with a corrupt disk does not count toward this majority, because its node may refuse to
-/// start, which would leave the cluster unable to either start or recover. Neither do the nodes in
-/// `failed_to_start`, which have already refused to start on their data. They must be listed
-/// explicitly, because a fenced node's files are intact.
+/// start, which would leave the cluster unable to either start or recover. The nodes in
+/// `failed_to_start`, which have already refused to start on their data, do not count either. The
+/// caller must list them, because the disk alone does not reveal this: a fenced node's files are
+/// intact.
 pub fn lost(disks: &[(u32, &Survey)], failed_to_start: &[u32]) -> Result<Vec<LostMember>> {
     let newest = disks.iter().max_by_key(|(_, survey)| survey.configuration);
     let (_, newest) = newest.expect("at least one disk was read");

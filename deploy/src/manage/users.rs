@@ -3,8 +3,8 @@
 //! Each request is sent to all nodes in parallel, and completes when two of them give the same
 //! response. A change therefore never waits for a dead host, and a single compromised host can
 //! neither block a change nor fake one. A change takes effect at most once, because it specifies
-//! the revision of the user list that it is based on. For the same reason, it needs no operator
-//! lock.
+//! the revision of the user list that it is based on. This revision check also makes the operator
+//! lock unnecessary.
 
 mod change;
 mod connections;
@@ -30,7 +30,7 @@ pub use on_host::HostNode;
 const CONFIRMATIONS: usize = 2;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Access to one node. Requests that fail with [`Kind::Unavailable`] are retried.
+/// A way to send requests to one node. Requests that fail with [`Kind::Unavailable`] are retried.
 pub trait Node {
     fn name(&self) -> &str;
 
@@ -129,8 +129,8 @@ impl<N: Node> Nodes<N> {
         Err(self.no_agreement(doing, responses.into_values().map(Result::err).collect()))
     }
 
-    /// Returns the error for too few matching responses, with one cause per node. `errors` holds
-    /// each node's last error, or `None` if the node responded.
+    /// Returns the error to report when too few nodes gave the same response, with one cause per
+    /// node. `errors` holds each node's last error, or `None` if the node responded.
     fn no_agreement(&self, doing: &str, errors: Vec<Option<Error>>) -> Error {
         let responded = errors.iter().filter(|error| error.is_none()).count();
         let is_ssh_error = |error: &&Error| error.kind == Kind::Ssh;
@@ -171,8 +171,8 @@ async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
         return Ok(verdict);
     }
     let response = request(node, change.request(before.revision)).await?;
-    // A rejection is inconclusive, because the same change may have been applied through another
-    // node first.
+    // Reread the user list after a rejection, because the same change may have been applied through
+    // another node first.
     let after = match &response {
         Ok(after) => after.list.clone(),
         Err(_) => list(node).await?,

@@ -46,7 +46,8 @@ impl Addresses {
 }
 
 /// Returns the addresses that the members use to reach each other, by node id. If no node is
-/// running, they come from the copy of the inventory that the last `up` saved on the hosts.
+/// running, the addresses come from the copy of the inventory that the last `up` saved on the
+/// hosts.
 pub(super) fn known(live: Option<&Configuration>, facts: &AllFacts) -> BTreeMap<u32, Addresses> {
     let Some(live) = live else {
         let from_saved_inventory = |(id, facts): (&u32, &Facts)| {
@@ -55,7 +56,7 @@ pub(super) fn known(live: Option<&Configuration>, facts: &AllFacts) -> BTreeMap<
         };
         return facts.iter().filter_map(from_saved_inventory).collect();
     };
-    // Never plan an address change for a member whose addresses are unknown.
+    // Omit members whose addresses are unknown, so that no address change is ever planned for them.
     let has_all_addresses = |member: &&Member| {
         [&member.peer, &member.client, &member.http].iter().all(|address| !address.is_empty())
     };
@@ -65,10 +66,10 @@ pub(super) fn known(live: Option<&Configuration>, facts: &AllFacts) -> BTreeMap<
         .collect()
 }
 
-/// If the member's addresses in the log need to change, returns three sets: the ones in the log,
-/// the ones to use until the restart, and the ones to use after it. An interrupted `up` may have
-/// updated the log while the node still listens on its old ports. In that case the log is reverted
-/// to those ports until the node restarts.
+/// If the member's addresses in the log need to change, returns three sets of addresses: those
+/// currently in the log, those to use until the node restarts, and those to use afterward. An
+/// interrupted `up` may have updated the log while the node still listens on its old ports. In that
+/// case the log is reverted to those ports until the node restarts.
 pub(super) fn change(
     host: &Host,
     known: &BTreeMap<u32, Addresses>,
@@ -97,8 +98,8 @@ fn listens_on(facts: &Facts) -> Option<Addresses> {
     let is_current = Some(&facts.process.as_ref()?.deployment) == facts.current.as_ref();
     let file: toml::Table = toml::from_str(&facts.settings).ok().filter(|_| is_current)?;
     let address = |key: &str| {
-        // The port is passed on to the leader, so parse the value instead of trusting an arbitrary
-        // string from the host.
+        // Parse the value as a socket address instead of trusting an arbitrary string from the
+        // host, because its port is sent on to the leader.
         let address: SocketAddr = file.get("listen")?.get(key)?.as_str()?.parse().ok()?;
         Some(address.to_string())
     };

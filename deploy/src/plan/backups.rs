@@ -18,8 +18,8 @@ pub(super) fn step(inventory: &Inventory, facts: &Facts) -> Result<Option<Step>>
         return Ok((*installed != BackupDigests::default()).then_some(Step::StopBackups));
     };
     let environment_digest = match backup_job::environment(backup)? {
-        // The backup command would fail without its environment variables, so the plan gets a note
-        // instead of a step.
+        // Neither this machine nor the host has the environment variables, so the backup command
+        // would fail. The plan gets a note instead of a step.
         BackupEnvironment::Keep if installed.environment.is_none() => return Ok(None),
         BackupEnvironment::Keep => installed.environment.clone(),
         BackupEnvironment::Remove => None,
@@ -35,8 +35,9 @@ pub(super) fn step(inventory: &Inventory, facts: &Facts) -> Result<Option<Step>>
     }))
 }
 
-/// Adds a test backup before the host gets its new settings. After a failed test, the host is left
-/// with the test's settings, so the next plan retries.
+/// Adds a step that sends a test backup before the host gets its final backup settings. A failed
+/// test leaves the host with the test's settings, which differ from the inventory's, so the next
+/// `up` retries.
 pub(super) fn add_test(host: &mut HostPlan) {
     if host.votes && host.steps.iter().any(|step| matches!(step, Step::SetUpBackups { .. })) {
         host.steps.push(Step::TryBackup);

@@ -8,16 +8,18 @@ use crate::discovery::differences::Values;
 use crate::discovery::facts::Facts;
 use crate::error::Result;
 
-/// The maximum number of draining processes, each of which may use as much memory as the current
-/// one. A rollback may add one more, so that the last upgrade can always be undone.
+/// The maximum number of draining gateway processes, each of which may use as much memory as the
+/// active process. A rollback may exceed this by one, so that the last upgrade can always be
+/// undone.
 const DRAINING_MAX: usize = 2;
-/// The store version of release 0.2, which cannot share ports. A binary's marker lists only its
-/// store versions, so this is how 0.2 is recognized.
+/// The newest store version of release 0.2, whose gateway cannot share its port with a second
+/// process. A binary records only its store versions, not its release number, so this is how 0.2 is
+/// recognized.
 const STORE_VERSION_OF_0_2: u32 = 2;
 
-/// Plans `up` for a service. A running gateway keeps its current agent, because replacing the agent
-/// would terminate all of its processes. The new agent is installed by the next `up` that stops or
-/// starts the gateway anyway.
+/// Plans `up` for a gateway or monitor. A running gateway keeps its current host agent, because
+/// replacing the agent would terminate all of the gateway's processes. The new agent is installed
+/// by the next `up` that has to stop or start the gateway anyway.
 pub(super) fn plan_up(desired: &DesiredState<'_>, host: &Host, facts: &Facts) -> Result<HostPlan> {
     if let Some(process) = &facts.process
         && facts.supervisor.can_start_alongside

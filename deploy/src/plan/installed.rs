@@ -1,5 +1,5 @@
-//! Plans `start`, `restart` and `rollback`. These use only the release and settings already
-//! installed on the hosts, and need no node binary on the operator's machine.
+//! Plans `start`, `restart` and `rollback`. These commands use only the release and settings
+//! already installed on the hosts, and need no node binary on the operator's machine.
 
 use std::collections::BTreeSet;
 
@@ -55,8 +55,8 @@ pub(super) fn restart_steps(host: &Host, facts: &Facts) -> Result<Vec<Step>> {
 /// change. If only some nodes have the new release, for example after `up -n`, only those are
 /// rolled back, so that all nodes end up on the same release.
 pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
-    // While a rollback is unconfirmed, the host's previous release is the one it is rolling back
-    // from.
+    // Skip hosts with an unconfirmed rollback: there, `previous` is the release being rolled back
+    // from, not a rollback target.
     let previous = |host: &Host| {
         facts.get(&host.id).filter(|f| !has_unconfirmed_rollback(f)).and_then(rollback_target)
     };
@@ -78,7 +78,8 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
             return Ok(vec![Step::Confirm]);
         }
         let Some(previous) = target(host) else {
-            // A node that is down may already have the release that the others are rolling back to.
+            // This node has nothing to roll back. If it is down, start it, because it may already
+            // have the release that the others are rolling back to.
             let can_start = facts.process.is_none() && check_installed(host, facts).is_ok();
             return Ok(if can_start { vec![Step::Start] } else { Vec::new() });
         };
@@ -124,8 +125,8 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     Ok(plan)
 }
 
-/// Returns the steps that select the previous deployment and run it. A restart confirms the
-/// deployment itself, so only a start needs a `Confirm` step.
+/// Returns the steps that select the previous deployment and run it. A `Restart` step includes the
+/// confirmation, so only a `Start` needs a separate `Confirm` step.
 pub(super) fn rollback_steps(facts: &Facts, previous: &PreviousDeployment) -> Vec<Step> {
     let (from, to) =
         (facts.active_release().map(str::to_owned), previous.deployment.release.clone());
@@ -237,8 +238,8 @@ pub(super) fn check_installed(host: &Host, facts: &Facts) -> Result<()> {
         return Err(error("a `restore` or `recover` was interrupted on this host")
             .hint("run the interrupted command again; `paxosctl status` shows which one"));
     }
-    // For any other failure, let the node try to start, so that one broken node does not keep the
-    // others down.
+    // Fail only if the data is missing or unavailable, or belongs to another node. For any other
+    // failure, let the node try to start, so that one broken node does not keep the others down.
     if let Some(failure) = StartFailure::of(host, facts)
         && (matches!(facts.data, Data::Blank | Data::Unavailable { .. })
             || matches!(failure, StartFailure::OtherNode { .. }))
@@ -273,8 +274,8 @@ pub(super) fn check_installed(host: &Host, facts: &Facts) -> Result<()> {
     Ok(())
 }
 
-/// Returns a plan with `steps` for the selected members. It also includes all other running nodes,
-/// because the health checks need them.
+/// Returns a plan with `steps` for the selected members. The plan also includes all other running
+/// nodes, because the health checks need them.
 pub(super) fn plan(
     inventory: &Inventory,
     selected: &[&Host],

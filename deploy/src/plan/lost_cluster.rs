@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | the data directories | `members.toml` in a deploy directory | refuses to run |
 //! | the deploy directories too | a systemd unit or a crontab entry | prompts |
-//! | the entire hosts | a file next to the inventory, after `[backup]` or `restore` | prompts |
+//! | the entire hosts | a file next to the inventory, if `[backup]` or `restore` was used | prompts |
 //!
 //! `destroy` removes all three. An interrupted first `up` leaves none of them.
 
@@ -48,9 +48,9 @@ pub fn advice(host_count: usize, facts: &AllFacts) -> Option<String> {
 
 /// Returns advice if so many voters have lost their data that the rest do not form a quorum.
 ///
-/// `recover` can lose acknowledged writes, so this counts conservatively. A running node does not
-/// count as lost, because it still has its data in memory. Neither does a node with intact files,
-/// because another release may be able to start from them.
+/// `recover` can lose acknowledged writes, so lost voters are counted conservatively. A running
+/// node does not count as lost, because it still has its data in memory. Neither does a node with
+/// intact files, because another release may be able to start from them.
 pub fn advice_for_majority(inventory: &Inventory, facts: &AllFacts) -> Option<String> {
     let is_lost = |host: &&Host| {
         let Some(found) = facts.get(&host.id).filter(|found| found.process.is_none()) else {
@@ -92,7 +92,8 @@ pub fn risk(plan: &Plan, facts: &AllFacts, is_recorded: bool) -> Option<Risk> {
     (is_empty_cluster && has_existed).then(|| RiskKind::EmptyCluster.risk(effect, remedy(facts)))
 }
 
-/// Returns whether the host has no data, with nothing but data loss to explain it.
+/// Returns whether the host has no data, and no benign cause such as an unmounted volume or a moved
+/// directory explains that.
 fn is_empty(found: &Facts) -> bool {
     found.data == Data::Blank
         && found.process.is_none()
@@ -102,7 +103,7 @@ fn is_empty(found: &Facts) -> bool {
         && found.problems.iter().all(|problem| problem.cause != Cause::Unmounted)
         && match found.data_volume {
             Volume::Same => true,
-            // A node has run here, and its volume may just be unmounted.
+            // If there is a member list, a node has run here, and its volume may just be unmounted.
             Volume::Unrecorded => !found.files.contains_key(layout::MEMBERS),
             Volume::NotMounted { .. } | Volume::Other { .. } => false,
         }

@@ -176,7 +176,7 @@ impl<'a> MembershipPlanner<'a> {
     }
 
     /// Fails if another member has the same name or address as this host. Ignores the member with
-    /// id `leaves`, which the host replaces.
+    /// id `leaves`, because this host is replacing it.
     fn ensure_unique_name_and_addresses(&self, host: &Host, leaves: Option<u32>) -> Result<()> {
         let (name, id) = (&host.name, host.id);
         let (peer, client) = (host.peer_endpoint(), host.client_endpoint());
@@ -211,8 +211,8 @@ impl<'a> MembershipPlanner<'a> {
         let live = self.live;
         let is_not_new = |id: &u32| Some(*id) != new;
         let inventory = self.desired.inventory;
-        // A malicious node could attach its own name to another host, so that the other host is
-        // removed instead.
+        // Cross-check the name against the inventory. A malicious node could report its name as
+        // belonging to another member, so that the wrong member is removed.
         let fits_inventory = |id: &u32| match (inventory.host(name), inventory.host_by_id(*id)) {
             (Some(named), Some(host)) => named.id == host.id,
             _ => true,
@@ -222,14 +222,14 @@ impl<'a> MembershipPlanner<'a> {
         let by_inventory = || inventory.host(name).map(|host| host.id).filter(is_not_new);
         let parse_id = |text: &str| text.parse::<u32>().ok().filter(is_not_new);
         let by_number = || {
-            // `n3` never selects a current member by id, because member 3 may have a different
-            // name.
+            // A name like `n3` is parsed as an id only to find a removed member, because a current
+            // member with id 3 may have a different name.
             let member = parse_id(name).filter(|id| live.member(*id).is_some());
             let removed = parse_id(name.strip_prefix('n').unwrap_or(name));
             member.or(removed.filter(|id| live.removed.contains(id)))
         };
-        // A malicious node could avoid removal by inventing a member whose name is the malicious
-        // node's id.
+        // Reject an argument that is both one node's id and another member's name. Otherwise a
+        // malicious node with id 3 could avoid removal by inventing a member named "3".
         if inventory.host(name).is_none()
             && let Some((id, host)) =
                 by_log.zip(parse_id(name).and_then(|it| inventory.host_by_id(it)))
@@ -301,8 +301,8 @@ impl<'a> MembershipPlanner<'a> {
         let cluster = Cluster { uuid: &self.leader.cluster_uuid, is_running: true };
         let mut plan = host_plan(self.desired, host, &new_node, Some(cluster))?;
         if new_node.process.is_some() {
-            // Only finish an interrupted run. Changing a running node's release and settings is
-            // left to `up`.
+            // The node is already running, so keep only the steps that finish an interrupted run.
+            // Changing its release and settings is left to `up`.
             let is_first_backup_setup = |step: &Step| {
                 matches!(step, Step::SetUpBackups { .. }) && new_node.backup_job.settings.is_none()
             };
@@ -371,13 +371,15 @@ impl<'a> MembershipPlanner<'a> {
         let uuid = &self.leader.cluster_uuid;
         let backup = facts.backup.as_ref().filter(|_| !is_member);
         let (cause, hint) = match (&facts.data, backup) {
-            // Otherwise the new member would start with the backup's data.
+            // Reject a leftover backup file, because the new member would otherwise start with the
+            // backup's data.
             (_, Some(backup)) => (
                 format!("{data_dir} contains the file {backup}, left by an interrupted `restore`"),
                 format!(
                     "if this file is not needed, remove it with `paxosctl exec -n {name} --as-node \
                      -- 'rm {data_dir}/{}'`, then run the command again",
-                    // The name comes from the host and could point into another directory.
+                    // Put the file name in the command only if it is valid. It comes from the host
+                    // and could point into another directory.
                     if crate::layout::is_restore_file(backup) { backup } else { "FILE" }
                 ),
             ),
@@ -444,8 +446,9 @@ impl<'a> MembershipPlanner<'a> {
         }
     }
 
-    /// Returns a warning if some members will not see the removal immediately. Such a member still
-    /// counts the removed node toward a quorum, so it cannot tell forged entries from real ones.
+    /// Returns a warning if some members will not see the removal immediately. Until they catch up,
+    /// they still count the removed node toward a quorum, and so could accept log entries forged
+    /// with its key.
     fn missed_removal_warning(&self, departing: &DepartingMember) -> Option<String> {
         let follows_leader = |id: u32| {
             let status = self.facts.get(&id).and_then(|facts| facts.status.as_ref());

@@ -29,8 +29,8 @@ pub(super) fn has_started(facts: &AllFacts) -> bool {
     has_members(facts) || facts.values().any(|facts| facts.process.is_some())
 }
 
-/// Returns whether host `id` is a member. If no node reports the membership, an unreachable host
-/// counts as a member. This is safe because the plan has no steps for such a host.
+/// Returns whether host `id` is a member. If no running node reports the membership, an unreachable
+/// host is assumed to be a member. This is safe because plans have no steps for unreachable hosts.
 pub fn membership_of(id: u32, facts: &AllFacts) -> Membership {
     let found = facts.get(&id);
     let disk_says_removed = found.is_some_and(|f| f.is_removed && may_hold_data_of(f, id));

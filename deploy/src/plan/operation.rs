@@ -61,10 +61,10 @@ pub enum MemberChange<'a> {
 /// The stages, in execution order. Nodes come first so that the cluster never waits for a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// A failure aborts the operation.
+    /// The cluster's nodes. A failure in this stage aborts the operation.
     Nodes,
-    /// A failure affects only its own host, except that a failed restart also cancels the remaining
-    /// restarts.
+    /// The gateways and the monitor. A failure affects only the host on which it occurs, except
+    /// that a failed restart also cancels the remaining restarts.
     Services,
 }
 
@@ -76,7 +76,7 @@ pub enum Group<'a> {
     Service(&'a Host),
 }
 
-/// An operation, with every input to its plans other than the hosts' facts.
+/// An operation, together with all inputs needed to plan it except the hosts' facts.
 #[derive(Clone)]
 pub struct Request<'a> {
     pub operation: Operation<'a>,
@@ -87,7 +87,7 @@ pub struct Request<'a> {
     pub has_selection: bool,
     /// The names passed to `-n`.
     pub named: &'a [String],
-    /// Who is running the command. See [`crate::reach::audit::operator`].
+    /// Who is running the command. See [`crate::remote::audit::operator`].
     pub operator: String,
     /// True if the operator's machine has a record that this cluster was created.
     pub is_recorded: bool,
@@ -95,8 +95,8 @@ pub struct Request<'a> {
 }
 
 impl Operation<'_> {
-    /// Returns whether the operation sends services the member addresses and their other reloadable
-    /// settings.
+    /// Returns whether the operation sends the member addresses and other reloadable settings to
+    /// the gateways and the monitor.
     pub fn sends_members(self) -> bool {
         matches!(self, Self::Up { .. } | Self::Reload | Self::Member(_) | Self::Restore { .. })
     }
@@ -128,13 +128,17 @@ impl<'a> Request<'a> {
         use Operation::*;
         match self.operation {
             Up { .. } | Reload | Start | Restart | Stop { .. } | Destroy => true,
-            // A gateway works with nodes of any release.
+            // A gateway works with nodes of any release, so it is rolled back only if explicitly
+            // selected.
             RollBack => self.has_selection,
-            // The inventory for a restore drill may still list the real cluster's gateways.
+            // A restore drill must leave gateways alone, because its inventory may still list those
+            // of the real cluster.
             Restore { is_drill: true, .. } => false,
-            // After a dry run, there are no new members to send.
+            // A dry run does not change the members, so there is nothing new to send to the
+            // services.
             Member(_) | Restore { .. } => !self.is_dry_run,
-            // Gateway machines belong to the applications that run on them.
+            // Never reboot gateway machines, because they belong to the applications that run on
+            // them.
             Reboot { .. } => false,
             Finish | Skip { .. } => false,
         }
@@ -210,7 +214,7 @@ impl<'a> Request<'a> {
         Ok(plan)
     }
 
-    /// Returns the risks of a node plan that abandons existing data.
+    /// Returns the risks that a plan for the nodes abandons existing data.
     fn data_risks(&self, plan: &Plan, facts: &AllFacts) -> Vec<Risk> {
         let source = match self.operation {
             Operation::Member(MemberChange::Rebuild(_)) => Source::Peers,

@@ -62,8 +62,8 @@ pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) {
     record(plan, existing, wanted, facts);
 }
 
-/// Stores the transition between the two sets of values in the plan. If they differ, adds the step
-/// that records the change in the host's history.
+/// Stores `existing` and `wanted` in the plan as its transition. If they differ, adds the step that
+/// records the change in the host's history.
 fn record(plan: &mut HostPlan, existing: Values, wanted: Values, facts: &AllFacts) {
     let current = facts[&plan.id].current.as_ref();
     let existing = existing.with_agent_of(current);
@@ -117,7 +117,8 @@ impl Plan {
         groups.into_iter().map(|(hosts, changes)| NamedChanges { hosts, changes }).collect()
     }
 
-    /// Returns whether this plan changes a value that `shown` did not list.
+    /// Returns whether this plan changes a value that was not listed in `shown`, the plan that the
+    /// operator saw.
     pub(super) fn changes_more_than(&self, shown: &Plan) -> bool {
         let has_only_shown_changes = |host: &HostPlan| {
             let shown_host = shown.hosts.iter().find(|it| it.id == host.id);

@@ -57,7 +57,7 @@ execution_order! {
     Step::ChangeSettings(_),
     Step::RaiseStoreVersion { .. },
     Step::AwaitSnapshots { .. },
-    // Nothing below is needed for a healthy cluster.
+    // The remaining steps are not needed for a healthy cluster.
     Step::CopyInventory,
     Step::TryBackup,
     Step::SetUpBackups { .. },

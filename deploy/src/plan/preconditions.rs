@@ -113,7 +113,8 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
         if let Some(found) = facts.get(&host.id)
             && matches!(found.data, Data::Unavailable { .. } | Data::Broken { .. })
             && let Some(failure) = StartFailure::of(host, found)
-            // `up` itself repairs the installation, and a running node repairs its corrupt files.
+            // Ignore failures that will be repaired anyway: `up` repairs the installation, and a
+            // running node repairs its corrupt files.
             && !matches!(failure, StartFailure::Installation { .. })
             && (found.process.is_none() || failure.data() != DataState::Lost)
         {
@@ -175,7 +176,8 @@ pub(super) const TRY_LATER_HINT: &str = "nothing was changed. Another command ma
 pub(super) const OTHER_DIR_HINT: &str =
     "choose a different data_dir for this node in the inventory";
 
-/// The hint for files that no node needs. Never use it for a member's data.
+/// Returns the hint for files that no node needs: move them away. Never use this hint for a
+/// member's data.
 pub(super) fn move_data_away_hint(host: &Host) -> String {
     format!(
         "if this data is not needed, move it away with {}, then run the command again",
@@ -268,8 +270,8 @@ pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<St
 }
 
 /// Fails if a host has a different cluster name than the inventory. The operator confirms a
-/// `destroy` with the name in the inventory, but a copied inventory may still list the original's
-/// hosts.
+/// `destroy` with the name in the inventory, but an inventory copied from another cluster may still
+/// list that cluster's hosts.
 pub(super) fn same_name(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     let name = &inventory.cluster.name;
     for host in &inventory.hosts {
@@ -288,7 +290,7 @@ pub(super) fn same_name(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
 }
 
 /// Fails if a node's data is still in its previous `data_dir`. A copy in the new directory is not
-/// enough, because it may be missing the node's latest promises.
+/// enough, because the copy may be missing the node's latest Paxos promises.
 pub(super) fn data_is_not_elsewhere(members: &[&Host], facts: &AllFacts) -> Result<()> {
     for host in members {
         let Some(facts) = facts.get(&host.id) else { continue };
@@ -366,7 +368,8 @@ pub(super) fn ensure_can_restart(host: &Host, facts: &AllFacts) -> Result<()> {
         return Err(failure.error(Kind::Guard, "cannot restart the node", host, found));
     }
     let is_blank = found.data == Data::Blank && found.data_left_in.is_none();
-    // A lost journal is detected only through the node's status, and a frozen node reports none.
+    // A lost journal can be detected only through the node's status. A frozen node reports no
+    // status, so it passes unless its data directory is blank.
     if !is_blank && !found.status.as_ref().is_some_and(|status| status.has_lost_data) {
         return Ok(());
     }
@@ -448,7 +451,8 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
     // An interrupted `stop` can leave a running node marked as stopped. Its host would not restart
     // it after a crash, so the supervisor must be reinstalled.
     let is_watched = !supervisor.is_stopped || facts.process.is_none();
-    // The data may have been moved to another volume on purpose. The setup records the new volume.
+    // The node is running with its data on a different volume, so the data was probably moved on
+    // purpose. Rerunning the setup records the new volume.
     let has_moved = facts.process.is_some()
         && facts.identity().is_some()
         && matches!(facts.data_volume, Volume::Other { .. });

@@ -12,7 +12,8 @@ impl Plan {
         self.unfinished_store_version = None;
         for host in self.hosts.iter_mut().filter(|host| !host.steps.is_empty()) {
             let found = &facts[&host.id];
-            // The new certificate would be valid only for the new address.
+            // Reject address changes, because the new certificate would be valid only for the new
+            // address, which takes a restart to apply.
             if !found.has_settings() || host.new_addresses().is_some() {
                 return Err(Error::usage("cannot change only the settings that need no restart")
                     .on(&*host.name)

@@ -1,6 +1,6 @@
 //! Guards the commands that give a node a new data directory: `member rebuild`, `recover` and
-//! `restore`. If the node is down only because its data is inaccessible, they do not proceed
-//! without an explicit override from the operator.
+//! `restore`. If the node is down only because its data is inaccessible, these commands do not
+//! proceed without an explicit override from the operator.
 
 use api::messages::{Message, message};
 use hosts::{Host, Inventory};
@@ -45,7 +45,7 @@ pub(super) fn risk(host: &Host, facts: &Facts, source: Source) -> Option<Risk> {
         StartFailure::OtherVolume { .. }
         | StartFailure::Nested { .. }
         | StartFailure::UnknownVolume => RiskKind::MissingData,
-        // A renamed directory looks the same as a deleted one.
+        // The data may still exist, because a renamed directory looks the same as a deleted one.
         StartFailure::MissingDirectory if source != Source::Peers => RiskKind::MissingData,
         StartFailure::Node(_) | StartFailure::DataDirChanged { .. }
             if failure.data() == DataState::MayBeIntact && source != Source::Backup =>

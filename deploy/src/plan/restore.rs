@@ -151,21 +151,24 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
     Ok(plan)
 }
 
-/// Returns whether an interrupted `restore` or `recover` must be finished, because it has already
-/// set this host's data aside or started other nodes of the new cluster.
+/// Returns whether this host is part of an interrupted `restore` or `recover` that must be
+/// finished. That is the case once the command has set this host's data aside or started other
+/// nodes of the new cluster.
 fn is_unfinished(found: &Facts, facts: &AllFacts) -> bool {
     let has_set_aside = backup_of(found).is_some_and(|name| found.replaced_by.contains(name));
     let any_has_started = || facts.values().any(|other| has_started(other, found));
     is_prepared(found) && (has_set_aside || any_has_started())
 }
 
-/// Returns whether `other` belongs to the same new cluster as `ready`, and has started before.
+/// Returns whether the node on host `other` has started before and belongs to the same new cluster
+/// as the host `ready`.
 fn has_started(other: &Facts, ready: &Facts) -> bool {
     let uuid = |found: &Facts| found.identity().map(|identity| identity.cluster_uuid.clone());
     !is_prepared(other) && uuid(other).is_some() && uuid(other) == uuid(ready)
 }
 
-/// Returns the name of this host's backup, even if the copy is incomplete.
+/// Returns the name of the backup being restored on this host, even if it was only partially
+/// copied.
 fn backup_of(found: &Facts) -> Option<&String> {
     found.missing_backup.as_ref().or(found.backup.as_ref())
 }

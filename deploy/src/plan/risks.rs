@@ -1,5 +1,6 @@
-//! Finds the *risks* of a plan: effects that the operator probably did not intend. An inventory may
-//! be outdated or incomplete, and it does not record a `rollback` or a `stop`.
+//! Finds the *risks* of a plan: effects that the operator probably did not intend. They arise
+//! because an inventory may be outdated or incomplete, and does not record a `rollback` or a
+//! `stop`.
 //!
 //! A plan shows its risks and runs only after the operator has allowed each kind. A malicious host
 //! can add risks, but cannot hide those of other hosts.
@@ -19,8 +20,8 @@ use crate::discovery::history::Author;
 use crate::layout;
 use crate::remote::diagnosis;
 
-/// The operator allows each kind separately, so a script that expects one risk does not silently
-/// accept another.
+/// The kind of a risk. The operator allows each kind separately, so a script that expects one risk
+/// does not silently accept another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RiskKind {
     Disconnect,
@@ -57,16 +58,16 @@ config::words!(RiskKind {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Risk {
     pub kind: RiskKind,
-    /// Completes the sentence "this plan …".
+    /// What the plan does, worded to complete the sentence "this plan …".
     pub effect: String,
     /// How the operator can avoid the effect.
     pub remedy: String,
 }
 
 impl RiskKind {
-    /// If this risk results from a service's normal state, returns the message that explains why
-    /// its start or restart was postponed. A busy or stopped gateway must not make every node
-    /// upgrade fail.
+    /// Returns the message for postponing a service's start or restart because of this risk, or
+    /// `None` if the risk cannot be avoided that way. Postponing applies to risks that arise in
+    /// normal operation, so that a busy or stopped gateway does not make every node upgrade fail.
     pub fn postponement_reason(self) -> Option<&'static str> {
         match self {
             RiskKind::Disconnect => Some("not restarted because it has clients"),
@@ -100,8 +101,8 @@ impl Plan {
             risks.extend(storage_risks(inventory, host, facts));
             risks.extend(stale_copy_risk(host, facts));
         }
-        // Starting stopped nodes is the whole purpose of `start`, and a `member` command names its
-        // node explicitly.
+        // Starting a deliberately stopped node is not a risk for `start`, which exists to do that,
+        // or for a `member` command, which names its node explicitly.
         if matches!(self.goal, Goal::Inventory | Goal::Restarted) && self.change.is_none() {
             risks.extend(self.held_nodes_risk(facts, named));
         }
@@ -142,9 +143,10 @@ fn undone_change_risk(Undone { author, changes }: &Undone) -> Risk {
     )
 }
 
-/// Returns a risk if the running node has a different cluster name, or a uuid that is not shared by
-/// a majority. A copied inventory may still list one of the original's hosts. This is a risk rather
-/// than an error, because a malicious host must not be able to prevent a `stop`.
+/// Returns a risk if the host's running node appears to belong to another cluster: its cluster name
+/// differs from the inventory's, or most running nodes do not share its uuid. This can happen if
+/// the inventory was copied from another cluster and still lists one of its hosts. It is a risk
+/// rather than an error, because a malicious host must not be able to prevent a `stop`.
 fn foreign_node_risk(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> Option<Risk> {
     let own = facts.get(&host.id).filter(|own| own.process.is_some())?;
     let running = facts.values().filter(|found| found.process.is_some());
@@ -163,8 +165,8 @@ fn foreign_node_risk(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -
 }
 
 /// Returns a risk if the plan starts a node although the volume on which it last ran is not
-/// mounted. A majority that starts from stale copies underneath their mount points would lose
-/// acknowledged writes.
+/// mounted. The node could then start from a stale copy of its data underneath the mount point. If
+/// a majority did so, acknowledged writes would be lost.
 fn stale_copy_risk(plan: &HostPlan, facts: &AllFacts) -> Option<Risk> {
     let Volume::NotMounted { mount_point } = &facts.get(&plan.id)?.data_volume else { return None };
     let starts = plan.steps.contains(&Step::Start) || plan.restarts() || plan.reboots();
@@ -180,9 +182,9 @@ fn stale_copy_risk(plan: &HostPlan, facts: &AllFacts) -> Option<Risk> {
     })
 }
 
-/// Returns a risk for each directory on volatile storage that the plan starts using, or whose host
-/// it reboots. A node that already uses such a directory can be upgraded, stopped and started
-/// without a prompt.
+/// Returns a risk for each directory on volatile storage, if the plan starts using that directory
+/// or reboots its host. A node that already uses such a directory can be upgraded, stopped and
+/// started without a prompt.
 fn storage_risks(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Vec<Risk> {
     let (Some(host), Some(found)) = (plan.host(inventory), facts.get(&plan.id)) else {
         return Vec::new();
@@ -213,8 +215,8 @@ fn installation_risks(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) 
         .with_agent_of(host.deployment.as_ref());
     let own = &facts[&host.id];
     let mut risks = rolled_back_risks(own, &wanted, facts);
-    // Clients expect a new node to behave like the existing members, so compare it with all of
-    // them.
+    // Clients expect a new node to behave like the existing members, so compare its settings with
+    // those of every member. An existing member is compared only with its own current settings.
     let mut ids_to_compare = Vec::from_iter(facts.keys().filter(|id| has_served(**id, facts)));
     if has_served(host.id, facts) {
         ids_to_compare = vec![&host.id];
@@ -238,8 +240,9 @@ fn has_served(id: u32, facts: &AllFacts) -> bool {
         && membership_of(id, facts) == Membership::Member
 }
 
-/// Returns a risk for each value in `wanted` that is new to the host `own` and was previously
-/// rolled back. A rollback on any host counts, because a change is often tested on a single node.
+/// Returns a risk for each value in `wanted` that the host `own` does not have yet and that an
+/// operator previously rolled back. A rollback on any host counts, because a change is often tested
+/// on a single node.
 fn rolled_back_risks(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk> {
     let values_of = |found: &Facts| {
         found
@@ -253,7 +256,8 @@ fn rolled_back_risks(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk
     for found in facts.values() {
         let present = values_of(found);
         for (author, Difference { key, old, .. }) in found.history.rolled_back() {
-            // A host that still has the value has not completed its rollback.
+            // Ignore the rollback if the host still has the old value, because that means the
+            // rollback did not complete.
             if present.get(key) != old.as_ref() {
                 rolled_back_by.insert((key, old), author);
             }
@@ -287,8 +291,8 @@ fn rolled_back_risks(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk
 
 const FIX_SETTINGS_HINT: &str = "first restore the previous settings in your files";
 
-/// Returns the risks to clients that expect the current TLS settings of the host `model`, when
-/// `host` gets the inventory's TLS settings.
+/// Returns the risks of giving `host` the inventory's TLS settings, for clients that expect the TLS
+/// settings that the host `model` has now.
 fn tls_risks(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk> {
     let mut risks = Vec::new();
     let served_plain = model.tls.as_ref().is_none_or(|tls| tls.allow_plain);

@@ -57,9 +57,9 @@ impl Plan {
                 schedule.push(Scheduled { step, hosts });
             }
         }
-        // The leader goes last. Nodes with an unconfirmed deployment go first, so that they cannot
-        // roll back while another node is restarting. The host of a stopped node can reboot at any
-        // time.
+        // Nodes with an unconfirmed deployment go first, so that they cannot roll back while
+        // another node is restarting. Hosts of stopped nodes go next, because rebooting them cannot
+        // affect the quorum. The leader goes last.
         restarts.sort_by_key(|it| {
             let is_unconfirmed =
                 it.hosts.iter().any(|host| host.restarts() && host.unconfirmed.is_some());
@@ -75,8 +75,8 @@ impl Plan {
         schedule
     }
 
-    /// Returns whether the plan needs a [`Step::WaitHealthy`].
-    /// A restart does its own health check, and a new member has a separate step for this.
+    /// Returns whether the plan needs a [`Step::WaitHealthy`]. A restart includes its own health
+    /// check, and a new member is covered by [`Step::CatchUp`].
     fn awaits_health(&self) -> bool {
         let needs_wait = |host: &HostPlan| {
             host.steps.iter().any(|step| matches!(step, Step::Start | Step::Confirm))

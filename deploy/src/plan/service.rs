@@ -41,7 +41,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
         }
         Operation::Restore { .. } => {
             send_access(&mut host_plan, inventory, host, all)?;
-            // A restore also undoes the `stop --all` that preceded it.
+            // A restore also restarts the services stopped by the preceding `stop --all`.
             if facts.has_settings() && !facts.supervisor.is_held {
                 host_plan.steps.extend(start_step(host, facts)?);
             }
@@ -97,8 +97,8 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
     })
 }
 
-/// Adds the steps that send an installed service its reloadable settings: the members, their CA,
-/// and the alert receivers.
+/// Adds the steps that send the reloadable settings to an installed gateway or monitor: the member
+/// addresses, their CA, and the alert receivers.
 fn send_access(
     own: &mut HostPlan,
     inventory: &Inventory,
@@ -165,7 +165,8 @@ fn check_deploy_dir(inventory: &Inventory, host: &Host, facts: &Facts) -> Result
     }
 }
 
-/// Fails unless the data directory is empty or belongs to a service, because `destroy` empties it.
+/// Fails unless the data directory is empty or belongs to a service, because `destroy` deletes its
+/// contents.
 fn check_data_dir(host: &Host, facts: &Facts) -> Result<()> {
     let cause = match &facts.data {
         Data::Blank => return Ok(()),
@@ -188,7 +189,8 @@ pub(super) fn risks(
     own: &HostPlan,
 ) -> Vec<Risk> {
     let mut risks = Vec::new();
-    // In all other operations, the stop is exactly what the operator asked for.
+    // Closing connections is a risk only if it is a side effect. In all other operations, the
+    // operator explicitly asked for the stop.
     let stop_is_side_effect = match request.operation {
         Operation::Up { .. } | Operation::RollBack => true,
         Operation::Restart => !request.has_selection,
@@ -204,7 +206,8 @@ pub(super) fn risks(
             "stop the applications on a machine first, then select its gateway with `-n`",
         ));
     }
-    // The history has no entry for a receiver that was set by the first `up` or by release 0.2.
+    // Check the receivers directly instead of relying on the history, which has no entry for a
+    // receiver set by the first `up` or by release 0.2.
     if !matches!(request.operation, Operation::RollBack) && own.transition.removes_last_receiver() {
         risks.push(RiskKind::UndoOthers.risk(
             "removes the last alert receiver, so no one will be notified of alerts",
@@ -221,8 +224,9 @@ pub(super) fn risks(
     risks
 }
 
-/// Returns whether the service is configured with nodes, none of which is in the inventory.
-/// A copied inventory may still list the original's services.
+/// Returns whether the service is configured with node addresses, none of which is in the
+/// inventory. This can happen if the inventory was copied from another cluster and still lists that
+/// cluster's services.
 fn serves_other_nodes(request: &Request<'_>, facts: &Facts) -> bool {
     let node_addresses = match (&facts.service_status, request.operation) {
         (Some(status), _) => &status.nodes,
@@ -244,7 +248,8 @@ impl Plan {
     pub fn may_reload_despite_risks(&self) -> bool {
         self.risks.iter().all(|risk| match risk.kind {
             RiskKind::OtherCluster | RiskKind::VolatileStorage => false,
-            // The monitor's reloadable settings include its alert receivers.
+            // Allow this only for gateways. A monitor's reloadable settings include its alert
+            // receivers, so a reload could undo another operator's change to them.
             RiskKind::UndoOthers => self.role == Role::Gateway,
             _ => true,
         })
@@ -264,7 +269,7 @@ impl Plan {
             host.deployment = None;
             host.transition = Transition::default();
             if host.steps.iter().any(|it| matches!(it, Step::WriteAccess { .. })) {
-                // The release is only copied, so it must not appear in the history.
+                // The release is uploaded but not activated, so it must not appear in the history.
                 let release = host.release.take();
                 host.node_toml =
                     all[&host.id].settings.clone() + config::split_node_toml(&host.node_toml).1;

@@ -9,8 +9,8 @@ use crate::discovery::crashes::{self, CANNOT_SKIP, Stage};
 use crate::discovery::facts::AllFacts;
 use crate::error::{Error, Kind, Result};
 
-/// Plans for the members to skip the request that repeatedly crashes nodes. `unchecked` lists the
-/// nodes that the operator exempts from the check that the request was not applied.
+/// Plans making all members skip the request that repeatedly crashes nodes. Each member is first
+/// checked for having applied the request, except for those that the operator lists in `unchecked`.
 pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Result<Plan> {
     let Some(position) = crashes::target(facts) else {
         return Err(Error::new(Kind::Guard, "there is no request to skip")
@@ -54,7 +54,8 @@ pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Re
             .about(name),
         );
     }
-    // The operator may have removed lost voters from the inventory.
+    // Also count names in `unchecked` that are not in the inventory, because the operator may have
+    // removed lost voters from it.
     let removed =
         unchecked.iter().filter(|name| inventory.hosts.iter().all(|it| it.name != **name));
     let voters = inventory.voters().count() + removed.count();
@@ -72,8 +73,8 @@ impl Plan {
         let steps = || self.hosts.iter().flat_map(|host| &host.steps);
         let skips_or_replaces_data =
             steps().any(|it| matches!(it, Step::SkipRequest { .. } | Step::SetAside));
-        // `skip` stops all nodes first. Requiring that here keeps a single malicious host from
-        // blocking starts in a running cluster.
+        // Block starts only if all nodes are stopped, as they are during `skip`. Otherwise a single
+        // malicious host could block starts in a running cluster by reporting a partial skip.
         let all_are_stopped = facts.values().all(|found| found.process.is_none());
         let starts = steps().any(|step| *step == Step::Start);
         if starts

@@ -24,9 +24,9 @@ pub enum Step {
     SetAside,
     /// Record the change in the host's history.
     Record,
-    /// Stop the node. It stays stopped after a reboot. This runs before lost files are rewritten,
-    /// because otherwise nothing would show after an interruption that the node still needs a
-    /// restart.
+    /// Stop the node. It stays stopped after a reboot. This step runs before lost files are
+    /// rewritten. In the opposite order, an interruption between the two would leave no sign that
+    /// the node still needs a restart.
     Stop,
     /// Stop the node that ran on this host before the host was given its current id.
     #[serde(rename = "stop_former")]
@@ -38,23 +38,25 @@ pub enum Step {
     CheckNotApplied { position: Position, unchecked: Vec<String> },
     /// Make the stopped node skip a request in its log.
     SkipRequest { position: Position },
-    /// Store the agent and its unit for [`Step::Deploy`]. `boot` is the mechanism that starts the
-    /// confirmed agent at boot.
+    /// Store the host agent and its service definition on the host, for [`Step::Deploy`] to
+    /// activate. `boot` is the mechanism that starts the agent at boot once the deployment is
+    /// confirmed.
     #[serde(rename = "set_up_service")]
     SetUpSupervisor { boot: Boot },
     /// Deploy release `to` to the node, with the plan's settings.
     Deploy { from: Option<String>, to: String, activation: Activation },
     /// Write the secrets for a monitor's alert receivers, before the settings that refer to them.
     WriteAlertSecrets,
-    /// Write the settings that need no restart, such as `clients`. A running node reloads them.
+    /// Write the reloadable settings, such as `clients`, which need no restart. If `reloads` is
+    /// true, the running node reloads them.
     WriteAccess { reloads: bool },
     /// Copy the backup to the host. The new node loads its initial data from it.
     CopyBackup(BackupFile),
     /// Create the node's identity and key on a blank disk. A disk is formatted only once.
     Format,
     /// Add the node as a learner, which does not count toward a quorum. This must happen before the
-    /// node starts: a node outside the cluster would not see removals, and would keep trusting
-    /// removed keys.
+    /// node starts: a node outside the cluster would not see removals, and would keep trusting the
+    /// keys of removed members.
     AddLearner,
     /// Write the initial membership to `members.toml`.
     WriteInitialMembers,
@@ -62,8 +64,8 @@ pub enum Step {
     WriteCurrentMembers,
     /// Start a node that is down.
     Start,
-    /// Change a member's addresses in the log from `from` to `now`, where the node is reachable
-    /// until it restarts. The restart changes them to `to`.
+    /// Change a member's addresses in the log from `from` to `now`, the addresses at which the node
+    /// is reachable until it restarts. The restart step then changes them to `to`.
     ChangeAddresses { from: Addresses, now: Addresses, to: Addresses },
     /// Wait until there is a leader and all nodes have caught up.
     WaitHealthy,
@@ -89,7 +91,7 @@ pub enum Step {
     ChangeSettings(ClusterSettings),
     /// Ask the leader to raise the store version of all members. This is irreversible.
     RaiseStoreVersion { from: u32, to: u32 },
-    /// Wait until both of the node's snapshots have this store version.
+    /// Wait until both snapshots that the node keeps on disk have this store version.
     AwaitSnapshots { store_version: u32 },
     /// Copy the current inventory to the host.
     CopyInventory,
@@ -100,22 +102,24 @@ pub enum Step {
     SetUpBackups { every: String, send: Vec<String>, changes_environment: bool },
     /// Remove the backup settings and their secrets.
     StopBackups,
-    /// Write a marker to all hosts before any of them loses its data. `up` refuses to run while a
-    /// marker remains.
+    /// Write a marker to all hosts before any data is deleted. `up` refuses to run while a marker
+    /// remains.
     BeginWipe,
     /// Remove the data directory, unless it has a different `incarnation` (the random id of a
     /// formatted disk). Also remove the directories in `old_data`.
     Wipe { incarnation: Option<String>, old_data: Vec<String> },
 }
 
-/// When a new release and its settings become the ones that the host starts after a crash.
+/// The point at which a new release and its settings become permanent, meaning that the host starts
+/// them after a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Activation {
     /// Immediately, because the host has nothing to roll back to.
     #[serde(rename = "at_once")]
     Immediate,
-    /// Once the node has started with them and become healthy, which confirms the deployment.
+    /// Once the node has started with the new release and settings and become healthy, which
+    /// confirms the deployment.
     #[serde(rename = "on_trial")]
     Unconfirmed,
     /// Like `Unconfirmed`, but for the release and settings from before the last change.
@@ -341,8 +345,8 @@ impl Step {
         }
     }
 
-    /// Returns whether the step writes binaries or settings, which requires the host's directories
-    /// to be safe.
+    /// Returns whether the step writes binaries or settings. Such a step requires that the host's
+    /// directories have no known problems.
     pub(super) fn installs(&self) -> bool {
         match self {
             Step::Deploy { activation, .. } => *activation != Activation::Rollback,

@@ -96,8 +96,8 @@ pub(super) fn ensure_compatible_release(host: &HostPlan, facts: &AllFacts) -> Re
         true => facts[&host.id].previous_store_versions,
         false => host.release.as_ref().and_then(|release| release.store_versions),
     };
-    // A binary without a store version marker is not a node, so its deployment will fail and be
-    // rolled back.
+    // Skip the check for a binary without a store version marker. It is not a node binary, so its
+    // deployment will fail and be rolled back.
     let Some((supported, needed)) = supported.zip(needed_by(host.id, facts)) else { return Ok(()) };
     let StoreVersions { oldest, newest } = needed;
     let has_version = format!("the cluster has store version {newest}");

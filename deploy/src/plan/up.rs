@@ -165,8 +165,8 @@ fn release_for<'a>(desired: &DesiredState<'a>, host: &Host, facts: &Facts) -> Re
 }
 
 /// Returns whether a running process has lost its settings, or a running service has lost its data.
-/// Such a process needs `Stop` and `Start`, because an unconfirmed deployment needs the current
-/// files to roll back to.
+/// Such a process needs `Stop` and `Start`, because a restart would begin an unconfirmed
+/// deployment, which needs the lost files to roll back to.
 fn runs_with_lost_files(host: &Host, facts: &Facts) -> bool {
     let is_service_without_data = !host.is_node() && facts.data == Data::Blank;
     facts.process.is_some() && (!facts.has_settings() || is_service_without_data)
@@ -203,7 +203,8 @@ fn preparation_steps(
     Ok(steps)
 }
 
-/// Returns whether the host has selected `deployment` and its process, if running, uses it too.
+/// Returns whether `deployment` is the host's current deployment, and the running process, if any,
+/// uses it too.
 fn is_deployed(facts: &Facts, running: Option<&Process>, deployment: &Deployment) -> bool {
     facts.current.as_ref() == Some(deployment)
         && facts.files.contains_key(SETTINGS)
@@ -277,7 +278,7 @@ fn needs_access_settings(facts: &Facts, access: &str) -> bool {
         || facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes()))
 }
 
-/// Returns whether a node that is down could run with its current release and settings if deploying
+/// Returns whether a stopped node could fall back to its current release and settings if deploying
 /// `node_toml` fails.
 fn can_roll_back(host: &Host, facts: &Facts, node_toml: &str) -> bool {
     let is_same_member = facts.files.contains_key(layout::MEMBERS)
@@ -290,7 +291,8 @@ fn can_roll_back(host: &Host, facts: &Facts, node_toml: &str) -> bool {
         && facts.has_data_dir_of(host)
 }
 
-/// Returns whether the host's copy of the inventory or its preset is missing or outdated.
+/// Returns whether the host's copy of the inventory, or of the settings file that the inventory
+/// names, is missing or outdated.
 pub(super) fn needs_inventory_copy(inventory: &Inventory, facts: &Facts) -> Result<bool> {
     let copy = digest::of_bytes(inventory.text.as_bytes());
     let preset = render::preset_file(inventory)?.map(|text| digest::of_bytes(text.as_bytes()));

@@ -13,8 +13,8 @@ use crate::digest;
 use crate::error::{Error, Kind, Result};
 use crate::remote::fleet::{Fleet, Member};
 
-/// The result in a command's first entry. If there is no second entry, the command is still running
-/// or was killed.
+/// The `result` of the entry that a command writes when it starts. If there is no second entry, the
+/// command is still running or was killed.
 pub const RUNNING: &str = "running";
 /// The result of a successful command.
 pub const OK: &str = "ok";
@@ -72,14 +72,16 @@ pub async fn append(fleet: &Fleet, entry: &Entry) -> Vec<String> {
     errors.into_iter().filter_map(|error| Some(error.host?.into())).collect()
 }
 
-/// Returns the last `count` commands in one host's audit log, oldest first. A command has up to two
-/// lines, and its final line replaces its initial one.
+/// Returns the last `count` commands in one host's audit log, oldest first. A command writes one
+/// line when it starts and one when it finishes, and the second replaces the first.
 pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
-    /// Any longer line must be forged, and parsing it would take many times its length in memory.
+    /// Maximum length of an audit log line. Any longer line must be forged, and parsing it would
+    /// take many times its length in memory.
     const LINE_BYTES_MAX: usize = 256 << 10;
     let log = member.session.collect("read the audit log", ReadAudit { lines: 2 * count }).await?;
     let mut entries: Vec<Entry> = Vec::new();
-    // A compromised host may send extra lines, which could make the search below take minutes.
+    // Limit the number of lines, because a compromised host could send so many that the search
+    // below takes minutes.
     let lines = log.lines().take(2 * count).filter(|line| line.len() <= LINE_BYTES_MAX);
     for entry in lines.filter_map(|line| parse_sanitized::<Entry>(line).ok()) {
         match entries.iter_mut().find(|known| known.id == entry.id) {

@@ -58,8 +58,8 @@ impl Member {
 pub struct Fleet {
     /// The connected hosts.
     pub members: Vec<Member>,
-    /// One error for each remaining host. The node on such a host may be healthy, so these errors
-    /// are included whenever the cluster state is read.
+    /// One error for each host that could not be reached. The node on such a host may be healthy,
+    /// so these errors are included whenever the cluster state is read.
     pub unreachable: Vec<Error>,
     parallel: usize,
 }
@@ -80,7 +80,8 @@ pub async fn connect(
 }
 
 impl Fleet {
-    /// Returns the gateway or monitor host, if this fleet consists of one.
+    /// Returns the fleet's only host if it is a gateway or a monitor, or `None` for a fleet of
+    /// nodes.
     pub fn service(&self) -> Option<&Member> {
         self.members.first().filter(|member| !member.host.is_node())
     }
@@ -148,7 +149,8 @@ pub async fn in_parallel<A, T>(
     parallel: usize,
     work: impl AsyncFn(A) -> T,
 ) -> Vec<T> {
-    // `StreamExt::buffered` would not start more work while it waits for a slow first input.
+    // Use a semaphore, because `StreamExt::buffered` stops starting new work while it waits for a
+    // slow first input.
     let permits = Semaphore::new(parallel.max(1));
     let work = async |input| {
         let _permit = permits.acquire().await.expect("the semaphore is never closed");

@@ -24,8 +24,8 @@ use crate::remote::fleet::{Fleet, Member};
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 const _: () = assert!(RENEW_INTERVAL.as_secs() * 4 < SILENCE_MAX.as_secs());
-/// How long the last request of a killed command can take: it may have to stop a node, kill it, and
-/// start another one.
+/// How long a host may take to finish the last request of a killed command. The request may have to
+/// stop a node, kill it, and start a new process.
 const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(STOP_TIMEOUT.as_secs() + 30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -87,7 +87,7 @@ fn spawn_renewals(fleet: &Fleet, may_lose: usize, progress: &Progress) -> JoinSe
     tasks
 }
 
-/// Keeps renewing the lock on one host. Returns the error that caused the lock to be lost.
+/// Keeps renewing the lock on one host. Returns only when a renewal fails, with that error.
 async fn renew(member: &Member) -> Error {
     loop {
         tokio::time::sleep(RENEW_INTERVAL).await;
@@ -133,7 +133,8 @@ pub async fn inspect(member: &Member) -> Result<Option<Held>> {
     Ok(held)
 }
 
-/// Returns the command that holds the lock, unless it has exited.
+/// Returns the command that holds the operator lock, or `None` if the lock is free or that command
+/// has exited.
 pub async fn active_holder(fleet: &Fleet) -> Option<Holder> {
     let (found, _) = fleet.gather(async |member| inspect(&member).await).await;
     let mut found = found.into_iter().filter_map(|(_, held)| held);
@@ -161,8 +162,8 @@ pub async fn await_last_requests(fleet: &Fleet, progress: &Progress) {
     fleet.gather(wait).await;
 }
 
-/// If another command is currently changing the hosts, adds that to a planning error, because it is
-/// the likely cause.
+/// If another command is currently changing the hosts, adds it as a cause to a planning error,
+/// because that command is the likely reason.
 pub async fn explain(error: Error, fleet: &Fleet) -> Error {
     match active_holder(fleet).await {
         Some(Holder { who, what, since, .. }) => error

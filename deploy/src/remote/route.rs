@@ -21,7 +21,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// `advertise` is tried only if the public address has not accepted a connection within this time.
 const HEAD_START: Duration = Duration::from_millis(400);
 
-/// Each port is routed separately, because a firewall may expose only one of them.
+/// A node port that this machine connects to. Each port is routed separately, because a firewall
+/// may expose only one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
     Client,
@@ -41,12 +42,12 @@ impl Port {
     }
 }
 
-/// The address of one port on every node.
+/// The addresses at which this machine reaches one kind of port (client or HTTP) on each node.
 #[derive(Clone, Debug)]
 pub struct Routes {
     port: Port,
-    /// Maps each advertised `host:port` that this machine does not use to the public one that it
-    /// uses instead.
+    /// For each node that this machine reaches at its public address, maps the advertised
+    /// `host:port` to the public one.
     public: BTreeMap<String, String>,
 }
 
@@ -76,8 +77,8 @@ impl Routes {
         let hosts = &inventory.hosts;
         let addresses =
             join_all(hosts.iter().map(|host| public_address(inventory, host, port))).await;
-        // An address shared by several nodes belongs to a router that forwards only their ssh
-        // ports.
+        // Ignore a public address that several nodes share: it belongs to a router that forwards
+        // only their ssh ports.
         let is_unique =
             |one: &SocketAddr| addresses.iter().flatten().filter(|it| *it == one).count() == 1;
         let mut pairs = Vec::new();
@@ -94,7 +95,8 @@ impl Routes {
         self.public.get(&advertised).cloned().unwrap_or(advertised)
     }
 
-    /// Returns the public `host:port` for each advertised one that this machine does not use.
+    /// Returns a map from advertised to public `host:port`, for the nodes that this machine reaches
+    /// at their public address.
     pub fn public(&self) -> &BTreeMap<String, String> {
         &self.public
     }
@@ -115,8 +117,8 @@ async fn public_address(inventory: &Inventory, host: &Host, port: Port) -> Optio
     }
     let found =
         timeout(CONNECT_TIMEOUT, lookup_host((name, port.number(host)))).await.ok()?.ok()?;
-    // A loopback address means that ssh uses a forwarded port. The other ports at that address
-    // belong to this machine.
+    // Ignore loopback addresses: they mean that ssh uses a forwarded port, and the other ports at
+    // that address belong to this machine.
     let remote = found.filter(|address| !address.ip().is_loopback());
     // Prefer the IP version on which the node listens.
     remote.min_by_key(|address| address.is_ipv4() != host.listen.is_ipv4())
@@ -127,8 +129,8 @@ async fn public_address(inventory: &Inventory, host: &Host, port: Port) -> Optio
 async fn keep_public(pairs: Vec<(String, String)>) -> BTreeMap<String, String> {
     let tried =
         join_all(pairs.iter().map(|(advertised, public)| try_both(advertised, public))).await;
-    // A node that is down may come back, so give it the kind of route that works best for the
-    // others.
+    // A node that is down may come back, so assign it the kind of route (public or advertised) that
+    // works best for the other nodes.
     let best_kind = tried.iter().min().map_or(RouteKind::Public, |(_, kind)| *kind);
     let mut kept = BTreeMap::new();
     for ((advertised, public), (outcome, kind)) in pairs.into_iter().zip(tried) {

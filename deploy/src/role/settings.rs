@@ -83,7 +83,8 @@ pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
     Ok(Access { revision, ..access })
 }
 
-/// `address` is the HTTP address at which Prometheus reaches the host.
+/// Returns the Prometheus scrape target for `host`. `address` is the HTTP address at which
+/// Prometheus reaches it.
 pub fn scrape_target(host: &Host, address: String) -> ScrapeTarget {
     let zone = host.labels.get("zone").cloned().unwrap_or_default();
     ScrapeTarget { node: host.name.clone(), host: host.address.clone(), zone, address }
@@ -100,8 +101,8 @@ pub(crate) const RECEIVERS: [&str; 5] =
     ["alertmanager_config", "alertmanagers", "alerts.webhook", "alerts.slack", "alerts.mail"];
 
 /// Extracts the operator-chosen values from the output of [`settings_toml`], for plans and the
-/// history. Omits the members and their CA, which track the cluster. Returns `None` for a node's
-/// settings.
+/// history. Omits the members and their CA, which are derived from the cluster rather than chosen.
+/// Returns `None` for a node's settings.
 pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
     let (settings, access) = config::split_node_toml(text);
     let settings: Settings = toml::from_str(settings).ok()?;
@@ -152,8 +153,8 @@ pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
     Some(values)
 }
 
-/// The path of a URL can be a secret. Replaces it with a short digest, so that a plan still shows
-/// when it changes.
+/// Returns the URL for display. Its path can be a secret, so it is replaced with a short digest,
+/// which still lets a plan show that the URL changed.
 fn without_secret(url: &Setting) -> String {
     match url {
         Setting::Literal(url) => {

@@ -32,8 +32,8 @@ pub(crate) fn write_marker(lab: &Lab) -> Result<(), LabError> {
 }
 
 /// Points [`Lab::identity_file`] at `key` through a symlink in `/run`, which does not survive a
-/// reboot. After a reboot, the lab's inventory is therefore invalid until `up` has recreated the
-/// network.
+/// reboot. After a reboot, the key is therefore missing, and the lab's inventory is invalid until
+/// `up` has recreated the network.
 pub(crate) fn link_key(lab: &Lab, key: &Path) -> Result<(), LabError> {
     link(&key_link_path(lab.index), key)?;
     link(&lab.identity_file(), &key_link_path(lab.index))?;

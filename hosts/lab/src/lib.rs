@@ -157,14 +157,14 @@ impl Lab {
         Ok(lab)
     }
 
-    /// Removes a lab, if it exists. Finds the lab directory even outside `dir`, because the alias
-    /// of the lab's network device contains its path.
+    /// Removes a lab, if it exists. Finds the lab directory even outside `dir`, because its path is
+    /// stored in the alias of the lab's network device.
     pub fn down(dir: &Path, name: &str) -> Result<Removed, LabError> {
         requirements()?;
         let _lock = tools::lock()?;
         network::remove_orphans()?;
         let mut removed = Removed::default();
-        // Do not resolve symlinks here, because their owners are checked before removal.
+        // Make the path absolute without resolving symlinks.
         let dir = std::path::absolute(dir).attempt(|| format!("resolve {}", dir.display()))?;
         let mut homes = vec![dir.join(name)];
         for owned in network::labs()?.into_iter().filter(|lab| lab.name == name) {

@@ -69,7 +69,7 @@ const MASKED: [&str; 14] = [
     "systemd-tmpfiles-setup-dev.service",
 ];
 
-/// A host that has no running process after this long has failed to boot.
+/// If a host has no running process this long after power-on, it has failed to boot.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The directories on a test host's private disk, with their modes.
@@ -252,7 +252,8 @@ fn make_accounts(host_dir: &Path) -> Result<(), LabError> {
         group += &format!("{name}:x:{id}:\n");
         shadow += &format!("{name}:{password_hash}:20000:0:99999:7:::\n");
         let home = host_dir.join("disk/home").join(name);
-        // Never touch a home directory once the account owns it, because it may contain symlinks.
+        // Never touch a home directory once the account owns it, because the account may have
+        // planted symlinks in it.
         if home.metadata().is_ok_and(|home| home.uid() == id) {
             continue;
         }

@@ -161,7 +161,7 @@ pub(crate) fn count_hosts(index: u8) -> Result<(usize, usize), LabError> {
 /// Removes the hosts and the network of the lab with this index. Returns the number of hosts
 /// removed and of processes killed.
 pub(crate) fn remove(index: u8) -> Result<(usize, usize), LabError> {
-    // A network manager may have deleted the route since `up`.
+    // Add the `unreachable` route again, because a network manager may have deleted it since `up`.
     keep_on_this_machine(&addresses_of(index))?;
     let hosts = host_namespaces(index)?;
     let mut processes = 0;
@@ -171,9 +171,9 @@ pub(crate) fn remove(index: u8) -> Result<(usize, usize), LabError> {
         call("ip", &["netns", "delete", host])?;
     }
     let switch = switch_of(index);
-    // Delete this device after the hosts: its alias names the lab, so the next `down` can resume an
-    // interrupted removal. Delete it before the switch's namespace: the kernel would delete it too,
-    // but asynchronously, and the next `up` might still find it.
+    // Delete the switch's device after the hosts, because its alias names the lab and lets the next
+    // `down` resume an interrupted removal. Delete it before the switch's namespace, because the
+    // kernel would otherwise delete it asynchronously, and the next `up` might still find it.
     if Path::new(DEVICES).join(&switch).exists() {
         call("ip", &["link", "delete", "dev", &switch])?;
     }
@@ -210,7 +210,7 @@ fn exists(namespace: &str) -> bool {
     Path::new(NAMESPACES).join(namespace).exists()
 }
 
-/// Returns the x of each subnet 10.231.x.0 that is already in use on this machine.
+/// Returns the third octet of each 10.231.x.0 subnet that is already in use on this machine.
 fn taken_networks() -> Result<Vec<u8>, LabError> {
     let addresses = call("ip", &["-o", "-4", "address", "show"])?;
     let routes = call("ip", &["-o", "-4", "route", "show", "table", "all"])?;

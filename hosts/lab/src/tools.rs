@@ -120,7 +120,8 @@ pub(crate) fn lock() -> Result<Rc<File>, LabError> {
 /// Runs a tool and returns its stdout. Returns an error if the tool fails.
 pub(crate) fn call(name: &str, arguments: &[&str]) -> Result<String, LabError> {
     let doing = || format!("run `{name} {}`", arguments.join(" "));
-    // The tool inherits the lock as its stdin, because it keeps running if this process is killed.
+    // Pass the lock file to the tool as its stdin. If this process is killed, the tool keeps
+    // running and must keep holding the lock.
     let lock = LOCK.with_borrow(Weak::upgrade).map(|lock| lock.try_clone()).transpose();
     let stdin = lock.attempt(doing)?.map_or_else(Stdio::null, Stdio::from);
     let output = tool(name).args(arguments).stdin(stdin).output().attempt(doing)?;

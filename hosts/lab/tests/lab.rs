@@ -268,8 +268,9 @@ fn down_removes_a_lab_whose_directory_is_missing() {
     assert_eq!(kernel_resources(&temp_lab.lab), Vec::<String>::new());
 }
 
-/// Runs a process with a private network and a private `/run`. Its default route points to a veth
-/// pair with both ends in that namespace, so the test cannot send packets off the machine.
+/// A shell script that runs a process with a private network namespace and a private `/run`. The
+/// default route points to a veth pair with both ends in that namespace, so the test cannot send
+/// packets off the machine.
 const ISOLATE_NETWORK: &str = "mount -t tmpfs -o mode=755 run /run; mount -t sysfs sys /sys
     ip link set lo up; ip link add out up type veth peer name world; ip link set world up
     ip address add 192.0.2.2/24 dev out; ip route add default via 192.0.2.1

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::findings::{Finding, Severity};
 
-/// A backup is overdue after two intervals plus this grace period (PaxosBackupTooOld).
+/// A backup is overdue after two backup intervals plus this grace period (alert PaxosBackupTooOld).
 const GRACE_MS: u64 = 300_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,8 +23,8 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// Combines the reports of the nodes: the longest interval, the newest backup, and all failures.
-    /// Returns `None` if none of these nodes sends backups.
+    /// Combines the reports of the nodes: the longest interval, the newest backup, and all
+    /// failures. Returns `None` if none of these nodes has scheduled backups.
     pub(super) fn of(statuses: &[&NodeStatus]) -> Option<Backups> {
         let mut summary: Option<Backups> = None;
         for status in statuses {

@@ -13,9 +13,9 @@ use crate::sample::Sample;
 /// Ordered from most to least urgent. Every severity except `Advice` marks the cluster as degraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Severity {
-    /// Clients get `OOM` for writes that add data.
+    /// Writes that would grow the dataset fail with an `OOM` error.
     RejectsWrites,
-    /// The node does not contribute redundancy.
+    /// The node cannot be relied on, so it does not count towards the cluster's fault tolerance.
     Unreliable,
     Degrades,
     Advice,
@@ -57,20 +57,22 @@ impl Finding {
 const USED_PERCENT_MAX: u64 = 90;
 /// Threshold for the 99th percentile of fsync latency (PaxosSyncSlow).
 const SLOW_SYNC_US: u64 = 100_000;
-/// If the leader's fsync latency is below this, a follower with a faster disk is not recommended.
+/// If the leader's fsync latency is below this, we never recommend moving leadership to a follower
+/// with a faster disk.
 const SLOW_LEADER_US: u64 = 40_000;
-/// A follower is recommended only if its fsyncs are at least this many times faster than the
-/// leader's.
+/// A follower is recommended as leader only if its fsyncs are at least this many times faster than
+/// the leader's.
 const SLOWER_DISK_FACTOR: u64 = 4;
-/// A leader counts as slow if it spends at least these fractions of its time waiting for a CPU and
-/// running, respectively.
+/// A leader counts as CPU-starved if it spends at least `SLOW_WAITING_MIN` of its time waiting for
+/// a CPU, and at least `SLOW_WORKING_MIN` running.
 const SLOW_WAITING_MIN: f64 = 0.5;
 const SLOW_WORKING_MIN: f64 = 0.01;
 /// A follower is recommended as leader only if it spends at most this fraction of its time waiting
 /// for a CPU.
 const FREE_WAITING_MAX: f64 = 0.1;
 const CPU_STARVATION_CAUSES: &str = "competing processes or a CPU limit";
-/// Minimum number of restarts to report (PaxosNodeRestarting).
+/// Restarts are reported only if there were at least this many recently (alert
+/// PaxosNodeRestarting).
 const RESTARTS_MIN: usize = 3;
 /// A crash loop is always considered over once the node has been running this long.
 const STABLE_MS: u64 = 60_000;
@@ -93,7 +95,8 @@ pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
     checks.into_iter().filter_map(|check| check(status))
 }
 
-/// Returns the first finding that prevents this node from contributing redundancy.
+/// Returns the first finding, if any, that makes this node too unreliable to count towards fault
+/// tolerance.
 pub(super) fn unreliable(status: &NodeStatus) -> Option<Finding> {
     of_node(status).find(|finding| finding.severity == Severity::Unreliable)
 }
@@ -103,7 +106,7 @@ pub(super) fn unreliable(status: &NodeStatus) -> Option<Finding> {
 pub(super) fn slow_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Option<Finding> {
     let is_fit = |status: &&NodeStatus| disk(status).is_none() && status.resignation.is_none();
     let candidates: Vec<&NodeStatus> = followers.iter().copied().filter(is_fit).collect();
-    // Recommend only one new leader.
+    // Report at most one of the two problems, so that we never recommend two different leaders.
     slow_cpu(leader, &candidates).or_else(|| slower_disk(leader, &candidates))
 }
 
@@ -165,7 +168,8 @@ fn corruption(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
-/// Reports a saved copy of the node's previous state (PaxosLastCopySaved). The node itself is
+/// Reports that the node saved its previous state to a file, because that state may contain
+/// acknowledged writes that the cluster lost (alert PaxosLastCopySaved). The node itself is
 /// healthy, so this is only advice, and does not block restarts or upgrades.
 fn last_copy(status: &NodeStatus) -> Option<Finding> {
     let (name, file) = (&status.name, status.last_copy_file.as_ref()?);
@@ -184,7 +188,8 @@ fn last_copy(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
-/// Reports a node that cannot save its state before it catches up (PaxosSnapshotInstallBlocked).
+/// Reports a node that cannot catch up, because it must first save a copy of its current state to a
+/// file and is unable to (alert PaxosSnapshotInstallBlocked).
 fn blocked_install(status: &NodeStatus) -> Option<Finding> {
     let (name, blocker) = (&status.name, status.install_blocker?);
     let next_step = match blocker {
@@ -300,7 +305,8 @@ fn disk(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
-/// Reports why the leader rejects writes that add data (PaxosReadOnly).
+/// Reports why the leader is in read-only mode, in which only reads and deletions work (alert
+/// PaxosReadOnly).
 pub(super) fn read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<Finding> {
     let has_full_disk = members.iter().any(|status| status.disk_is_full);
     let (cause, next_step) = if !has_full_disk && members.iter().any(|it| it.has_lost_data) {
@@ -323,12 +329,13 @@ pub(super) fn read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<
     })
 }
 
-/// Reports that the data is near or at the memory limit (PaxosStoreFull). `rejected_ago_ms` is the
-/// time since this node's limit caused a write to be rejected.
+/// Reports that the dataset is near or at this node's memory limit (alert PaxosStoreFull).
+/// `rejected_ago_ms` is the time since a write was last rejected because of that limit.
 pub(super) fn memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) -> Option<Finding> {
     let (name, bytes, limit) = (&status.name, status.store_bytes, status.store_limit_bytes);
     let percent = used_percent(limit.saturating_sub(bytes), limit)?;
-    // A node's limit only applies while the node is connected to the leader.
+    // A node's memory limit causes writes to be rejected only while the node is connected to the
+    // leader.
     let (severity, what) = if status.is_memory_full() && status.leader.is_some() {
         (
             Severity::RejectsWrites,
@@ -406,10 +413,10 @@ fn resignation(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
-/// Recommends another leader if this one spends most of its time waiting for a CPU and a candidate
-/// does not (PaxosLeaderSlow). If all nodes are waiting, as on a single busy machine, a different
-/// leader would not help. A lightly loaded leader does not need this advice, because it steps down
-/// automatically.
+/// Recommends a leadership transfer if the leader spends most of its time waiting for a CPU and one
+/// of the `candidates` does not (alert PaxosLeaderSlow). If all nodes are CPU-starved, as on a
+/// single busy machine, a different leader would not help. A starved leader that has little work to
+/// do is not reported, because it steps down automatically.
 fn slow_cpu(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
     let leader_load = leader.loop_load?;
     let is_starved =

@@ -76,9 +76,9 @@ impl View<'_> {
         hints
     }
 
-    /// Returns a hint for each urgent finding. However, if fewer than a quorum of voters still have
-    /// their data directory, the voters without one share a single hint: none of them can be
-    /// rebuilt, and their memory may hold the last copy of the data.
+    /// Returns a hint for each urgent finding, with one exception. If so many voters have lost
+    /// their data directory that the rest are not a quorum, those voters share a single hint: none
+    /// of them can be rebuilt, and their memory may hold the last copy of the data.
     fn urgent_hints(&self, urgent: &[Finding]) -> Vec<Hint> {
         let is_lost_voter =
             |it: &&&NodeStatus| it.has_lost_data && self.configuration.is_voter(it.id);
@@ -103,8 +103,9 @@ impl View<'_> {
         hints
     }
 
-    /// Describes a member that cannot reach any other node while the others have a leader. If they
-    /// are rejecting this member, a different hint explains why.
+    /// Returns a hint for a member that cannot reach any other node while the rest of the cluster
+    /// has a leader. Returns `None` if connections are being rejected, which `rejection_hints`
+    /// explains instead.
     fn isolation_hint(&self, sample: &Sample) -> Option<Message> {
         let status = &sample.outcome.as_ref().ok()?.status;
         let leader = self.leader.filter(|leader| leader.id != status.id)?;
@@ -121,8 +122,8 @@ impl View<'_> {
         })
     }
 
-    /// Describes an unreachable host. Suggests a replacement only if a quorum of voters is healthy,
-    /// because replacing a member requires one.
+    /// Returns a hint for an unreachable host. It suggests replacing the host only if a quorum of
+    /// voters is healthy, because a membership change needs a quorum.
     fn unreachable_hint(&self, row: &Row, rows: &[Row], verdict: Health) -> Option<Message> {
         let (name, reason) = (&row.node, row.reason.as_ref()?);
         if row.state != State::Unreachable {
@@ -148,8 +149,8 @@ impl View<'_> {
         Some(hint)
     }
 
-    /// Returns an id N that has never been used and whose name `nN` is free. Each lost host gets a
-    /// different id.
+    /// Suggests an id N for the host that replaces `lost`: N has never been used, and no node is
+    /// named `nN`. Each lost host gets a different suggestion.
     fn id_for_replacement(&self, lost: &Row, rows: &[Row]) -> Option<u32> {
         let members = self.configuration.members.iter().map(|it| (it.id, &it.name));
         let known = Vec::from_iter(rows.iter().map(|row| (row.id, &row.node)).chain(members));
@@ -196,8 +197,8 @@ impl View<'_> {
     }
 
     /// Returns the slots that were lost to disk corruption and that no running node can supply.
-    /// Returns `None` if the intact voters form a quorum, or if a node can still fetch slots from
-    /// an intact one.
+    /// Returns `None` if the intact voters form a quorum, or if a node that lost slots can still
+    /// fetch some of them from an intact node.
     fn unrecoverable_slots(&self) -> Option<RangeInclusive<u64>> {
         let intact = Vec::from_iter(self.members().filter(|status| status.lost_slots().is_none()));
         let fetchable_up_to = intact.iter().map(|status| status.chosen_slot).max().unwrap_or(0);
@@ -246,8 +247,8 @@ impl View<'_> {
         ))
     }
 
-    /// Returns a hint for each member that does not support the active store version, or that
-    /// supports only an older version than other members do. The store version defines how nodes
+    /// Returns a hint for each member whose newest supported store version is lower than the active
+    /// version, or lower than what another member supports. The store version defines how nodes
     /// execute commands. A node that reports version 0 supports only version 1.
     fn store_version_hints(&self) -> Vec<Hint> {
         let members = || self.statuses.iter().filter(|status| self.is_member(status.id));
@@ -368,7 +369,7 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
     let (name, reason) = (&row.node, row.reason.as_ref()?);
     Some(match (row.state, &sample.outcome) {
         (State::NonMember, _) => return None,
-        // The finding has its own hint.
+        // This node's problem is a `Finding`, which already produces a hint.
         (_, Ok(reading)) if findings::unreliable(&reading.status).is_some() => return None,
         (State::Down, _) => Hint::down(name, reason),
         (_, Err(Failure::Frozen(_))) => frozen_hint(name).into(),

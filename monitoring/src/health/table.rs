@@ -103,7 +103,8 @@ impl Row {
         ]
     }
 
-    /// Returns whether the table marks the node with `!`: its status was read and shows a problem.
+    /// Returns whether the table marks the node with `!`, which means that the node's status was
+    /// read and shows it to be unhealthy.
     pub(super) fn is_marked(&self) -> bool {
         self.via.is_some() && self.reason.is_some()
     }

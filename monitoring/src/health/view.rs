@@ -19,7 +19,7 @@ pub(super) struct View<'a> {
     pub(super) leader: Option<&'a NodeStatus>,
     /// The ids of the healthy voters whose status could be read.
     pub(super) healthy: BTreeSet<u32>,
-    /// The result of [`status::stale_disks`].
+    /// The ids of the members whose data directory is stale. See [`status::stale_members`].
     pub(super) stale_disks: BTreeSet<u32>,
     pub(super) quorum: usize,
     /// Maximum lag of a healthy node, in slots.
@@ -61,7 +61,7 @@ impl<'a> View<'a> {
         self.statuses.iter().filter(|status| self.configuration.is_voter(status.id)).count()
     }
 
-    /// Returns the statuses of the members that were read.
+    /// Returns the status of each member whose status could be read.
     pub(super) fn members(&self) -> impl Iterator<Item = &'a NodeStatus> + Clone {
         self.statuses.iter().copied().filter(|status| self.is_member(status.id))
     }
@@ -74,8 +74,8 @@ impl<'a> View<'a> {
     pub(super) fn findings(&self) -> Vec<Finding> {
         let members = self.members();
         let mut found: Vec<Finding> = members.clone().flat_map(findings::of_node).collect();
-        // Any node may report a rejected write, but the cause is the node with the lowest memory
-        // limit.
+        // Any node may report that a write was rejected for lack of memory, but we attribute the
+        // rejection to the node with the lowest memory limit.
         let rejected_ago_ms =
             members.clone().filter_map(|status| status.rejected_write_ago_ms).min();
         for status in members.clone() {
@@ -136,7 +136,8 @@ impl<'a> View<'a> {
         (has_healthy_quorum || reports_quorum).then(|| self.describe_leader(leader.id, leader))
     }
 
-    /// Returns a leader whose status was not read, if it forms a quorum with its healthy followers.
+    /// Infers the leader from its followers' reports when the leader's own status could not be
+    /// read. Returns `None` unless the leader and its healthy followers form a quorum.
     fn unread_leader(&self) -> Option<Leader> {
         let mut followers: BTreeMap<u32, Vec<&NodeStatus>> = BTreeMap::new();
         for status in self.statuses.iter().filter(|status| self.healthy.contains(&status.id)) {
@@ -156,8 +157,8 @@ impl<'a> View<'a> {
         let may_serve = |id: u32| {
             let sample = samples.iter().find(|sample| sample.target.id == id);
             match sample.map(|sample| &sample.outcome) {
-                // A healthy follower counts only if its leader's status could not be read.
-                // Otherwise that status already shows whether the leader is serving requests.
+                // Count a healthy follower only if its leader's status could not be read. If the
+                // leader's status was read, we already know whether the leader is serving requests.
                 Some(Ok(reading)) => {
                     let leader = reading.status.leader;
                     self.healthy.contains(&id)
@@ -209,7 +210,8 @@ impl<'a> View<'a> {
         let sampled_lag = leader.chosen_slot.saturating_sub(status.chosen_slot);
         let reported = self.reported_by_leader(status.id);
         let fresh_report = reported.filter(|peer| peer.connected);
-        // A stale value can only overstate the lag, so take the smaller one.
+        // Our samples and the leader's report may each be stale. Staleness can only overstate the
+        // lag, so take the smaller of the two values.
         let lag_slots = fresh_report.map_or(sampled_lag, |peer| sampled_lag.min(peer.lag_slots));
         let lag_ms = if lag_slots == 0 { 0 } else { reported.map_or(0, |peer| peer.lag_ms) };
         Some((lag_slots, lag_ms))
@@ -286,8 +288,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Returns the leader's open peer connection to this node. If the leader was not read, returns
-    /// any node's open connection to it.
+    /// Returns the leader's open peer connection to this node. If the leader's status could not be
+    /// read, returns an open connection from any other node instead.
     fn connection_to(&self, id: u32) -> Option<&Peer> {
         let is_source =
             |status: &&'a NodeStatus| self.leader.is_none_or(|leader| leader.id == status.id);

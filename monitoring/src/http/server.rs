@@ -40,7 +40,8 @@ impl Request {
         for origin in request.headers().get_all(ORIGIN) {
             hosts.push(origin.to_str().ok()?.split("://").last()?.to_ascii_lowercase());
         }
-        // Each host takes time to check, and a valid request has one `Host` and at most one `Origin`.
+        // Reject more than two hosts, because validating each one takes time. A valid request has
+        // one `Host` and at most one `Origin`.
         (hosts.len() <= 2).then(|| Request {
             method: request.method().to_string(),
             path: request.uri().path().to_owned(),

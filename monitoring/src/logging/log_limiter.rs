@@ -4,26 +4,28 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Maximum number of lines of one kind within `WINDOW`.
+/// Maximum number of log lines of the same kind within `WINDOW`.
 const LINES_MAX: u32 = 3;
 const WINDOW: Duration = Duration::from_secs(60);
-/// Maximum number of kinds to track, so that unknown senders cannot exhaust memory.
+/// Maximum number of distinct kinds of log line to track, so that lines triggered by unknown remote
+/// hosts cannot exhaust memory.
 const KINDS_MAX: usize = 256;
 
-/// For each kind, the time of its first line within the current `WINDOW`, and the number of lines.
+/// Rate-limits log lines. Maps each kind of line to the start of its current `WINDOW` and the
+/// number of lines since then.
 #[derive(Default)]
 pub struct LogLimiter(RefCell<BTreeMap<String, (Instant, u32)>>);
 
 impl LogLimiter {
     /// Calls `write` to log a line, unless the per-minute limit for this `kind` has been reached.
-    /// `write` must append the suffix that it is given, which is non-empty if further lines will be
-    /// dropped.
+    /// `write` receives a suffix to append to the line: usually empty, or a notice that further
+    /// lines will be dropped.
     pub fn log(&self, kind: String, write: impl FnOnce(&str)) {
         self.log_at(Instant::now(), kind, write);
     }
 
     /// Counts a line of this `kind`, and calls `write` unless a limit is exceeded. The last line
-    /// before a limit takes effect gets a suffix announcing that.
+    /// that a limit allows gets a suffix warning that further lines will be dropped.
     fn log_at(&self, now: Instant, kind: String, write: impl FnOnce(&str)) {
         let mut kinds = self.0.borrow_mut();
         kinds.retain(|_, (since, _)| now.duration_since(*since) < WINDOW);

@@ -43,12 +43,13 @@ const FILES: [(&str, &str); 5] = [
 ];
 pub(crate) const DATA_DIR: &str = "grafana/data";
 
-/// Grafana's official packages put only a wrapper script in `PATH`. The real binary is listed
-/// first, because older versions of that script do not forward signals, which would prevent us from
+/// Grafana's official packages put only a wrapper script in `PATH`. We prefer the real binary,
+/// because older versions of the script do not forward signals, which would prevent us from
 /// stopping Grafana.
 const BINARIES: &[&str] = &["/usr/share/grafana/bin/grafana", "grafana", "/usr/sbin/grafana"];
 
-/// A Unix socket path is limited to 107 bytes.
+/// Maximum length of the directory for plugin sockets. A Unix socket path is limited to 107 bytes,
+/// including the file name.
 const SOCKET_DIR_BYTES_MAX: usize = 107 - "/plugin4294967295".len();
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const MESSAGE_CHARS_MAX: usize = 200;
@@ -58,7 +59,7 @@ const MESSAGE_CHARS_MAX: usize = 200;
 struct InstallDirs {
     /// Holds the default settings and the web assets.
     home: PathBuf,
-    /// Need not exist before Grafana 13.2.
+    /// Holds the plugins that ship with Grafana. Before Grafana 13.2, this directory may not exist.
     bundled_plugins: PathBuf,
 }
 
@@ -67,7 +68,8 @@ impl InstallDirs {
         InstallDirs::find(Path::new("/"), monitor::find_binary(BINARIES).as_deref())
     }
 
-    /// Returns the directories that belong to `binary`, in the file system rooted at `root`.
+    /// Returns the directories of the Grafana installation that `binary` belongs to, in the file
+    /// system rooted at `root`.
     fn find(root: &Path, binary: Option<&Path>) -> InstallDirs {
         let package_home = root.join("usr/share/grafana");
         let home = binary.and_then(home_of).unwrap_or_else(|| package_home.clone());
@@ -80,8 +82,8 @@ impl InstallDirs {
     }
 }
 
-/// Returns `HOME` if the binary is `HOME/bin/grafana` or a symlink to it, as in an unpacked
-/// archive.
+/// Returns the Grafana home directory `DIR` if the binary is `DIR/bin/grafana` or a symlink to it,
+/// as in an unpacked release archive.
 fn home_of(binary: &Path) -> Option<PathBuf> {
     let binary = binary.canonicalize().ok()?;
     let home = binary.parent()?.parent()?;
@@ -93,16 +95,18 @@ pub(crate) fn files(dir: &Path, settings: &ComponentSettings) -> Vec<File> {
     files_for(&InstallDirs::detect(), dir, settings)
 }
 
-/// Returns Grafana's files, with the real addresses and directories in place of the shipped ones.
+/// Returns Grafana's configuration files, with the default addresses and directories of the
+/// templates replaced by the actual ones.
 fn files_for(dirs: &InstallDirs, dir: &Path, settings: &ComponentSettings) -> Vec<File> {
     let (ip, port) = (settings.grafana.ip(), settings.grafana.port());
     let replacements = [
         ("http://127.0.0.1:9090", format!("http://{}", monitor::local(settings.prometheus))),
-        // Grafana derives the window of each rate from this interval. A window needs two samples.
+        // Grafana derives the time window of `rate()` queries from this setting. It must match the
+        // scrape interval, because a window needs at least two samples.
         ("timeInterval: 5s", format!("timeInterval: {}ms", settings.scrape_interval.as_millis())),
         ("/srv/grafana", dir.join("grafana").display().to_string()),
-        // Some versions ignore this setting on the command line, because it is missing from their
-        // defaults.
+        // Set this in `grafana.ini`. Some Grafana versions ignore it on the command line, because
+        // it is missing from their default settings.
         (
             "bundled_plugins = data/plugins-bundled",
             format!("bundled_plugins = {}", dirs.bundled_plugins.display()),
@@ -117,8 +121,9 @@ fn files_for(dirs: &InstallDirs, dir: &Path, settings: &ComponentSettings) -> Ve
 
 /// Returns the command line for the Grafana installed on this machine.
 pub fn command(dir: &Path, settings: &ComponentSettings) -> CommandLine {
-    // Each plugin listens on a Unix socket, in /tmp by default. However, systemd deletes old files
-    // there, and makes /tmp read-only for a unit without `PrivateTmp`.
+    // Each Grafana plugin listens on a Unix socket, in /tmp by default. We use the data directory
+    // instead, because systemd deletes old files in /tmp, and makes it read-only for a unit without
+    // `PrivateTmp`.
     let socket_dir = dir.join(DATA_DIR).display().to_string();
     let mut environment = Vec::new();
     if socket_dir.len() <= SOCKET_DIR_BYTES_MAX {
@@ -158,7 +163,7 @@ pub enum Failure {
 }
 
 /// Queries the Grafana at this address for both dashboards and for the health of the data source.
-/// The check is anonymous, like a visitor, and takes at most five seconds.
+/// The check sends no credentials, like an anonymous visitor, and takes at most five seconds.
 ///
 /// A Grafana that has just become ready may still be loading the dashboards.
 pub async fn check(address: SocketAddr) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Term {
-    /// In lowercase. The page matches it case-insensitively.
+    /// The term, in lowercase. The page matches it case-insensitively.
     pub word: &'static str,
     pub meaning: &'static str,
 }

@@ -25,7 +25,7 @@ const DISK: &str = r#"paxos_limit_refusals_total{limit="disk"}"#;
 const MEMORY: &str = r#"paxos_limit_refusals_total{limit="working_memory"}"#;
 const NO_SERVICE: &str = r#"paxos_gateway_closed_clients_total{reason="no_service"}"#;
 const TOO_MANY: &str = r#"paxos_gateway_closed_clients_total{reason="too_many_clients"}"#;
-/// The monitor measures this, so it exists even for a gateway that cannot be scraped.
+/// The monitor itself exports this metric, so it exists even for a gateway that cannot be scraped.
 const HOST_UP: &str = "paxos_monitor_gateway_host_up";
 
 /// Target and name of a series.
@@ -38,9 +38,9 @@ struct Second {
     gauges: BTreeMap<Series, i32>,
     /// How much each counter increases in this second.
     rates: BTreeMap<Series, i32>,
-    /// Targets whose metrics are missing, except for `up`.
+    /// Targets that export no metrics in this second. Only their `up` series exists.
     unread: Vec<&'static str>,
-    /// After a restart, Prometheus does not mark missing series as stale.
+    /// Whether Prometheus was restarted. After a restart, it does not mark missing series as stale.
     has_monitor_restarted: bool,
 }
 
@@ -90,13 +90,14 @@ impl Second {
         self.set(targets, "up", 0).hide(targets)
     }
 
-    /// Clients wait for 15 s before a gateway closes them.
+    /// Partitions `gateways` from all nodes. A gateway lets its clients wait for 15 s and then
+    /// closes their connections.
     fn partition(&mut self, gateways: &[&'static str]) -> &mut Self {
         let closed = i32::from(self.now >= 15);
         self.set(gateways, "paxos_gateway_serving_nodes", 0).count(gateways, NO_SERVICE, closed)
     }
 
-    /// Commands wait for 5 s before they fail.
+    /// Makes `nodes` stop choosing slots. Client commands wait for 5 s and then fail.
     fn stall(&mut self, nodes: &[&'static str]) -> &mut Self {
         let failed = i32::from(self.now % 5 == 4);
         self.count(nodes, "paxos_chosen_slot", 0).count(nodes, OK, 0);
@@ -120,7 +121,8 @@ impl Second {
 /// Modifies the metrics of each second between the start of the fault and its repair.
 type Fault = fn(&mut Second) -> &mut Second;
 
-/// The name of each outage, its only critical alert, and its symptoms.
+/// For each outage: its name, the one critical alert that it must fire, and its effect on the
+/// metrics.
 const OUTAGES: &[(&str, &str, Fault)] = &[
     ("two nodes are off", "PaxosQuorumLost", |s| s.lose_leader().power_off(&["n1", "n2"])),
     ("all nodes are off", "PaxosQuorumLost", |s| s.lose_leader().power_off(NODES)),
@@ -287,8 +289,8 @@ fn run(interval: i32, cases: Vec<(Fault, Vec<Value>)>) {
 #[test]
 #[ignore = "needs promtool"]
 fn each_outage_fires_one_critical_alert_until_its_repair() {
-    // A real Prometheus needs up to one more interval each for the scrape, the recording rule and
-    // the alert.
+    // The deadlines are for the simulated clock. A real Prometheus can take up to three intervals
+    // longer: one each for the scrape, the recording rule and the alert rule.
     for (interval, deadline) in [(5, 60), (30, 90)] {
         let cases = OUTAGES.iter().map(|&(case, alert, fault)| {
             let checks = vec![

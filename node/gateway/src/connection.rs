@@ -15,8 +15,8 @@ use crate::listener::Stream;
 /// Maximum size of a single read or write, so that a busy socket does not starve the others.
 const READ_BYTES_MAX: usize = 64 << 10;
 const WRITE_BYTES_MAX: usize = 256 << 10;
-/// Maximum number of bytes encrypted at a time. More are encrypted only after the socket has
-/// accepted these, which bounds the TLS buffer.
+/// Maximum number of bytes encrypted at a time. The next bytes are encrypted only after the socket
+/// has accepted the previous ones, which bounds the TLS buffer.
 const ENCRYPTED_BYTES_MAX: usize = 32 << 10;
 
 /// Read buffers that all connections share.

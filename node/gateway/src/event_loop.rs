@@ -1,9 +1,9 @@
 //! The single-threaded event loop that moves bytes between the sockets and the [`Gateway`].
 //!
 //! Each iteration services every ready socket once, with one bounded read and one bounded write. If
-//! a read produces output for other sockets, it is written immediately. Ticks run only between
-//! iterations, so even a busy gateway reads a heartbeat reply before the next tick, and its own
-//! load never makes a node look unresponsive.
+//! a read produces output for other sockets, it is written immediately. Timer ticks run only
+//! between iterations, so even a busy gateway reads a heartbeat reply before the next tick. Load on
+//! the gateway therefore never makes a node look unresponsive.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -41,8 +41,8 @@ const REJECTED_MAX: usize = 32;
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 /// Timeout for connecting to a node, and the interval between liveness checks of that connection.
 const CHECK_TICKS: u64 = 20;
-/// A [`Peer::Closed`] is removed once its replies are delivered and it has sent nothing for this
-/// long.
+/// A [`Peer::Closed`] is removed once its replies are delivered and the client has sent nothing for
+/// this long.
 const QUIET_TICKS: u64 = 3;
 /// A closed client is removed after this long even if it is still sending. It then gets a TCP
 /// reset.
@@ -242,8 +242,8 @@ impl EventLoop {
             let socket = Socket(event.token().0 as u64);
             let Some(entry) = self.entries.get_mut(&socket) else { continue };
             entry.connection.note(event);
-            // If no read will follow, handle a client's socket error here. Otherwise the gateway
-            // might never notice it.
+            // Handle a client's socket error here if we are not about to read from that socket.
+            // Otherwise only a read would reveal the error, and the gateway might never notice it.
             let is_read = entry.connection.can_read() && self.gateway.may_read(socket);
             if event.is_error() && !is_read && matches!(entry.peer, Peer::Client) {
                 self.fail(socket, &ErrorKind::ConnectionReset.into());
@@ -275,8 +275,9 @@ impl EventLoop {
         wanted.map(|(socket, _)| *socket).collect()
     }
 
-    /// Removes a closed client that is done, and fails a dead connection to a node. Heartbeats
-    /// detect only dead nodes, but a firewall can also drop a single connection.
+    /// Periodic check of one socket. Removes a closed client once its replies are delivered, and
+    /// fails a connection to a node if it has gone dead. Heartbeats detect only dead nodes, but a
+    /// firewall can also drop a single connection.
     fn check(&mut self, socket: Socket) {
         let Some(entry) = self.entries.get_mut(&socket) else { return };
         entry.check_at_tick = self.tick + CHECK_TICKS;
@@ -288,8 +289,9 @@ impl EventLoop {
             Peer::Node { .. } if os::is_connecting(stream) || os::loses_all_packets(stream) => {
                 self.fail(socket, &io::Error::other("the host is not responding"));
             }
-            // The connection is established, so it no longer counts as new. Its first reply may
-            // never be read if its client is not reading.
+            // The connection is established, so stop counting it against the limit on connection
+            // attempts. We cannot rely on its first reply for that, because the reply may never be
+            // read if the client is not reading.
             Peer::Node { .. } => self.new_upstreams.forget(socket),
             Peer::Client => {}
         }

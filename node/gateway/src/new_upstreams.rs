@@ -1,7 +1,8 @@
 //! Limits the number of concurrent connection attempts to each node. After a failure, thousands of
 //! clients are rerouted at once, but a node accepts only a thousand unauthenticated connections.
 //!
-//! Urgent connections have their own queue and limit, so they never wait behind idle clients.
+//! Urgent connections, whose client is waiting for a reply, have a separate queue and limit, so
+//! they never wait behind idle clients.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -22,7 +22,7 @@ pub struct Options {
     pub http: Option<SocketAddr>,
     /// TLS configuration for the connections to the nodes.
     pub tls: Option<Arc<rustls::ClientConfig>>,
-    /// How long a client waits for a node that can serve.
+    /// How long a client may wait for a node to become available before the gateway closes it.
     pub hold: Duration,
     /// Memory limit for the buffered commands and replies of all clients combined.
     pub memory_bytes_max: usize,

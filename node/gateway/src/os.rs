@@ -63,7 +63,8 @@ pub(crate) fn is_connecting(stream: &impl AsRawFd) -> bool {
     state == SYN_SENT
 }
 
-/// Whether some data is still unacknowledged after the sending side was shut down.
+/// Whether the peer has yet to acknowledge some of our data, on a socket whose sending side was
+/// shut down.
 pub(crate) fn has_undelivered(stream: &impl AsRawFd) -> bool {
     const FIN_WAIT_1: u8 = 4;
     let [state, ..] = tcp_info(stream);
@@ -91,8 +92,8 @@ fn tcp_info(stream: &impl AsRawFd) -> [u8; TCP_INFO_BYTES] {
 
 /// Whether a connection to `address` would reach the listener bound to `own`.
 pub(crate) fn reaches_listener(address: SocketAddr, own: SocketAddr) -> bool {
-    // For a local address, the kernel uses that same address as the source. Connecting a UDP socket
-    // reveals the source address without sending a packet.
+    // An address is local if the kernel picks it as the source address for a connection to it.
+    // Connecting a UDP socket reveals the source address without sending a packet.
     let source = || {
         let socket = UdpSocket::bind((own.ip(), 0))?;
         socket.connect(address)?;

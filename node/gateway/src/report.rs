@@ -77,8 +77,8 @@ impl Report {
         }
     }
 
-    /// Whether some seed has neither replied nor failed yet. Clients must wait until then, because
-    /// the seeds may belong to different clusters.
+    /// Whether any seed address has neither replied nor failed yet. No clients are accepted until
+    /// all have, because the seeds may turn out to belong to different clusters.
     pub(crate) fn is_starting(&self) -> bool {
         self.phase == Phase::Starting
     }

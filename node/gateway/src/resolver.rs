@@ -1,8 +1,8 @@
 //! Resolves `host:port` to IP addresses without blocking on DNS.
 //!
 //! An IP address is chosen only when a heartbeat connection is opened, and upstream connections
-//! then use the same one. A name can resolve to several nodes, and the heartbeats must monitor the
-//! node that the upstream connections use.
+//! then use the same IP address. This matters because a name can resolve to several nodes, and the
+//! heartbeats must monitor the node that actually serves the clients.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn heartbeats_rotate_through_known_addresses_while_lookups_fail_and_upstreams_follow() {
-        // Looking up a name without a port fails without sending a packet.
+        // The name has no port, so every lookup fails immediately, without sending a DNS query.
         let found = ["[::1]:1", "127.0.0.2:1", "127.0.0.1:1"].map(|it| it.parse().unwrap());
         let name = Name { found: found.to_vec(), ..Name::default() };
         let mut names = Resolver { names: [("db".to_owned(), name)].into(), routes: None };

@@ -105,7 +105,7 @@ impl Running {
         self.address
     }
 
-    /// Whether at least one node can serve.
+    /// Whether at least one node can serve requests.
     pub fn is_ready(&self) -> bool {
         !self.has_exited() && self.metrics.health().readiness.is_ok()
     }
@@ -119,8 +119,8 @@ impl Running {
         self.metrics.health()
     }
 
-    /// Returns the handler for the gateway's HTTP endpoints, for a caller that serves them
-    /// alongside its own.
+    /// Returns the handler for the gateway's HTTP endpoints, for a caller that serves them from its
+    /// own HTTP server.
     pub fn endpoints(&self) -> impl Fn(&str) -> HttpResponse + use<> {
         let metrics = Arc::clone(&self.metrics);
         move |path| endpoints::respond(path, &metrics)

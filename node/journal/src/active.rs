@@ -21,21 +21,24 @@ pub(crate) struct Active {
     /// The expected inode and size of `name`, used to detect that the file was removed, truncated
     /// or replaced.
     stat: Option<FileStat>,
-    /// True if a write replaced a bad sector. Earlier groups in that sector are lost.
+    /// True if a write to this file had to overwrite a bad sector. Any records already stored in
+    /// that sector are lost.
     pub(crate) had_bad_sector: bool,
     /// Encoded groups that have not been written to the file yet.
     buffer: Vec<u8>,
     synced: u64,
-    /// True if a group was added since the last seal. A seal is a control record stating that all
-    /// earlier groups are durable.
+    /// True if a group of records was added since the last seal. A seal is a control record stating
+    /// that all earlier groups are durable.
     pub(crate) needs_seal: bool,
-    /// The `synced` offset of the last seal, until [`Active::echo_seal`] has written a copy of it.
+    /// The offset that the last seal declared durable. `None` once [`Active::echo_seal`] has
+    /// written a copy of that seal, or another group has been added.
     unechoed: Option<u64>,
 }
 
-/// Space at the end of a segment that is reserved for four small control records: a trim (removal
-/// of old segments), a seal before and after it, and the record that announces the next segment.
-/// This lets the journal trim, and thus free space, even when the disk is full.
+/// Space reserved at the end of a segment for four small control records: one trim record (which
+/// marks old segments as removed), two seals (before and after the trim record), and the record
+/// that announces the next segment. This lets the journal trim, and thus free space, even when the
+/// disk is full.
 const TAIL_ROOM_BYTES: u64 = 3 * GROUP_HEADER_BYTES + GROUP_HEADER_BYTES + TRIM_BODY_BYTES;
 
 impl Active {
@@ -93,7 +96,8 @@ impl Active {
     ) -> Result<Active> {
         let name = file_name(SEGMENT, segment.header.number);
         let (buffer, synced) = (Vec::new(), segment.end);
-        // If the file was just deleted, the next append detects that and starts a new segment.
+        // The file may just have been deleted. That is not an error here: the next append detects
+        // it and starts a new segment.
         let stat = match disk.stat(&name) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             stat => Some(stat.map_err(disk.error("find", &name))?),
@@ -134,8 +138,8 @@ impl Active {
     }
 
     /// Returns whether a control record of this size fits in the segment, leaving room for the
-    /// final one that announces the next segment. A control record is a group that the journal
-    /// writes for its own bookkeeping, such as a trim.
+    /// final record that announces the next segment. Control records, such as trim records, are the
+    /// journal's own bookkeeping.
     pub(crate) fn has_room_for_control_record(&self, bytes: u64) -> bool {
         bytes + GROUP_HEADER_BYTES <= self.free_bytes()
     }
@@ -157,8 +161,9 @@ impl Active {
         self.unechoed = (kind == Kind::Seal).then_some(self.synced);
     }
 
-    /// Writes a copy of the last seal to the next sector, where later groups will overwrite it.
-    /// Returns false if there was nothing to do.
+    /// Writes a copy of the last seal (the record that marks earlier data as durable) to the next
+    /// sector, so that one bad sector cannot destroy both the seal and that data. Later appends
+    /// overwrite the copy. Returns false if there was nothing to do.
     pub(crate) fn echo_seal(&mut self, disk: &dyn Disk) -> Result<bool> {
         let offset = (self.end() + 1).next_multiple_of(SECTOR_BYTES);
         let fits = offset + GROUP_HEADER_BYTES <= self.segment.header.file_bytes;

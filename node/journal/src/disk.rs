@@ -48,7 +48,8 @@ pub trait Disk: Send + Sync {
     fn random_u64(&self) -> u64;
     /// Returns the file's path, for use in error messages.
     fn path(&self, name: &str) -> PathBuf;
-    /// Returns the owner that all files must have. With `None`, files of any owner are accepted.
+    /// Returns the node that all files must belong to. With `None`, files written by any node are
+    /// accepted.
     fn owner(&self) -> Option<Owner>;
 
     fn stat(&self, name: &str) -> io::Result<FileStat> {
@@ -128,8 +129,9 @@ impl dyn Disk + '_ {
         move |source| Error::io(doing, &self.path(name))(source)
     }
 
-    /// Like `error`, but for a file that holds no records. If the file or the directory was
-    /// deleted, no data is lost but the journal cannot grow, so that case maps to [`Error::Full`].
+    /// Like `error`, but for operations on a spare file, which holds no records. If that file or
+    /// the directory was deleted, no data is lost but the journal cannot grow, so "not found" maps
+    /// to [`Error::Full`].
     pub(crate) fn spare_error(&self, doing: &str, name: &str) -> impl FnOnce(io::Error) -> Error {
         move |source| match source.kind() {
             io::ErrorKind::NotFound => self.full(doing, name, 0),
@@ -171,11 +173,12 @@ const LOCK_NAME: &str = "lock";
 pub struct RealDisk {
     /// Used only for messages and for [`Disk::is_in_place`].
     directory: PathBuf,
-    /// An open directory handle, and the relative path from it to the files.
+    /// An open handle to the journal's directory or its parent, and the path of the journal's
+    /// directory relative to that handle.
     base: (File, PathBuf),
     /// The directory's handle. An fsync on it makes file creations, renames and removals durable.
     directory_file: File,
-    /// `None` if this process only reads the files.
+    /// The directory lock. `None` if this process only reads the files.
     lock: Option<Lock>,
     owner: Option<Owner>,
 }
@@ -229,7 +232,7 @@ impl RealDisk {
         Ok(RealDisk { base: (parent, name.into()), ..disk })
     }
 
-    /// An empty name opens the directory.
+    /// Opens the file `name` with `flags`. An empty name opens the directory itself.
     fn open_with(&self, name: &str, flags: OFlags) -> io::Result<File> {
         let (base, path) = &self.base;
         Ok(openat(base, path.join(name), flags | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?.into())
@@ -312,7 +315,8 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        // The owner may have recreated the directory after it was removed.
+        // If the directory was removed and recreated, `directory_file` still refers to the old one,
+        // so fsync the new directory instead.
         let opened = self.directory_file.metadata()?.ino();
         if self.stat("").is_ok_and(|now| now.inode != opened) {
             match self.open_with("", OFlags::RDONLY) {
@@ -396,7 +400,8 @@ impl DiskFile for RealFile {
     }
 
     fn stop_read_ahead(&self) {
-        // The page cache may already hold a large chunk whose read failed as a whole.
+        // Drop the file's cached pages first: the page cache may hold a large read-ahead chunk that
+        // failed as a whole because of one bad sector.
         let _ = fadvise(&self.0, 0, None, Advice::DontNeed);
         let _ = fadvise(&self.0, 0, None, Advice::Random);
     }
@@ -422,7 +427,8 @@ impl DiskFile for RealFile {
         const ZEROES: [u8; SECTOR_BYTES as usize] = [0; SECTOR_BYTES as usize];
         let bytes = self.len()?;
         if !self.try_allocate(bytes)? {
-            // A hole reads as zeroes, and overwriting bytes with identical bytes is safe.
+            // Without `fallocate`, fill the holes by rewriting every all-zero sector. This is
+            // crash-safe, because the bytes do not change.
             let mut sector = ZEROES;
             for offset in (0..bytes).step_by(sector.len()) {
                 if self.read_at(offset, &mut sector).is_ok() && sector == ZEROES {

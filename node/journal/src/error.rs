@@ -82,8 +82,8 @@ impl Error {
     }
 }
 
-/// Treats a disk-full error as success. Use this only for work that is retried later, or for a
-/// control record that replay does not depend on.
+/// Treats a disk-full error as success. Use this only for work that is retried later, or for
+/// writing a bookkeeping record that replay does not depend on.
 pub fn ignore_disk_full<T: Default>(result: Result<T>) -> Result<T> {
     match result {
         Err(Error::Full { .. }) => Ok(T::default()),

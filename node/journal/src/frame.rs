@@ -29,7 +29,8 @@ const _: () = assert!(GROUP_HEADER_BYTES.is_multiple_of(ALIGNMENT));
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Records = 1,
-    /// The caller's state. Every segment starts with a group of this kind.
+    /// A copy of the state that the journal's caller needs even after older segments are removed.
+    /// Every segment starts with a group of this kind.
     Checkpoint = 2,
     /// A group without records, whose `synced` field states how much of the segment is durable.
     Seal = 3,
@@ -58,7 +59,8 @@ pub(crate) struct Location {
 /// A checkpoint or a record. Replay returns them in append order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry<'a> {
-    /// The caller's state at the start of a segment. It supersedes all older records with label 0.
+    /// The state that the journal's caller saved at the start of a segment. It supersedes all older
+    /// records with label 0.
     Checkpoint(&'a [u8]),
     /// A record with its label.
     Record { label: u64, bytes: &'a [u8] },

@@ -9,7 +9,8 @@ use std::ops::{Range, RangeInclusive};
 
 /// Maximum length of a span that contains more than one group.
 const SPAN_BYTES: u64 = 256 << 10;
-/// How many of the most recent ranges a new label may extend. Records from several label sequences
+/// When a label is added to a span, the index tries to extend this many of the span's most recent
+/// label ranges before starting a new range. One is not enough, because several sequences of labels
 /// may be interleaved.
 const OPEN_RUNS: usize = 4;
 
@@ -17,7 +18,8 @@ const OPEN_RUNS: usize = 4;
 pub(crate) struct Index {
     /// Oldest first.
     segments: VecDeque<SegmentIndex>,
-    /// Maps each segment that replay needs to the offset up to which it is durable.
+    /// Maps the number of each segment that has not been trimmed to the offset up to which that
+    /// segment is durable.
     pub(crate) synced_ends: BTreeMap<u64, u64>,
     /// The number of the newest segment known to be corrupt, or 0 if there is none.
     pub(crate) newest_corrupt: u64,
@@ -41,8 +43,8 @@ pub(crate) struct Span {
 }
 
 impl Index {
-    /// Adds a record from the group at the byte range `group`. Records must be added in journal
-    /// order.
+    /// Indexes a record with this label. `number` is its segment, and `group` is the byte range of
+    /// the group that contains it. Records must be added in journal order.
     pub(crate) fn add(&mut self, number: u64, group: Range<u64>, label: u64) {
         if label == 0 {
             return;
@@ -66,8 +68,9 @@ impl Index {
         }
     }
 
-    /// Queues a corrupt segment to be reported to the journal's caller. Segments older than one
-    /// that is already known to be corrupt need no report, because the same trim removes both.
+    /// Queues a corrupt segment to be reported to the journal's caller. Skips the segment if it or
+    /// a newer one is already known to be corrupt, because trimming a segment also removes all
+    /// older ones.
     pub(crate) fn report_corruption(&mut self, number: u64) {
         if number > self.newest_corrupt && self.synced_ends.contains_key(&number) {
             self.newest_corrupt = number;

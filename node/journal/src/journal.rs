@@ -19,8 +19,9 @@ use crate::segment::{SEGMENT, Segment, file_name};
 /// Records that are written atomically: after a crash, replay returns either all of them or none.
 #[derive(Clone, Copy, Debug)]
 pub struct Group<'a> {
-    /// The label and bytes of each record. For labels, see [`Journal::trim`]. Label 0 means that
-    /// the next checkpoint makes the record obsolete.
+    /// The label and bytes of each record. A label is a number that determines when
+    /// [`Journal::trim`] may remove the record. Label 0 means that the next checkpoint makes the
+    /// record obsolete.
     pub records: &'a [(u64, &'a [u8])],
     /// The caller's state that must survive the deletion of all older records. It does not have to
     /// reflect `records`. It is written only if this append starts a new segment.
@@ -38,9 +39,9 @@ pub struct Stats {
     pub written_bytes: u64,
 }
 
-/// The space left for the records of in-flight requests once the node rejects new requests because
-/// the disk is nearly full. It excludes the reserve's spare files, but may include the free part of
-/// an active segment that was created from one.
+/// The disk space left for the records of in-flight requests, after the node has started rejecting
+/// new requests because the disk is nearly full. Spare files in the emergency reserve are not
+/// counted. However, if one of them has become the active segment, its free space may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Headroom {
     /// Space for urgent records, without which the node cannot make progress.
@@ -61,12 +62,13 @@ pub struct Journal {
     reader: Reader,
     /// Records to add to the index at the next fsync, as (byte range of the group, label).
     unindexed: Vec<(Range<u64>, u64)>,
-    /// True if the active segment was started for [`Purpose::MustWrite`] and may therefore occupy
-    /// one of the reserve's files. This is not persisted, so it is false after a restart. A wrong
-    /// `true` could block the records of in-flight requests forever.
+    /// True if the active segment was started for [`Purpose::MustWrite`], so its file may have been
+    /// taken from the reserve. The flag is not persisted and defaults to false after a restart,
+    /// because a wrong `true` could understate [`Journal::headroom`] and block in-flight requests
+    /// forever.
     is_in_reserve: bool,
-    /// True from opening the journal until the active segment and the spare files are fully
-    /// allocated.
+    /// True if the active segment or a spare file may be sparse. Set when the journal is opened,
+    /// and cleared once their disk space is fully allocated.
     has_holes: bool,
     /// The first error that left the contents of the disk unknown.
     poison: Option<String>,
@@ -77,7 +79,8 @@ pub struct Journal {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
     Intact,
-    /// New groups should go to a new segment, so that a trim can remove this one.
+    /// The file is corrupt. New records should go to a new segment, so that a trim can remove this
+    /// one.
     Corrupt,
     /// The file was removed, truncated or replaced, so replay would never find new groups written
     /// to it.
@@ -89,8 +92,9 @@ enum Condition {
 
 /// The buffer is flushed to the file when it reaches this size, without waiting for the next fsync.
 const FLUSH_BYTES: u64 = 1 << 20;
-/// The number of files that a trim recycles immediately. Each later append recycles one more.
-/// Deleting hundreds of files at once would delay the next fsync by seconds.
+/// The maximum number of segment files that a trim recycles or deletes immediately. Each later
+/// append handles one more. Deleting hundreds of files at once would delay the next fsync by
+/// seconds.
 const RECYCLED_AT_ONCE: usize = 8;
 
 impl Journal {
@@ -203,9 +207,9 @@ impl Journal {
         })
     }
 
-    /// Writes a copy of the last seal to another sector, unless records have been appended since.
-    /// Otherwise losing a single sector could destroy both the seal and the groups before it.
-    /// Returns whether anything was written.
+    /// Writes a copy of the last seal (see [`Journal::seal`]) to another sector, unless records
+    /// have been appended since. Without the copy, losing a single sector could destroy both the
+    /// last records and the evidence that they were durable. Returns whether anything was written.
     pub fn echo_seal(&mut self) -> Result<bool> {
         self.guarded(|journal| journal.active.echo_seal(&*journal.pool.disk))
     }
@@ -261,10 +265,11 @@ impl Journal {
 
     pub fn headroom(&self) -> Headroom {
         let ordinary_bytes = self.pool.ordinary_bytes();
-        // The reserve can be short of files even though `is_in_reserve` is false, if the disk
-        // filled up right after the first start or an ordinary segment took one of its files. Do
-        // not subtract the missing files in that case. Otherwise the node could not write the
-        // records of in-flight requests, which would then block all later ones, even deletions.
+        // `ordinary_bytes` is negative if the reserve is short of files. That can happen even
+        // though `is_in_reserve` is false: the disk filled up right after the first start, or an
+        // ordinary segment took a file from the reserve. In that case, ignore the deficit.
+        // Otherwise the node could not write the records of in-flight requests, and those requests
+        // would block all later ones, even deletions.
         let spare_bytes = if self.is_in_reserve { ordinary_bytes } else { ordinary_bytes.max(0) };
         Headroom {
             urgent_bytes: self.room_above(1, spare_bytes),
@@ -272,9 +277,10 @@ impl Journal {
         }
     }
 
-    /// Returns the free bytes in the active segment plus `spare_bytes`, minus the space set aside
-    /// for more urgent records: `quarters` quarter-segments of at most 16 MiB each. If nothing
-    /// remains, returns `u64::MAX` if the disk has space for new files, and 0 if it does not.
+    /// Returns the space available to records of one priority: the free bytes in the active
+    /// segment, plus `spare_bytes`, minus a margin for more urgent records. The margin is
+    /// `quarters` times a quarter of a segment (capped at 16 MiB per quarter). If the result is not
+    /// positive, returns `u64::MAX` if the disk has space for new files, and 0 otherwise.
     fn room_above(&self, quarters: i64, spare_bytes: i64) -> u64 {
         let quarter = (self.pool.options.segment_bytes / 4).min(16 << 20) as i64;
         let active = self.active.free_bytes() as i64;
@@ -417,7 +423,8 @@ impl Journal {
         self.sync_active()?;
         self.reader.index().trim(first);
         self.trimmed.extend(self.closed.drain(..count));
-        // The journal will roughly double in size before the next trim.
+        // The journal will roughly double in size before the next trim, so let the pool keep one
+        // spare file per remaining segment.
         self.pool.expect_segments(self.closed.len());
         self.recycle(RECYCLED_AT_ONCE)?;
         Ok(count as u64)

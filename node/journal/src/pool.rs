@@ -1,5 +1,6 @@
-//! The pool of spare files: preallocated, fsynced files that are ready to become segments. The last
-//! `reserve` files are set aside for records that must be written even when the disk is full.
+//! The pool of spare files: preallocated, fsynced files that are ready to become segments. Some of
+//! them form the *reserve*, which is set aside for records that must be written even when the disk
+//! is full.
 //!
 //! Snapshots do not use the reserve, which would otherwise have to be as large as the entire state.
 //! On a full disk, a snapshot can use only the space that the journal leaves free
@@ -25,8 +26,8 @@ use crate::segment::{FILLING, SEGMENT_HEADER_BYTES, SPARE, file_name, file_numbe
 const GROUP_BYTES_MAX: u64 = u32::MAX as u64 - 4096;
 /// Number of spare files to keep ready in addition to the reserve.
 const READY_BEYOND_RESERVE: usize = 1;
-/// The number of recycled files that may always be kept in addition to the reserve. Recycled files
-/// do not have to be filled with zeroes.
+/// The pool may always keep this many recycled files in addition to the reserve. They are worth
+/// keeping because, unlike new files, they do not have to be filled with zeroes.
 const KEPT_BEYOND_RESERVE: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,10 +39,11 @@ pub struct Options {
     /// [`Journal::append_reserved`]: crate::Journal::append_reserved
     pub reserve_bytes: u64,
     /// Maximum size of a checkpoint or of a group of records. For a group that does not fit in a
-    /// normal segment, the journal creates a larger file on demand, which is slow. This happens
-    /// when a new leader is missing many entries, because it writes them as one group.
+    /// normal segment, the journal creates a larger file on demand, which is slow. Such a group
+    /// occurs when a new leader writes all the log entries it was missing at once.
     pub group_bytes_max: u64,
-    /// Disk space that the journal leaves free for the process's text output.
+    /// Disk space that the journal leaves free so that the process can still write its log
+    /// messages.
     pub keep_free_bytes: u64,
 }
 
@@ -84,8 +86,8 @@ pub(crate) struct Pool {
 pub(crate) struct Spare {
     pub(crate) number: u64,
     pub(crate) file_bytes: u64,
-    /// The blocks below this offset have been written. Not persisted: after a restart, all blocks
-    /// are assumed to be written.
+    /// The offset up to which the file has been written, with zeroes or with old records. Not
+    /// persisted: after a restart, the whole file is assumed to be written.
     filled: u64,
 }
 
@@ -130,8 +132,9 @@ impl Pool {
         (self.ready.len() as i64 - self.reserve as i64) * self.options.segment_bytes as i64
     }
 
-    /// Returns true if the disk has space to complete the reserve and add one more file. Ordinary
-    /// records may then take a file from the reserve, because it can be replaced immediately.
+    /// Returns true if the disk has space for the files missing from the reserve, plus one more. In
+    /// that case even an ordinary segment may take a file from the reserve, because the file can be
+    /// replaced immediately.
     pub(crate) fn disk_has_room(&self) -> Result<bool> {
         let missing = (self.reserve + 1).saturating_sub(self.ready.len()).max(1) as u64;
         self.has_free(missing * self.options.segment_bytes)
@@ -142,7 +145,8 @@ impl Pool {
         Ok(free >= bytes + self.options.keep_free_bytes)
     }
 
-    /// Allows the pool to keep files for `count` new segments, up to half of the free disk space.
+    /// Sets how many spare files the pool may keep: enough for `count` new segments, but limited to
+    /// half of the free disk space.
     pub(crate) fn expect_segments(&mut self, count: usize) {
         let affordable = self.disk.free_bytes().unwrap_or(0) / 2 / self.options.segment_bytes;
         self.kept_max = self.reserve + count.min(affordable as usize).max(KEPT_BEYOND_RESERVE);
@@ -168,8 +172,8 @@ impl Pool {
         Ok(is_missing)
     }
 
-    /// Fills the holes in all spare files. Removes files outside the reserve that do not fit on the
-    /// disk.
+    /// Allocates disk space for the holes in all spare files. If the disk has no space for a file
+    /// that is not part of the reserve, removes that file.
     pub(crate) fn allocate_spares(&mut self) -> Result<()> {
         let mut index = 0;
         while index < self.ready.len() {

@@ -27,7 +27,7 @@ impl Reader {
         self.index.lock().expect("no thread panics while holding the index lock")
     }
 
-    /// Returns the number and path of each segment that replay needs.
+    /// Returns the number and path of each segment that has not been trimmed.
     pub fn segments(&self) -> Vec<(u64, PathBuf)> {
         let path = |number| self.disk.path(&file_name(SEGMENT, number));
         self.index().synced_ends.keys().map(|number| (*number, path(*number))).collect()
@@ -47,8 +47,8 @@ impl Reader {
     /// Checks that replay could read this segment. Calls `on_progress` with the size of each chunk
     /// it reads.
     ///
-    /// After an error, new records go to a later segment, so that a trim can remove this one. A
-    /// segment that is trimmed during the call is treated as intact.
+    /// If the check fails, the journal stops appending to this segment, so that a trim can remove
+    /// it. A segment that is trimmed during the call is treated as intact.
     pub fn verify(&self, number: u64, on_progress: &mut dyn FnMut(u64)) -> Result<()> {
         let Some(end) = self.index().synced_ends.get(&number).copied() else { return Ok(()) };
         let Err(error) = verify(&*self.disk, number, end, on_progress) else { return Ok(()) };

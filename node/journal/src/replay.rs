@@ -56,7 +56,7 @@ pub trait Replayer {
     fn on_corruption(&mut self, error: Error) -> Result<()>;
 
     /// Called after the last entry. Returns the highest label that a lost record may have had. The
-    /// corrupt segments stay on disk until that label is trimmed.
+    /// corrupt segments stay on disk until the journal is trimmed past that label.
     fn finish(&mut self) -> Result<u64>;
 }
 
@@ -92,7 +92,8 @@ pub(crate) struct Scan {
     /// All segments, oldest first. New records are appended to the last one.
     pub(crate) segments: Vec<Segment>,
     pub(crate) tail: Tail,
-    /// Trimmed segments whose files still exist because of a crash.
+    /// Numbers of the segments that were trimmed, but whose files still exist because a crash
+    /// interrupted their removal.
     pub(crate) leftovers: Vec<u64>,
     pub(crate) index: Index,
     pub(crate) summary: ReplaySummary,
@@ -373,22 +374,23 @@ fn find_tail(disk: &dyn Disk, reader: &mut SegmentReader) -> Result<Tail> {
         later.retain(|(offset, _)| *offset >= tail.end);
     }
     rule!(UnreadableEndIsError, reader.check_group_readable(tail.end)?);
-    // Stale headers get erased. If they are the only evidence that the corrupt group was durable,
-    // the next replay would mistake it for a torn write.
+    // `repair` erases the headers beyond the end of the journal. If they are the only evidence that
+    // the corrupt group was durable, the next replay would mistake that group for a torn write, so
+    // fail now.
     if let Some(corrupt_offset) = last_corrupt_offset
         && rule!(CorruptionStaysKnown, tail.claimed <= corrupt_offset)
     {
         return Err(reader.corrupt(corrupt_offset, "the newest fsynced data is corrupt"));
     }
-    // Keep seals: they hold no records, and what they state remains true. One of them may be the
-    // copy of the last seal.
+    // Do not erase seals beyond the end of the journal: they hold no records, and the offset they
+    // declare durable is still correct. One of them may be the copy written by `echo_seal`.
     later.retain(|(_, group)| required!(EchoOfSealStays, group.kind != Kind::Seal));
     tail.stale = later.into_iter().map(|(offset, _)| offset).collect();
     Ok(tail)
 }
 
 impl Tail {
-    /// Advances `end` past the intact groups that follow it.
+    /// Advances `end` past consecutive intact groups, stopping at the first invalid one.
     fn follow_groups(&mut self, disk: &dyn Disk, reader: &mut SegmentReader) -> Result<()> {
         let header = reader.header;
         while let Some(group) = reader.group_at(self.end)? {

@@ -35,8 +35,8 @@ pub(crate) struct SegmentHeader {
     pub(crate) previous_end: u64,
     /// Number of the oldest segment that was still needed when this segment was created.
     pub(crate) first: u64,
-    /// Not covered by the checksum, because any value other than the expected one is treated as
-    /// corruption.
+    /// The node that wrote the segment. This field needs no checksum, because any owner other than
+    /// the expected one is treated as corruption.
     pub(crate) owner: Option<Owner>,
 }
 
@@ -50,8 +50,8 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Returns a placeholder for a segment that replay skipped. It has to be trimmed like any
-    /// other.
+    /// Returns a placeholder for a segment that replay skipped as corrupt or missing, so that it is
+    /// later trimmed like any other segment.
     pub(crate) fn unreadable(number: u64) -> Segment {
         let header = SegmentHeader {
             number,

@@ -17,19 +17,19 @@ use crate::segment::{SEGMENT, SEGMENT_HEADER_BYTES, SegmentHeader, VERSION, file
 /// read can take seconds.
 const UNREADABLE_SECTORS_MAX: usize = 256;
 pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
-/// The chunk size for scanning for headers. It is small, so that most chunks are already in the
-/// window.
+/// The chunk size used when scanning for group headers. It is small so that most chunks can be
+/// served from the read buffer.
 const SEARCH_BYTES: u64 = 4096;
 
-/// A buffered reader for one segment. The buffer (the *window*) grows only for larger records, and
-/// only after their header has been verified.
+/// A buffered reader for one segment. The buffer (the *window*) grows only to fit a larger group of
+/// records, and only after that group's header has been verified.
 pub(crate) struct SegmentReader {
     file: Box<dyn DiskFile>,
     pub(crate) path: PathBuf,
     pub(crate) header: SegmentHeader,
     window: Vec<u8>,
     window_start: u64,
-    /// Minimum length of a read.
+    /// The minimum number of bytes to read from the file when refilling `window`.
     pub(crate) window_bytes: u64,
     /// The numbers of the sectors that could not be read.
     unreadable: BTreeSet<u64>,
@@ -206,7 +206,7 @@ impl SegmentReader {
     }
 }
 
-/// Returns the numbers of the sectors that hold these bytes.
+/// Returns the numbers of the sectors that overlap this byte range.
 fn sectors(offsets: Range<u64>) -> Range<u64> {
     offsets.start / SECTOR_BYTES..offsets.end.div_ceil(SECTOR_BYTES)
 }

@@ -1,5 +1,6 @@
-//! Prints the CPU time per step for each kind of work in `step_times.txt`. Step costs are well
-//! calibrated if these times are similar. An optional argument filters by name.
+//! Prints the CPU time per step for each kind of work in `step_times.txt`. A step is the unit of a
+//! script's execution budget, so the costs are well calibrated if these times are similar. An
+//! optional argument filters by name.
 //!
 //! `cargo run --release -p lua --example step_times`
 

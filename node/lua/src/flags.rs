@@ -1,6 +1,6 @@
 //! The flags that a script or a function can declare.
 
-/// In the order in which Redis lists them.
+/// The flag names, in the order in which Redis lists them.
 const NAMES: [&str; 5] =
     ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 

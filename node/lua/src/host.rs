@@ -22,8 +22,8 @@ pub enum Stop {
 /// the flag.
 #[derive(Clone, Debug, Default)]
 pub struct Cancel {
-    /// The script stops once it has fewer steps left than this, so a single comparison checks both
-    /// the budget and the flag.
+    /// The script stops once it has fewer steps left than this. Canceling raises it to `i64::MAX`,
+    /// so a single comparison checks both the budget and the flag.
     steps_min: Arc<AtomicI64>,
 }
 
@@ -49,7 +49,8 @@ impl Cancel {
 pub struct CommandReply<'a> {
     /// One complete RESP reply.
     pub reply: &'a [u8],
-    /// The cost of the command. Must be identical on all nodes.
+    /// The cost of the command, charged to the script's step budget. Must be identical on all
+    /// nodes.
     pub steps: u64,
 }
 
@@ -64,7 +65,7 @@ pub trait Host {
     fn allows(&mut self, command: &[&[u8]]) -> Result<(Option<bool>, u64), Stop>;
 
     /// Returns the flag that cancels the script. Must return `None` if the script runs on all
-    /// nodes.
+    /// nodes, because canceling it on one node would make their states diverge.
     fn cancel_flag(&self) -> Option<Cancel> {
         None
     }

@@ -31,8 +31,8 @@ pub(crate) struct Images {
 }
 
 impl Images {
-    /// Returns the script's image, capturing it on a miss. A full cache is simply cleared, because
-    /// capturing an image costs little more than one call without it.
+    /// Returns the script's image, capturing it on a cache miss. A full cache is simply cleared,
+    /// because recapturing an image costs little more than running the script once without one.
     pub(crate) fn get_or_capture(
         &mut self,
         id: ScriptId,

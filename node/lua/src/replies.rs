@@ -130,7 +130,7 @@ pub(crate) fn encode_error<'a>(lua: Lua<'a>, message: &[u8]) -> &'a [u8] {
 }
 
 /// Converts the output of [`encode`] to RESP2. This runs after the script, so that the script's
-/// steps and memory use do not depend on the client's protocol.
+/// step count and memory use do not depend on the client's protocol.
 pub(crate) fn to_resp2(mut input: &[u8]) -> Option<Vec<u8>> {
     let mut output = Vec::with_capacity(input.len());
     while !input.is_empty() {

@@ -15,8 +15,9 @@ const COMPILE_STEPS_MAX: u64 = 100_000_000;
 const COMPILE_STEPS_PER_BYTE: u64 = 200;
 const COMPILE_STEPS_MIN: u64 = 200_000;
 const COMPILE_MEMORY_BYTES: usize = 16 << 20;
-/// The budget for capturing an image. It is small because no call is charged for it. A script that
-/// needs more is loaded on every call, so changing these numbers changes script results.
+/// The step and memory budget for capturing a script's image (its memory snapshot after loading).
+/// It is small because this work is not charged to any call. A script that exceeds it is reloaded
+/// on every call, at that call's expense, so changing these numbers can change script results.
 const IMAGE_STEPS_MIN: u64 = 10_000;
 const IMAGE_STEPS_PER_BYTE: u64 = 8;
 const IMAGE_MEMORY_BYTES: usize = 768 << 10;
@@ -75,8 +76,8 @@ pub struct Input<'a> {
     pub name: &'a str,
     pub keys: &'a [&'a [u8]],
     pub arguments: &'a [&'a [u8]],
-    /// Whether the call starts from the script's image instead of loading the script. This affects
-    /// the step count and object addresses.
+    /// Whether the call starts from the script's image (a memory snapshot taken after loading)
+    /// instead of loading the script. This affects the step count and object addresses.
     pub uses_image: bool,
     /// The protocol of the client that receives the reply. It does not affect the step count.
     pub protocol: Protocol,
@@ -139,7 +140,8 @@ impl Script {
             Ok(registered) => {
                 let mut copied_bytes = 0;
                 for function in registered.all(lua) {
-                    // Many functions can share one long description, and each gets a copy here.
+                    // Many functions can share one long description in Lua, but each gets a
+                    // separate copy here, so charge for every copy.
                     let text_bytes =
                         function.name.len() + function.description.map_or(0, <[u8]>::len);
                     lua.spend(200 + 8 * text_bytes);
@@ -194,8 +196,8 @@ impl Script {
         Outcome { reply: stop.map_or(Ok(reply), Err), steps }
     }
 
-    /// Returns the image that a call starts from. The result does not depend on the cache, because
-    /// images are captured with their own budget.
+    /// Returns the image (memory snapshot) that a call starts from, if any. The result is the same
+    /// on a cache hit or miss, because images are captured under a separate budget.
     fn image<'i>(&self, images: &'i mut Images, input: &Input) -> Option<&'i Image> {
         if !input.uses_image {
             return None;
@@ -208,8 +210,8 @@ impl Script {
         image.filter(|image| image.fits(input.budget))
     }
 
-    /// Only `try_call` and `load_bytecode` may run code that raises a Lua error, because Lua exits
-    /// the process on an uncaught error.
+    /// Runs the script and encodes its result. Lua exits the process on an uncaught error, so code
+    /// that can raise one must run inside `try_call` or `load_bytecode`.
     fn execute<'a>(&self, lua: Lua<'a>, loaded: Option<Value<'a>>, input: &Input) -> &'a [u8] {
         match self.call(lua, loaded, input) {
             Ok(value) => replies::encode(lua, value),
@@ -217,7 +219,8 @@ impl Script {
         }
     }
 
-    /// `loaded` is the result of [`Script::load`] if the call started from an image.
+    /// Calls the script or library function. If the call started from an image (memory snapshot),
+    /// `loaded` holds the earlier result of [`Script::load`].
     fn call<'a>(
         &self,
         lua: Lua<'a>,

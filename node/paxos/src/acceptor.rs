@@ -19,8 +19,8 @@ use crate::settings::Limits;
 
 /// Maximum number of entries that `hole_count` scans. The log may hold a million entries.
 const HOLE_SCAN_ENTRIES_MAX: usize = 1 << 16;
-/// Number of entries that `check_invariants` inspects at each end of the undelivered part of the
-/// log.
+/// Number of entries that `check_invariants` inspects at each end of the range from the first
+/// unchosen slot to the last slot.
 const ENTRIES_CHECKED: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -42,8 +42,8 @@ pub(crate) struct Acceptor {
     entries: BTreeMap<Slot, Entry>,
     size: LogSize,
     pub(crate) first_kept: Slot,
-    /// The latest report from a leader, as (ballot, slot): every entry below `slot` that this node
-    /// accepts under `ballot` is chosen.
+    /// The latest commit position received from a leader, as (ballot, slot). Every entry below
+    /// `slot` that this node accepts under `ballot` is chosen.
     chosen_below: (Ballot, Slot),
 }
 
@@ -61,8 +61,8 @@ pub(crate) enum PrepareReply {
     Promise { raised: bool },
     /// The acceptor has promised a higher ballot.
     Reject,
-    /// The Prepare covers trimmed slots, or the candidate is missing too many entries for a
-    /// Promise.
+    /// The candidate must catch up first: its Prepare covers trimmed slots, or it is missing more
+    /// entries than a Promise may carry.
     Behind,
 }
 
@@ -71,7 +71,8 @@ pub(crate) enum AcceptReply {
     /// The acceptor accepted the entry, which must now be written to the journal.
     NewlyAccepted,
     /// The acceptor has already accepted this value under this ballot, or knows that it is chosen.
-    /// The value does not have to be journaled again, but a new promise does.
+    /// The value does not have to be journaled again. However, if this Accept raised the promised
+    /// ballot, the new promise must be journaled.
     AlreadyAccepted,
     /// A different value is already chosen in this slot. The proposer must learn that value.
     OtherValueChosen(Value),
@@ -151,14 +152,16 @@ impl Acceptor {
         if rule!(PromiseNeverGoesBack, ballot < self.promised) {
             return PrepareReply::Reject;
         }
-        // The acceptor no longer knows what it accepted in trimmed slots. The candidate would
-        // assume that they are empty, and could overwrite a chosen value (PITFALLS 61, 100).
+        // The acceptor no longer knows what it accepted in trimmed slots. If it made a promise, the
+        // candidate would assume that those slots are empty, and could overwrite a chosen value
+        // (PITFALLS 61, 100).
         if rule!(NoPromiseForTrimmedSlots, from_slot < self.first_kept) {
             return PrepareReply::Behind;
         }
         // The candidate may be missing a million entries, and reporting them all would block the
         // event loop for a second. Make it catch up on the chosen entries first. The limit is twice
-        // the window, because even a healthy candidate can lag that much.
+        // the maximum number of bytes in flight, because even a healthy candidate can lag that
+        // much.
         let missing_bytes =
             self.memory_from(from_slot).saturating_sub(self.memory_from(first_unchosen));
         if missing_bytes > 2 * limits.window_bytes as u64 {
@@ -355,8 +358,8 @@ impl Acceptor {
         bytes + before.sum::<u64>()
     }
 
-    /// Returns the lowest slot such that the entries from there up to `below` total at most
-    /// `tail_bytes`.
+    /// Returns the first slot of the longest run of entries that ends just before `below` and uses
+    /// at most `tail_bytes` of memory.
     pub(crate) fn start_of_tail(&self, below: Slot, tail_bytes: u64) -> Slot {
         let mut bytes = self.memory_from(Slot::FIRST) - self.memory_from(below.max(Slot::FIRST));
         let mut start = Slot::FIRST;

@@ -16,9 +16,9 @@ use crate::ballot::{NodeId, Slot};
 ///
 /// **Why it is safe to change the lease length L and the clock drift ρ:**
 /// - A ballot's leases use the L and ρ of that ballot's configuration.
-/// - Each grant states its own length, and the leader relies on it for that length minus ρ. Nodes
-///   may therefore even use different values of L, if `paxos-node format` was run with different
-///   settings files.
+/// - Each grant states its own length, and the leader relies on the grant for that length, reduced
+///   by ρ percent. Nodes may therefore even use different values of L, if `paxos-node format` was
+///   run with different settings files.
 /// - By the time a node learns that configuration k + 1 is chosen, no lease from configuration k is
 ///   valid. If the leader of configuration k proposed the change, it ended its own lease in the
 ///   same step in which the change was chosen. If a leader with a higher ballot re-proposed the
@@ -64,7 +64,7 @@ impl LeaseTerms {
     /// The default allows two hosts to slew their clocks by 10% in opposite directions (PITFALLS
     /// 117).
     pub const DRIFT_PERCENT_DEFAULT: u32 = 20;
-    /// With a larger ρ, the usable part of a lease would be too short.
+    /// With a larger clock drift, too little of a lease would remain after subtracting the drift.
     pub const DRIFT_PERCENT_MAX: u32 = 50;
 }
 
@@ -127,9 +127,10 @@ pub struct Addresses {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Adds a member, always as a learner. It may share its name and addresses with the voter
-    /// `in_place_of` that it is going to replace, because both may be the same machine.
-    /// `store_version` is the newest store version that the new member's binary supports, if known.
+    /// Adds a member, always as a learner. If `in_place_of` names a voter that the new member is
+    /// going to replace, the two may share a name and addresses, because they may be the same
+    /// machine. `store_version` is the newest store version that the new member's binary supports,
+    /// if known.
     Add { node: NodeId, member: Member, in_place_of: Option<NodeId>, store_version: Option<u32> },
     /// Promotes a caught-up learner to a voter.
     Promote(NodeId),

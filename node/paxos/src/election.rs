@@ -62,13 +62,13 @@ pub(crate) enum Decision {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Health {
-    /// True if this node can accept proposals. False if, for example, its disk is full or a record
-    /// has been waiting 500 ms for its fsync.
+    /// True if this node can accept proposals. False if, for example, its disk is full or a journal
+    /// record has been waiting 500 ms for an fsync.
     pub(crate) can_accept: bool,
     pub(crate) disk_full: bool,
     pub(crate) data_bytes_max: u64,
     pub(crate) command_bytes_max: u64,
-    /// True if the store lags far behind the log.
+    /// True if the store (the state machine) is far behind in applying the log.
     pub(crate) store_lags: bool,
     pub(crate) wants_reports: bool,
 }
@@ -77,8 +77,8 @@ pub(crate) struct Health {
 /// has failed.
 #[derive(Clone, Copy, Debug, Default)]
 struct Backoff {
-    /// This node does not start an election before this time. Set when its own candidacy or
-    /// leadership ends, and cleared when a new leader is elected.
+    /// This node does not start an election before this time. Set when this node loses an election
+    /// or stops being the leader, and cleared when a new leader is elected.
     own_until_us: u64,
     /// This node does not start an election before this time, because it promised another
     /// candidate's ballot and is giving that candidate time to finish.
@@ -131,8 +131,8 @@ const MINUTE_US: u64 = 60_000_000;
 /// After this long without an Accept, heartbeats are sent half as often.
 const IDLE_AFTER_US: u64 = 5_000_000;
 /// An idle node doubles its heartbeat interval only if the result is within this limit. The limit
-/// is below 100 ms, because an event loop that has not run for 100 ms assumes that its process was
-/// paused.
+/// is below 100 ms, because the event loop treats a 100 ms gap between iterations as a process
+/// pause.
 const IDLE_INTERVAL_US_MAX: u64 = 80_000;
 
 impl Election {
@@ -211,8 +211,9 @@ impl Election {
         if now_us < missed_us { missed_us.min(next_us + interval_us / 4) } else { now_us }
     }
 
-    /// Returns the sequence number of the last heartbeat from `peer` and the time since it arrived,
-    /// or (0, 0) if there has been none.
+    /// Returns the sequence number of the last heartbeat from `peer` and the time since that
+    /// heartbeat arrived, or (0, 0) if none has arrived. This node echoes both values in its next
+    /// heartbeat to `peer`.
     pub(crate) fn echo_to(&self, peer: NodeId, now_us: u64) -> (u64, u64) {
         match self.peers.get(&peer) {
             Some(Peer { heartbeat, received_us: Some(received_us), .. }) => {
@@ -273,8 +274,8 @@ impl Election {
     // ---- events -------------------------------------------------------------------------------
 
     /// Called when this node promises `ballot`. If the candidate is another node, this node does
-    /// not start an election until the candidate has had time to complete phase 1. If phase 1 takes
-    /// longer, the candidate reports that in its heartbeats.
+    /// not start an election until the candidate has had time to complete phase 1. A candidate that
+    /// needs more time says so in its heartbeats.
     pub(crate) fn on_promised(&mut self, ballot: Ballot, now_us: u64) {
         if ballot.node != self.settings.id {
             self.followed = self.followed.filter(|followed| followed.ballot >= ballot);
@@ -286,8 +287,9 @@ impl Election {
         }
     }
 
-    /// Called when a newer configuration takes effect, which ends every leader's ballot. If there
-    /// was a leader (`led`), this node gives it time to start a new ballot or transfer leadership.
+    /// Called when a newer configuration takes effect, which invalidates all ballots of the
+    /// previous one. If the cluster had a leader (`led`), this node delays its next election, so
+    /// that the leader has time to start a new ballot or transfer leadership.
     pub(crate) fn on_configuration(&mut self, members: &BTreeSet<NodeId>, led: bool, now_us: u64) {
         self.peers.retain(|node, _| members.contains(node));
         self.followed = None;
@@ -302,8 +304,9 @@ impl Election {
     /// timeout, so that a leader does not lose its quorum because a single connection closed.
     pub(crate) fn on_disconnected(&mut self, peer: NodeId) -> bool {
         let was_leader = self.followed.is_some_and(|followed| followed.node == peer);
-        // With the highest-id strategy, keep following the leader. It may reconnect, and this node
-        // suspects it anyway after two heartbeat intervals of silence.
+        // With the highest-id strategy, keep following the leader even though its connection
+        // closed. The leader may reconnect. If it does not, it times out after two heartbeat
+        // intervals anyway.
         let is_gone = was_leader && self.settings.election == ElectionStrategy::Ballot;
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.on_new_connection();
@@ -327,17 +330,18 @@ impl Election {
         }
     }
 
-    /// Called when this node's ballot ends. The node backs off for a random time before its next
-    /// candidacy, and for longer after each failed attempt. Otherwise dueling proposers could
-    /// preempt each other indefinitely, leaving the cluster without a leader (PITFALLS 21).
+    /// Called when this node stops being the leader or a candidate. The node backs off for a random
+    /// time before its next candidacy, and for longer after each failed attempt. Otherwise dueling
+    /// proposers could preempt each other indefinitely, leaving the cluster without a leader
+    /// (PITFALLS 21).
     pub(crate) fn on_deposed(&mut self, reason: Deposed, led: bool, now_us: u64) {
         let timing = self.settings.timing;
         self.eligible_since_us = None;
         match reason {
             // Back off so that a better-connected node can take over.
             Deposed::LostQuorum => self.wait_until(now_us + 2 * timing.silence_us),
-            // After promising a higher ballot, this node waits for that candidate. See
-            // `on_promised`.
+            // No backoff is needed. If this node has promised a higher ballot, `on_promised`
+            // already makes it wait for that candidate.
             Deposed::OwnPromise
             | Deposed::HigherId
             | Deposed::NewConfiguration
@@ -345,10 +349,11 @@ impl Election {
             Deposed::Nacked | Deposed::Superseded | Deposed::GaveUp => {
                 let attempts = self.backoff.attempts;
                 // This node's phase 1 failed, but another node may succeed, for example because it
-                // already holds large values. Back off long enough for another node to start and
-                // finish an attempt. The backoff is short after a first Nack, which usually just
-                // means that two nodes started at the same time. It is also short with the
-                // highest-id strategy, because no other node would try in the meantime.
+                // already has the large values that this node would have to download. Back off long
+                // enough for another node to start and finish an attempt. There are two exceptions
+                // with a short backoff. A first Nack usually just means that two nodes started at
+                // the same time. With the highest-id strategy, no other node would try in the
+                // meantime.
                 let is_first_nack = reason == Deposed::Nacked && attempts <= 1;
                 let lets_others_try =
                     !led && !is_first_nack && self.settings.election == ElectionStrategy::Ballot;
@@ -374,9 +379,9 @@ impl Election {
         first_us.saturating_mul(1 << self.backoff.attempts.min(20)).min(self.longest_phase1_us())
     }
 
-    /// Returns the maximum phase 1 timeout. It is long enough to receive the largest possible
-    /// promise (one maximum-size value, or all values in flight) even if it is queued behind
-    /// earlier messages of the same size.
+    /// Returns the maximum phase 1 timeout. It allows enough time to transmit the largest possible
+    /// promise twice, because the promise may be queued behind earlier messages of the same size.
+    /// The largest promise holds either one maximum-size value or all values in flight.
     pub(crate) fn longest_phase1_us(&self) -> u64 {
         let Settings { timing, limits, .. } = &self.settings;
         timing.phase1_us_max + transmit_us(2 * limits.window_bytes.max(VALUE_BYTES_MAX))
@@ -395,7 +400,8 @@ impl Election {
         !continues
     }
 
-    /// True if `ballot` is the last known leader's ballot for a newer configuration.
+    /// True if `ballot` belongs to the same node as the last known leader but to a newer
+    /// configuration, which means that this leader is continuing after a configuration change.
     pub(crate) fn continues_leadership(&self, ballot: Ballot) -> bool {
         let previous = self.history.newest;
         previous.node == ballot.node && previous.configuration < ballot.configuration
@@ -428,7 +434,8 @@ impl Election {
         self.followed.map_or(0, |followed| now_us.saturating_sub(followed.heard_us))
     }
 
-    /// Returns the leader that this node follows, even if it is no longer working.
+    /// Returns the leader that this node follows, even if that leader has timed out or lost its
+    /// quorum.
     pub(crate) fn followed(&self) -> Option<(NodeId, Ballot)> {
         self.followed.map(|followed| (followed.node, followed.ballot))
     }
@@ -455,8 +462,8 @@ impl Election {
     ///
     /// A paused node receives no messages, so its peers would appear to be silent (PITFALLS 104).
     /// To compensate, the times of their last messages are advanced by the length of the pause.
-    /// That length is the time since the last call, minus the heartbeat interval that normally
-    /// elapses between two calls.
+    /// That length is the time since the last tick, minus the heartbeat interval that may normally
+    /// elapse between two ticks.
     pub(crate) fn detect_pause(&mut self, now_us: u64) -> u64 {
         let since_tick_us = now_us.saturating_sub(self.last_tick_us);
         let interval_us = self.settings.timing.heartbeat_us + self.idle_delay_us(now_us);

@@ -6,7 +6,8 @@ use std::ops::Range;
 
 use crate::ballot::Slot;
 
-/// Minimum total size of the entries between two marks, except between the last two.
+/// Minimum total size of the entries between two consecutive elements of `Evicted::marks`. Only the
+/// last two elements may be closer together.
 const MARK_BYTES: u64 = 256 << 10;
 
 /// The range of evicted slots, whose entries were dropped from memory but are still in the journal.
@@ -21,7 +22,7 @@ pub struct Evicted {
 }
 
 impl Evicted {
-    /// `bytes` is the approximate size of the entries in `slots`.
+    /// Creates the evicted range `slots`. `bytes` is the approximate total size of its entries.
     pub fn new(slots: Range<Slot>, bytes: u64) -> Evicted {
         let mut evicted = Evicted::none(slots.start);
         evicted.extend(slots.end, bytes);
@@ -67,7 +68,8 @@ impl Evicted {
         self.last_mark().1 - self.total_before(slot)
     }
 
-    /// Interpolates, assuming that all entries between two marks have the same size.
+    /// Returns the cumulative size of the entries before `slot`. Between two marks, it interpolates
+    /// by assuming that all entries have the same size.
     fn total_before(&self, slot: Slot) -> u64 {
         let slot = slot.max(self.slots().start);
         let next = self.marks.partition_point(|(marked, _)| *marked <= slot);

@@ -13,8 +13,9 @@
 //! lease. While the lease lasts, no value can therefore be chosen that this leader did not propose
 //! (C. Gray & D. Cheriton, *Leases*, SOSP '89).
 //!
-//! Grants are not persisted. After a restart, an acceptor behaves as if it had just granted the
-//! promised ballot the longest lease that an earlier process could have granted.
+//! Grants are not persisted. After a restart, an acceptor therefore assumes that it has just
+//! granted a lease to the ballot it promised, with the longest length that it could have used
+//! before the restart.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -37,8 +38,8 @@ pub(crate) fn usable_us(length_us: u64, drift_percent: u32) -> u64 {
     (length_us - drift_us).saturating_sub(MARGIN_US)
 }
 
-/// The acceptor's side of the lease protocol. It grants leases only to the ballot that it has
-/// promised. A grant's expiry never moves earlier, unless the leader releases the grant.
+/// The acceptor's side of the lease protocol. The acceptor grants leases only to the ballot that it
+/// has promised. A grant never ends earlier than announced, unless the leader releases it.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Granter {
     granted: Option<Granted>,
@@ -73,7 +74,8 @@ impl Granter {
     }
 
     /// True if messages for `ballot` must wait until the lease grant expires. A new ballot from the
-    /// same leader does not have to wait, because that leader has ended its old lease.
+    /// node that holds the grant does not have to wait, because that node gave up its old lease
+    /// before starting the ballot.
     pub(crate) fn blocks(&self, ballot: Ballot, now_us: u64) -> bool {
         self.granted.is_some_and(|granted| {
             let is_of_other_node = ballot.node != granted.ballot.node;
@@ -155,8 +157,9 @@ pub(crate) struct Holder {
     /// When the lease expires, on this node's clock. 0 until a quorum has granted it for the first
     /// time.
     expires_us: u64,
-    /// The leader has been without a lease since this time or since `expires_us`, whichever is
-    /// later. It steps down if that lasts too long.
+    /// The earliest time from which this leader counts as being without a lease. If `expires_us` is
+    /// later, that time is used instead. The leader steps down if it goes without a lease for too
+    /// long.
     without_since_us: u64,
 }
 
@@ -235,8 +238,9 @@ impl Holder {
     }
 
     /// For the model checker: hashes the lease and its grants, relative to the current time.
-    /// - A grant's age is capped at its length, because all expired grants are equivalent. They are
-    ///   still hashed, because a test may break the rule that expired grants do not count.
+    /// - A grant's age is capped at its length, because all expired grants are equivalent. Expired
+    ///   grants are still hashed, because a test may break the rule that expired grants do not
+    ///   count.
     /// - `older` is the number of heartbeats sent after the one that the grant replies to.
     /// - The hash ignores how long the leader has been without a lease. That only determines when
     ///   the leader steps down, which the model checker covers by dropping all of a leader's
@@ -258,9 +262,9 @@ impl Holder {
         now_us.saturating_sub(self.without_since_us.max(self.expires_us))
     }
 
-    /// Called if this leader was paused for `late_us`, or did not request lease grants during that
-    /// time. The missing grants then do not indicate that other nodes are unreachable, so the
-    /// leader waits longer.
+    /// Postpones by `late_us` the time at which this leader steps down for lack of a lease. Called
+    /// if the leader was paused or did not request lease grants, because missing grants then do not
+    /// mean that other nodes are unreachable.
     pub(crate) fn extend_deadlines(&mut self, late_us: u64, now_us: u64) {
         let since_us = self.without_since_us.max(self.expires_us);
         self.without_since_us = since_us.saturating_add(late_us).min(now_us.max(since_us));

@@ -64,13 +64,13 @@
 //! while replica.leading().is_none() {
 //!     now.mono_us += 5_000;
 //!     replica.tick(now, &mut output);
-//!     written += std::mem::apply(&mut output).records.len() as u64; // the journal would fsync here
+//!     written += std::mem::take(&mut output).records.len() as u64; // the journal would fsync here
 //!     replica.durable(now, Position(written), &mut output);
 //! }
-//! written += std::mem::apply(&mut output).records.len() as u64;
+//! written += std::mem::take(&mut output).records.len() as u64;
 //! replica.durable(now, Position(written), &mut output);
 //! let id = replica.propose(now, "set x 1".into(), &mut output).expect("is leader");
-//! written += std::mem::apply(&mut output.records).len() as u64;
+//! written += std::mem::take(&mut output.records).len() as u64;
 //! assert!(output.applicable.iter().all(|(_, value)| *value == Value::Noop), "not on disk yet");
 //! replica.durable(now, Position(written), &mut output);
 //! let (_slot, value) = output.applicable.pop().expect("now it is chosen");

@@ -27,7 +27,8 @@ impl LogSize {
         *bytes = (*bytes + entry_bytes(value)).saturating_sub(previous.map_or(0, entry_bytes));
     }
 
-    /// Subtracts the entries below `first_kept`. `removed` yields them in descending slot order.
+    /// Subtracts the sizes of the entries below `first_kept`. `removed` yields those entries in
+    /// descending slot order.
     pub(crate) fn trim<'a>(
         &mut self,
         first_kept: Slot,
@@ -40,8 +41,9 @@ impl LogSize {
         }
     }
 
-    /// Returns the first slot of the section after the one that contains `slot`, and the total size
-    /// of all entries from there on. The caller adds the few entries in between.
+    /// Returns the slot at which the next section after `slot` starts, and the total size of all
+    /// entries at or above that start. The caller adds the sizes of the few entries between `slot`
+    /// and that start.
     pub(crate) fn bytes_after(&self, slot: Slot) -> (Slot, u64) {
         let next = Slot((slot.0 - slot.0 % SECTION_SLOTS).saturating_add(SECTION_SLOTS));
         (next, self.0.range(next..).map(|(_, bytes)| bytes).sum())
@@ -57,7 +59,8 @@ mod tests {
     use crate::ballot::{Ballot, NodeId};
     use crate::message::BatchId;
 
-    /// Entries arrive out of order, some are replaced, and the log is trimmed in between.
+    /// The tracked size must stay exact when entries arrive out of order, some are replaced, and
+    /// the log is trimmed between rounds.
     #[test]
     fn size_is_exact_in_any_order_of_arrival() {
         let mut acceptor = Acceptor::new(Ballot::ZERO, BTreeMap::new(), Slot::FIRST);

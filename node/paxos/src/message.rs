@@ -37,7 +37,8 @@ pub enum Value {
     Noop,
     /// Client commands, as opaque bytes that only the `node` crate interprets.
     Batch { id: BatchId, payload: Bytes },
-    /// A new configuration (a stop sign). It governs the slots above this entry.
+    /// A new cluster configuration (a "stop sign" in the Paxos literature). It governs the slots
+    /// above this entry.
     Configuration { id: BatchId, configuration: Configuration },
 }
 
@@ -91,7 +92,7 @@ pub struct Heartbeat {
     /// The sequence number of this heartbeat, counted from the start of the sender's process.
     pub sequence: u64,
     /// The sequence number of the newest heartbeat that the sender has received from the recipient,
-    /// or 0 if there is none. It proves that the connection works in both directions.
+    /// or 0 if there is none. This echo proves that the connection works in both directions.
     pub echo: u64,
     /// Time since the heartbeat identified by `echo` arrived. Used to compute the round-trip time.
     pub echo_age_us: u64,
@@ -99,30 +100,31 @@ pub struct Heartbeat {
     pub promised: Ballot,
     /// The sender's ballot if it is currently the leader, otherwise `None`.
     pub leading: Option<Ballot>,
-    /// The working leader as far as the sender knows, or the sender's successor during a leadership
-    /// transfer. A candidate whose phase 1 is taking a long time names itself, so that no other
-    /// node starts an election.
+    /// The node that the sender considers a working leader (alive and able to reach a quorum).
+    /// During a leadership transfer, this is the sender's successor. A candidate whose phase 1 is
+    /// taking a long time reports its own id, so that no other node starts an election.
     pub working_leader: Option<NodeId>,
     /// True if the sender can currently accept proposals. False while its disk is stalled, for
     /// example.
     pub can_accept: bool,
-    /// True if the sender's disk is nearly full. A leader also sets this if it cannot reach a
-    /// quorum of voters with free disk space, which tells nodes with nearly full disks to accept
-    /// proposals too.
+    /// True if the sender's disk is nearly full. A leader also sets this flag if it cannot reach a
+    /// quorum of voters with free disk space. Followers with nearly full disks then resume
+    /// accepting proposals.
     pub full: bool,
     /// The sender's wall-clock time.
     pub wall_ms: u64,
-    /// True if the sender's store lags far behind its log, or needs time for a snapshot.
+    /// True if the sender's store (the state machine) is far behind in applying the log, or needs
+    /// time for a snapshot.
     pub store_lags: bool,
-    /// True if the sender wants to be notified of every chosen slot immediately, even if it has no
-    /// proposal in that slot.
+    /// True if the sender wants the leader to notify it of every chosen slot immediately, even if
+    /// the slot holds no command from the sender's clients.
     pub wants_reports: bool,
     /// Maximum size of the sender's in-memory data, or 0 for no limit.
     pub data_bytes_max: u64,
     /// Maximum command size that the sender has memory for, or 0 for no limit.
     pub command_bytes_max: u64,
-    /// True if the sender can reach a quorum that can accept proposals, and does not have to catch
-    /// up first.
+    /// True if the sender can reach a quorum that can accept proposals, and would not have to catch
+    /// up before becoming leader.
     pub quorum_connected: bool,
     /// The nodes with which the sender has recently exchanged heartbeats in both directions.
     pub connected: Vec<NodeId>,
@@ -180,14 +182,14 @@ pub enum Message {
         entries: Vec<PromisedEntry>,
         first_unchosen: Slot,
         /// The acceptor's wall-clock time. A new leader uses the times in the promises to
-        /// initialize the log's clock (DESIGN §3, Time in the log).
+        /// initialize the clock that timestamps log entries (DESIGN §3, Time in the log).
         wall_ms: u64,
     },
     /// The acceptor rejects a message for `ballot` because it has promised a higher ballot.
     Nack { ballot: Ballot, promised: Ballot },
     /// The acceptor rejects a message for `ballot` because the message refers to trimmed slots, or
-    /// because the candidate is missing too many entries for a Promise. The ballot's proposer may
-    /// have to catch up and start a new ballot.
+    /// because the candidate is missing more entries than a Promise may carry. The ballot's
+    /// proposer may have to catch up and start a new ballot.
     Behind { ballot: Ballot, first_kept: Slot, first_unchosen: Slot },
     /// Phase 2a: the leader of `ballot` proposes `value`. For `chosen_below`, see [`Heartbeat`].
     Accept { ballot: Ballot, slot: Slot, value: Value, chosen_below: Slot },
@@ -227,22 +229,24 @@ pub enum Message {
     /// it serves the read with the id `read`.
     ReadIndex { read: u64 },
     /// The reply to `ReadIndex`. `slot` is `None` if the sender is not the leader. `clock_ms` is
-    /// the leader's log time, which only the `node` crate sets and reads.
+    /// the time on the leader's clock for timestamping log entries. Only the `node` crate sets and
+    /// reads it.
     ReadFrom { read: u64, slot: Option<Slot>, clock_ms: u64 },
     /// A follower forwards its clients' commands to the leader of `ballot`. The `node` crate
-    /// interprets the bytes, and resends them if they are lost.
+    /// interprets `batch`, and resends the commands if the message is lost.
     Forward { ballot: Ballot, batch: Bytes },
-    /// The leader of `ballot` reports chosen slots to a follower whose clients are waiting for
-    /// them. For `below`, see `chosen_below` in [`Heartbeat`].
+    /// The leader of `ballot` tells a follower that all slots below `below` are chosen, because
+    /// that follower's clients are waiting for those slots. `below` has the same meaning as
+    /// `chosen_below` in [`Heartbeat`].
     ChosenBelow { ballot: Ballot, below: Slot },
-    /// An `Accept` that refers to its value by id, because the value is large and the recipient
-    /// reported it in its promise. A recipient that no longer holds the value ignores this message,
-    /// and the leader then resends it as a full `Accept`.
+    /// An `Accept` that carries only the id of its value. The leader uses it for a large value that
+    /// the recipient listed in its promise and thus already has. A recipient that no longer holds
+    /// the value ignores this message, and the leader then sends a full `Accept`.
     AcceptHeld { ballot: Ballot, slot: Slot, id: BatchId },
 }
 
-/// Decodes a list of log entries with a bound on their number. A 1-byte entry takes about 100 bytes
-/// in memory, so the message size limit alone is not enough.
+/// Decodes a list of log entries, and rejects it if it has too many. Limiting the message size is
+/// not enough, because an entry of 1 byte on the wire takes about 100 bytes in memory.
 fn read_list<T: BorshDeserialize>(bytes: &mut impl Read) -> io::Result<Vec<T>> {
     let count = u32::deserialize_reader(bytes)?;
     if count > Message::ENTRIES_MAX {
@@ -258,9 +262,10 @@ impl Message {
     /// `Limits::chunk_bytes` keeps real messages far below this.
     pub const ENTRIES_MAX: u32 = 1 << 16;
 
-    /// True for the messages that a removed member needs in order to learn of its removal, announce
-    /// it, and transfer leadership. The recipient must drop all other messages from a removed
-    /// member, because its key may have been stolen.
+    /// True for the message types that a removed member must be able to send in order to learn of
+    /// its removal, announce the removal, and transfer leadership. The recipient must drop all
+    /// other messages from a removed member, because that member's private key may have been
+    /// stolen.
     pub fn is_allowed_after_removal(&self) -> bool {
         use Message::{CatchUp, Chosen, Heartbeat, Learned, Prepare, Release};
         matches!(

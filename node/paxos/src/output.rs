@@ -15,7 +15,7 @@ use crate::ballot::{Ballot, NodeId, Slot};
 use crate::configuration::Configuration;
 use crate::message::{BatchId, Envelope, Message, Value};
 
-/// A position in the sequence of records that a replica has produced since it started.
+/// A position in the sequence of journal records that a replica has produced since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(pub u64);
 
@@ -40,7 +40,7 @@ pub enum Record {
     /// chosen one.
     ///
     /// The replica never produces an empty range, and ignores any that it reads. The `node` crate
-    /// uses empty ranges for its markers.
+    /// uses empty ranges to encode its own bookkeeping records (see `Marker`).
     ChosenRange { from: Slot, below: Slot },
     /// Slots below this one are covered by a durable snapshot, so their records may be missing. The
     /// node replies to Prepares and Accepts for them with `Behind`.
@@ -87,7 +87,8 @@ pub enum Note {
     /// Phase 1 completed and this node is now the leader. It re-proposes `adopted` entries from
     /// earlier leaders, and fills `noops` gaps with no-ops.
     Elected { ballot: Ballot, adopted: u64, noops: u64, phase1_us: u64 },
-    /// This node's ballot ended. `led` is false if it was still a candidate.
+    /// This node stopped being the leader or a candidate under `ballot`. `led` is false if it was
+    /// still a candidate.
     Deposed { ballot: Ballot, led: bool, reason: Deposed },
     /// The known leader changed. The new leader may be this node.
     Following { leader: Option<NodeId>, ballot: Ballot },
@@ -95,7 +96,8 @@ pub enum Note {
     Rejected { ballot: Ballot, promised: Ballot },
     /// This acceptor rejected a message from node `to`, which has to catch up first.
     RepliedBehind { to: NodeId },
-    /// This node marked `count` accepted entries as chosen, based on the leader's report.
+    /// This node marked `count` accepted entries as chosen, because the leader reported that their
+    /// slots are chosen.
     MarkedChosen { count: u64 },
     /// `slot` was chosen. `phase2_us` is the time since the first Accept for this slot.
     Tallied { slot: Slot, phase2_us: u64 },
@@ -109,8 +111,9 @@ pub enum Note {
     /// This leader is transferring leadership because `to` can reach a member that this leader
     /// cannot.
     BetterConnected { to: NodeId },
-    /// This leader, or recently replaced leader, resigns because it is slow. Its quorum round trip
-    /// is `own_us`, compared with `successor_us` for `to`.
+    /// This node resigns because it is slow. It is either the leader or was replaced as leader only
+    /// recently. A quorum takes `own_us` to reply to this node, but only `successor_us` to reply to
+    /// `to`.
     Slow { to: NodeId, own_us: u64, successor_us: u64 },
     /// The leadership transfer to `to` timed out.
     TransferTimedOut { to: NodeId },
@@ -120,16 +123,17 @@ pub enum Note {
     /// the configuration and discards the entries above it. Once the configuration is chosen, the
     /// leader reruns phase 1.
     ConfigurationAdopted { number: u32, slot: Slot },
-    /// A newer configuration ended `ballot`, which already had votes from other nodes.
+    /// This node abandoned `ballot` because a newer configuration took effect, discarding votes
+    /// that it had already received from other nodes.
     TallyVoided { ballot: Ballot },
     /// This node ignored a message for `ballot`, whose configuration it does not know.
     UnknownConfiguration { ballot: Ballot },
-    /// A configuration change removed this node, and a quorum of the new voters has that change.
-    /// This node may now stop.
+    /// A configuration change removed this node, and a quorum of the new voters has that change on
+    /// disk. This node may now shut down.
     Removed { number: u32 },
 }
 
-/// Why this node's ballot ended.
+/// Why this node stopped being the leader or a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Deposed {
     /// A peer replied that it has promised a higher ballot.
@@ -169,7 +173,8 @@ pub struct Output {
     pub unknown: Vec<BatchId>,
     /// Commands that members forwarded to this leader. See [`Message::Forward`].
     pub forwarded: Vec<(NodeId, Bytes)>,
-    /// Confirmed reads. Each may be served once its slot is applied.
+    /// Reads for which leadership has been confirmed. Each read may be served once the slot paired
+    /// with it has been applied.
     pub reads: Vec<(ReadId, Slot)>,
     /// Reads that this node can no longer serve.
     pub reads_rejected: Vec<ReadId>,
@@ -181,7 +186,8 @@ pub struct Output {
     /// Set when this node has just become leader: the wall-clock time at which the new leader's
     /// clock starts (DESIGN §3, Time in the log).
     pub leader_clock_ms: Option<u64>,
-    /// The number of the configuration that removed this node. Set once the node may stop.
+    /// The number of the configuration that removed this node from the cluster. Set once it is safe
+    /// for the node to shut down.
     pub tombstone: Option<u32>,
     pub notes: Vec<Note>,
 }

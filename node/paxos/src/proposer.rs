@@ -32,8 +32,8 @@ impl Proposer {
         }
     }
 
-    /// Returns the lowest slot for which this ballot still needs votes. It needs them even if this
-    /// node has since learned from a peer that the slot is chosen.
+    /// Returns the lowest slot for which this node's ballot still needs votes. The votes are needed
+    /// even if this node has since learned from a peer that the slot is chosen.
     pub(crate) fn first_open_slot(&self) -> Option<Slot> {
         match self {
             Proposer::Following => None,

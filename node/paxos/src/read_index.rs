@@ -46,7 +46,8 @@ struct Read {
     requester: Requester,
     /// The slot that must be applied before the read is served.
     slot: Slot,
-    /// The first round that can confirm this read.
+    /// The number of the first quorum round that can confirm this read. Earlier rounds started
+    /// before the read arrived.
     first_round: u64,
 }
 
@@ -93,9 +94,9 @@ impl ReadIndex {
         }
     }
 
-    /// Counts an Accepted as a confirmation for the current round if its slot was proposed after
-    /// the round started. Such an Accepted proves that this leader's ballot was still the sender's
-    /// promised ballot.
+    /// Counts an `Accepted` message as a confirmation for the current round if its slot was
+    /// proposed after the round started. Such a message proves that the sender had not promised a
+    /// higher ballot when the round started.
     pub(crate) fn on_accepted(&mut self, from: NodeId, slot: Slot) {
         if let Some(round) = self.in_progress.as_mut().filter(|round| slot >= round.from_slot) {
             round.tally.add(from);

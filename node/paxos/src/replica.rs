@@ -66,7 +66,8 @@ pub struct PeerView {
     /// True if this node and the peer have recently exchanged heartbeats in both directions.
     pub connected: bool,
     pub round_trip_us: Option<u64>,
-    /// The peer's first unchosen slot, according to its last report.
+    /// The first slot that the peer does not know to be chosen, according to the last message in
+    /// which it reported this.
     pub first_unchosen: Slot,
     pub can_accept: bool,
 }
@@ -88,7 +89,8 @@ pub struct Replica {
     configuration: Configuration,
     membership: Membership,
     acceptor: Acceptor,
-    /// The evicted slots. The range ends at `acceptor.first_kept`.
+    /// The slots whose entries were evicted from memory but are still in the journal. The range
+    /// ends at `acceptor.first_kept`.
     evicted: Evicted,
     proposer: Proposer,
     learner: Learner,
@@ -105,9 +107,9 @@ pub struct Replica {
     catch_up: CatchUp,
     /// The leader that was last reported to the event loop, so that only changes are reported.
     reported_leader: Option<NodeId>,
-    /// The time of the current call.
+    /// The time that the event loop passed to the current call into the replica.
     now: Now,
-    /// The output of the current call. Empty between two calls.
+    /// Collects the output of the current call into the replica. Empty between calls.
     output: Output,
 }
 
@@ -308,7 +310,8 @@ impl Replica {
     /// immediately probes which peers are reachable. A closed connection never ends a lease.
     pub fn disconnected(&mut self, now: Now, peer: NodeId, output: &mut Output) {
         self.call(now, output, |replica| {
-            // Forget the peer's store version, because it may come back with a different release.
+            // Forget the peer's store version, because the peer may reconnect running a different
+            // release.
             replica.membership.store_versions.remove(&peer);
             let was_leader = replica.election.on_disconnected(peer);
             if was_leader {
@@ -359,8 +362,8 @@ impl Replica {
             first_kept <= first_unchosen,
             "cannot trim below {first_kept}: only slots below {first_unchosen} are chosen"
         );
-        // Write the record even if the acceptor has nothing to remove. After a restart, the journal
-        // may still hold old entries that the acceptor did not load.
+        // Journal the new trim position even if the acceptor has no entries to remove. After a
+        // restart, the journal may still hold old entries that the acceptor did not load.
         if first_kept > self.journal.trimmed_below {
             self.call(self.now, output, |replica| replica.record_trimmed_below(first_kept));
         }
@@ -413,9 +416,10 @@ impl Replica {
     }
 
     /// Returns the records that start a new journal segment: the state that must survive the
-    /// deletion of older segments. Call this before the replica produces further records, because
-    /// the journal fsyncs the returned state first. Otherwise a crash could leave the journal with
-    /// a configuration but without the slots below it.
+    /// deletion of older segments. Call this before the replica produces the records that will
+    /// follow the checkpoint, because the journal fsyncs the checkpoint first. A checkpoint taken
+    /// later could contain a new configuration, and a crash could then preserve that configuration
+    /// but lose the slots below it.
     pub fn checkpoint(&self) -> Vec<Record> {
         vec![
             Record::Promised(self.acceptor.promised),
@@ -424,7 +428,8 @@ impl Replica {
         ]
     }
 
-    /// True if [`Replica::checkpoint`] would return these records. Much faster than calling it.
+    /// True if [`Replica::checkpoint`] would return `records`. This is much faster than building a
+    /// checkpoint and comparing it.
     pub fn has_checkpoint(&self, records: &[Record]) -> bool {
         matches!(
             records,

@@ -63,8 +63,8 @@ impl Timing {
     };
 }
 
-/// The minimum bandwidth to each peer that the timeouts assume. A 100 Mbit/s link is enough for a
-/// leader with eight followers.
+/// The minimum bandwidth to each peer that the timeouts assume: about 1 MB/s. At this rate, a 100
+/// Mbit/s link is enough for a leader with eight followers.
 const LINK_BYTES_PER_MS_MIN: usize = 1 << 10;
 
 /// Returns the extra time that a message of `bytes` bytes may take to reach a peer. 0 for small
@@ -85,8 +85,8 @@ pub struct Limits {
 impl Limits {
     /// True if a follower may deliver another chosen value to the event loop in the current step,
     /// having already delivered `values` values totaling `bytes` bytes. Delivering too many in one
-    /// step would delay its heartbeats. The limit allows for all the values that a leader can have
-    /// in flight, and for one full `Chosen` message.
+    /// step would delay its heartbeats. The limit is high enough for all the values that a leader
+    /// can have in flight, and also for one full `Chosen` message.
     pub(crate) fn may_deliver_more(&self, values: usize, bytes: usize) -> bool {
         let is_window = values < 2 * self.window_slots as usize && bytes <= self.window_bytes;
         is_window || values * Value::CHOSEN_OVERHEAD_BYTES + bytes < 2 * self.chunk_bytes

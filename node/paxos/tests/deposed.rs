@@ -70,8 +70,8 @@ fn timers_that_continue_after_their_ballot_are_detected() {
         let violation = std::panic::catch_unwind(|| activity_after_deposition(depose, 0));
         paxos::break_rules(&[]);
         // The mutant is detected if `activity_after_deposition` reports an error or the core
-        // panics. There is one exception: when an operator asks n1 to take over again, n1 replaces
-        // its old ballot anyway, so the broken rule has no effect.
+        // panics. There is one exception: when an operator asks n1 to take over again, n1 starts a
+        // new ballot in place of the old one, so the broken rule has no effect.
         let is_noticed = !matches!(violation, Ok(None)) || name.starts_with("an operator");
         assert!(is_noticed, "{name}");
     }

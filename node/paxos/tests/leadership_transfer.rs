@@ -1,6 +1,6 @@
-//! Leadership transfers in which one message is lost, delayed or duplicated, for every message of a
-//! transfer. The test checks that at most one node holds a lease, that the cluster ends up with a
-//! leader, and that no write is lost.
+//! Tests leadership transfer with one message lost, delayed or duplicated, trying each message of
+//! the transfer in turn. The test checks that at most one node holds a lease, that the cluster ends
+//! up with a leader, and that no write is lost.
 //!
 //! The test first records the messages of a fault-free transfer, so the list of messages is always
 //! up to date. The scripts named `transfer_…` show some of these cases step by step.
@@ -56,7 +56,8 @@ struct TransferTest {
     /// The fsync in progress on each node: its completion time in microseconds, and the journal
     /// position that it covers.
     syncs: BTreeMap<NodeId, (u64, usize)>,
-    /// Messages sent since the leader was asked to transfer its leadership. `None` before that.
+    /// Messages sent since the leader was asked to transfer its leadership. `None` until the
+    /// transfer is requested.
     sent: Option<Vec<MessageId>>,
     /// Number of ballots started before the transfer.
     begun: usize,
@@ -191,8 +192,8 @@ const BALLOTS_MAX: usize = 2;
 /// Maximum duration of a transfer, even if one of its messages is lost, late or duplicated.
 const SETTLED_MS: u64 = 700;
 
-/// Simulates one leadership transfer. `breaks` is called once the cluster has a leader, and may
-/// break a protocol rule. Returns the result and the trace.
+/// Simulates one leadership transfer. The `breaks` callback runs once the cluster has a leader, so
+/// that a mutation test can disable a protocol rule. Returns the result and the trace.
 fn play(plan: Plan, records_trace: bool, breaks: impl Fn()) -> (Result<(), String>, Vec<String>) {
     let mut test = TransferTest::new(plan, records_trace);
     test.elect_first_leader();
@@ -238,8 +239,8 @@ fn cluster_recovers_if_one_transfer_message_is_lost_late_or_duplicated() {
     }
 }
 
-/// Simulates many leadership transfers, each with one lost, delayed or duplicated message. `breaks`
-/// may break a protocol rule.
+/// Simulates many leadership transfers, each with one lost, delayed or duplicated message. The
+/// `breaks` callback lets a mutation test disable a protocol rule.
 fn run_all_faults(breaks: impl Fn() + Copy) -> impl Iterator<Item = (Plan, Result<(), String>)> {
     let fault_free = [(0, 0), (100, 0), (0, 20), (100, 20)].map(|(lease_ms, sync_ms)| Plan {
         lease_ms,

@@ -202,14 +202,14 @@ enum Strategy {
     Ballot {
         lease_ms: u64,
     },
-    /// The node with the highest id leads, so the test mirrors the ids: the last node takes the
-    /// role of n1.
+    /// The node with the highest id leads. The test therefore reverses the node ids in the
+    /// scenario, so that the last node takes the role of n1.
     HighestId,
 }
 
-/// Number of extra ballots allowed with the highest-id strategy. A node that has just lost its
-/// links may start an election before it notices that its messages are not arriving, which makes
-/// the other nodes start another one.
+/// Number of extra ballots allowed with the highest-id strategy. A node that has just been
+/// partitioned may start an election before it notices that its messages are being lost. The other
+/// nodes then have to hold a second election.
 const HIGHEST_ID_EXTRA_BALLOTS: usize = 2;
 
 #[test]
@@ -250,8 +250,9 @@ fn nodes_start_no_ballots_if_no_node_can_lead() {
     }
 }
 
-/// During a rolling preset change, only some nodes use the highest-id strategy (PITFALLS 88). Each
-/// node crashes once and restarts, after which leadership must be stable.
+/// While the cluster switches to another configuration preset one node at a time, only some nodes
+/// use the highest-id strategy (PITFALLS 88). In each case, one node crashes and restarts, after
+/// which leadership must be stable.
 #[test]
 #[ignore = "slow"]
 fn nodes_with_different_strategies_keep_one_leader() {
@@ -299,7 +300,8 @@ fn mirrored(text: &str, nodes: u32) -> String {
     text.lines().map(line).collect::<Vec<String>>().join("\n")
 }
 
-/// Simulates this fault. Returns the final leader and the number of ballots, or what went wrong.
+/// Simulates `scenario`. Returns the final leader and the number of ballots started, or an error
+/// message.
 fn outcome(scenario: &Scenario, strategy: Strategy) -> Result<(String, usize), String> {
     let Scenario { cluster, fault_commands, settles_ms, non_leaders, .. } = scenario;
     let nodes: u32 = if cluster.contains("nodes=5") { 5 } else { 3 };

@@ -36,16 +36,16 @@ use crate::model::broken::{STATES_MAX, STOP_SIGN, model_for, models};
 use crate::model::search::search;
 use paxos::{NodeId, Rule, break_rules};
 
-/// For each mutant, the first test that detected it in an earlier search. Each line has the name of
-/// the mutant and the test: `script NAME`, `seed NUMBER` or `model`.
+/// For each mutant (injected bug), the first test that detected it in an earlier run. Each line has
+/// the name of the mutant and the test: `script NAME`, `seed NUMBER` or `model`.
 const KNOWN_CATCHES: &str = include_str!("mutants.txt");
 /// Simulator seeds that detected a mutant in earlier runs. The test tries them before the models,
 /// because the models take longer.
 const SEEDS_FIRST: [u64; 18] =
     [0, 2, 4, 7, 8, 16, 24, 35, 43, 47, 55, 212, 288, 711, 1_007, 1_047, 2_448, 2_741];
 const SEEDS_MAX: u64 = 20_000;
-/// Number of simulator seeds to try for a mutant that changes some script's output without
-/// violating an invariant there.
+/// Number of simulator seeds to try for a mutant that changes a script's output but causes no
+/// violation in any script.
 const SEEDS_IF_OUTPUT_CHANGED: u64 = 100;
 
 #[derive(Clone, Copy, Debug)]
@@ -221,8 +221,9 @@ fn paired_rules_cause_a_violation_only_if_both_are_broken() {
     }
 }
 
-/// Each schedule is made safe by certain rules. Breaking them must change the output of the
-/// schedule's script. The test `every_mutant_is_caught` checks for the violation itself.
+/// Each schedule (a fixed sequence of events) is safe only because of certain protocol rules.
+/// Breaking those rules must change the output of the schedule's script. The test
+/// `every_mutant_is_caught` checks that a violation results.
 #[test]
 fn every_schedule_changes_its_output_without_its_rule() {
     let mut untouched = Vec::new();
@@ -262,7 +263,7 @@ fn invariants_detect_a_lease_that_outlives_its_ballot() {
     cluster.take_over(NodeId(1));
     cluster.run(100, 5, &[]);
     with_broken_rules(&[Rule::LeaseEndsWithBallot], || cluster.give_up_store(NodeId(1)));
-    // The harness checks the invariants again, because no rule is broken now.
+    // No rule is broken any longer, so the harness resumes checking invariants on this tick.
     cluster.tick(NodeId(1));
 }
 

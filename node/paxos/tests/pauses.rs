@@ -128,9 +128,9 @@ fn entry_points_list_all_methods_that_take_the_time() {
     assert_eq!(found, listed);
 }
 
-/// A replica treats the time between two ticks as a pause of its process, but first subtracts the
-/// normal heartbeat interval. Otherwise a node on a slow host, where every tick is late, would
-/// never suspect a dead leader.
+/// A replica treats the time between two ticks, minus the normal heartbeat interval, as a pause of
+/// its own process, and does not count it as silence from its peers. Without the subtraction, a
+/// node on a slow host, where every tick is late, would never suspect a dead leader.
 #[test]
 fn node_with_late_ticks_still_suspects_a_dead_leader() {
     for tick_ms in [5, 30, 60] {

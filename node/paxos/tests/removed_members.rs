@@ -31,7 +31,7 @@ fn messages_from_a_removed_member_are_ignored() {
         Message::Heartbeat(heartbeat),
         Message::Nack { ballot, promised: newer },
         Message::Release { ballot, first_unchosen: Slot::FIRST },
-        // The node must not iterate over all slots up to this one.
+        // The node must not loop over all slots up to this huge forged slot number.
         Message::Release { ballot: Ballot { round: 0, ..ballot }, first_unchosen: Slot(1 << 62) },
     ] {
         let (settings, on_disk) = (Settings::new(NodeId(1), 7, 7), OnDisk::default());

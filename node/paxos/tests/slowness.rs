@@ -5,8 +5,8 @@ use crate::harness::script::{parse, play};
 
 const SEEDS: u64 = 24;
 
-/// Starts a cluster led by n1, and runs the commands that `write` generates for that number of
-/// nodes.
+/// Starts a cluster led by n1, and runs the script commands that `write` generates. `write`
+/// receives the cluster size.
 fn simulate(write: impl Fn(&mut Chance, u64) -> String) {
     for seed in 0..SEEDS {
         let mut chance = Chance::new(seed);

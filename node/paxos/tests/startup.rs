@@ -101,9 +101,9 @@ fn disks(history: History) -> Vec<Disk> {
                 let fits = match history {
                     History::Commands => true,
                     History::Change => second == Nothing,
-                    // Ballot 2 belongs to the new configuration, which is in slot 1. It is
-                    // therefore used only above slot 1, and only a node that knows the new
-                    // configuration promises it.
+                    // Ballot 2 belongs to the new configuration, which is chosen in slot 1. The
+                    // ballot is therefore used only above slot 1, and only nodes that know the new
+                    // configuration can promise it.
                     History::Changed => {
                         !matches!(first, Open(2) | Chosen(2))
                             && !matches!(second, Open(1) | Chosen(1))
@@ -167,7 +167,8 @@ fn write_disks(cluster: &mut Cluster, history: History, disks: &[Disk; 3]) {
     let next = Configuration { number: 1, slot: Slot(1), ..cluster.configuration.clone() };
     let id = |slot: usize| BatchId { incarnation: 77, counter: slot as u64 };
     let is_change = |slot: usize| slot == 0 && history != History::Commands;
-    // All ballots propose the same value in a slot, because the later leader adopted it.
+    // Both ballots propose the same value in a slot, because the later leader adopted the earlier
+    // leader's value.
     let value = |slot: usize| match is_change(slot) {
         true => Value::Configuration { id: id(slot), configuration: next.clone() },
         false => Value::Batch { id: id(slot), payload: "x".into() },

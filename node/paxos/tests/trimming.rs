@@ -10,9 +10,10 @@ use paxos::{
     Output, Record, Replica, Settings, Slot, Value,
 };
 
-/// A node restarts from a snapshot. Its journal still holds accepted entries below the snapshot,
-/// but the node does not load them. When it trims these entries, it must record the trim. Otherwise
-/// it would report these slots as empty if it later lost its snapshots.
+/// A node restarts from a snapshot. Its journal still holds accepted entries for slots that the
+/// snapshot covers, but the node does not load them. When it trims these entries, it must still
+/// record the trim in its journal. Otherwise, if it later lost its snapshots, it would report these
+/// slots as empty instead of trimmed.
 #[test]
 fn a_trim_after_a_restart_is_recorded() {
     let id = NodeId(1);
@@ -93,8 +94,9 @@ fn slots_chosen_after_a_snapshot_are_delivered_in_chunks() {
     assert_eq!(next, 2_000);
 }
 
-/// A candidate first passes all slots that it knows to be chosen to its store, and starts its
-/// ballot above them. Otherwise the other nodes would resend these entries to it.
+/// A candidate first passes all slots that it knows to be chosen to its store, and then runs phase
+/// 1 only for the slots above them. Otherwise the other nodes would needlessly resend the chosen
+/// entries.
 #[test]
 fn candidate_starts_its_ballot_above_all_known_chosen_slots() {
     let (mut replica, mut output) = (follower(), Output::default());
@@ -122,8 +124,8 @@ struct LogRange {
 }
 
 /// PITFALLS 72: the leader of a three-node cluster has failed. Each of the other two knows the log
-/// up to some slot, and has trimmed part of it. In every combination, one of them can bring the
-/// other up to date, either as leader or in its reply to a Prepare.
+/// up to some slot, and has trimmed part of it. In every combination, the node that is ahead must
+/// bring the other up to date, either as leader or in its reply to a Prepare.
 #[test]
 #[ignore = "slow"]
 fn node_that_is_behind_catches_up_from_any_trimmed_log() {
@@ -138,9 +140,9 @@ fn node_that_is_behind_catches_up_from_any_trimmed_log() {
                     let replica = cluster.replica(id).expect("the node is running");
                     let (known, kept) = (replica.first_unchosen().0, replica.first_kept().0);
                     let has = LogRange { known, kept };
-                    // The node may keep one slot more than expected: if it starts from a snapshot
-                    // and has learned that the last slot of this snapshot is chosen, it keeps the
-                    // entry of this slot.
+                    // The node may keep one more slot than expected. If it starts from a snapshot
+                    // and has learned that the snapshot's last slot is chosen, it keeps that slot's
+                    // entry.
                     let keeps_last = log_range.kept == log_range.known && kept + 1 == known;
                     assert!(
                         known == log_range.known && (kept == log_range.kept || keeps_last),
@@ -171,10 +173,10 @@ fn node_that_is_behind_catches_up_from_any_trimmed_log() {
     assert_eq!(seen_ranges.len(), 26, "{seen_ranges:?}");
 }
 
-/// The leader has failed, and the node with the highest id is missing 3 or 10 log entries. The
-/// other node can report 3 entries in its Promise, but not 10 at once, so in that case the
-/// candidate must catch up first. The cluster must then elect a leader. With the highest-id
-/// strategy, only the candidate can lead.
+/// The leader has failed, and the candidate (the node with the highest id) is missing 3 or 10 log
+/// entries. The remaining node can fit 3 entries into its Promise but not 10, so with 10 the
+/// candidate must catch up first. In both cases the cluster must elect a leader, even with the
+/// highest-id strategy, where only this candidate can lead.
 #[test]
 fn candidate_missing_much_of_the_log_catches_up_first() {
     let ballot = ElectionStrategy::Ballot;
@@ -240,8 +242,8 @@ fn cluster_after_leader_crash(source: LogRange, behind: LogRange) -> Cluster {
     }
     cluster.crash(LEADER, 0);
     for (id, LogRange { known, kept }) in [(SOURCE, source), (BEHIND, behind)] {
-        // This node must have trimmed its entire log. Restart it, because a node that starts from
-        // its snapshot loads no entries below the snapshot.
+        // This test case requires the node's entire log to be trimmed. Restart the node to achieve
+        // that: when it starts from its snapshot, it loads no entries that the snapshot covers.
         if known == kept {
             cluster.crash(id, 0);
             cluster.start(id);

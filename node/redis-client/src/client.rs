@@ -47,8 +47,8 @@ pub struct Target {
 impl Target {
     /// Returns a target for a cluster without authentication.
     pub fn open(nodes: Vec<String>) -> Target {
-        // The timeout is longer than the default `hold_ms`, so that a node's rejection arrives
-        // before it expires.
+        // Use a timeout longer than the default `hold_ms` (how long a node lets a request wait), so
+        // that the client receives the node's error reply instead of timing out.
         Target {
             nodes,
             redirects: None,
@@ -198,7 +198,8 @@ impl Client {
     pub async fn connected(&mut self) -> Result<Connection, String> {
         match self.connection.take() {
             Some(connection) if connection.is_open() => return Ok(connection),
-            // The node closed the connection. A command sent on it would have an unknown outcome.
+            // The node has closed the connection, so do not use it: a command sent on it would end
+            // with an unknown outcome.
             Some(_) => self.switch_to_next_node(),
             None => {}
         }
@@ -258,8 +259,8 @@ impl Client {
 }
 
 /// Returns the address in `known` that matches a redirect. Without this check, a malicious node
-/// could redirect to any address, which would then receive the password and the command. Redirects
-/// have no brackets around IPv6 addresses.
+/// could redirect to any address, which would then receive the password and the command. Brackets
+/// are ignored in the comparison, because redirects omit them around IPv6 addresses.
 pub fn find_redirect<'a>(known: &'a [String], moved_to: &str) -> Option<&'a String> {
     known.iter().find(|address| address.replace(['[', ']'], "") == moved_to)
 }

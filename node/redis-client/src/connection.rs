@@ -83,8 +83,8 @@ impl Connection {
         Connection::open_through(address, address, tls, timeout).await
     }
 
-    /// Connects to the node at `address` by way of `route`. The node's certificate must be valid
-    /// for `address`.
+    /// Connects to `route`, an alternative address for the node at `address`. The node's
+    /// certificate must still be valid for `address`.
     pub async fn open_through(
         route: &str,
         address: &str,
@@ -136,8 +136,8 @@ impl Connection {
         Connection { reply_bytes_max, ..self }
     }
 
-    /// Enables TCP keepalive. Without it, a client that only listens would not notice that its node
-    /// exited during a partition.
+    /// Enables TCP keepalive. Without it, a client that only receives, such as a subscriber, would
+    /// not notice that its node exited during a partition.
     pub fn keep_alive(&self) -> io::Result<()> {
         sockopt::set_tcp_keepidle(self.stream.socket(), KEEPALIVE_INTERVAL)?;
         sockopt::set_tcp_keepintvl(self.stream.socket(), KEEPALIVE_INTERVAL)?;

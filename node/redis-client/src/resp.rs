@@ -11,8 +11,8 @@ const DEPTH_MAX: usize = 16;
 pub(crate) const REPLY_BYTES_MAX: usize = 129 << 20;
 /// Maximum length of a string or array: twice Redis's maximum string length.
 const LENGTH_MAX: i64 = 1 << 30;
-/// A reply may have at most one element per this many bytes of the maximum reply length. An element
-/// takes as little as three bytes on the wire, but much more in memory.
+/// Limits the number of array elements in a reply to the maximum reply length divided by this
+/// value. An element takes as little as three bytes on the wire, but much more in memory.
 const BYTES_PER_ELEMENT: usize = 16;
 /// Maximum length of a line, such as an error.
 const LINE_BYTES_MAX: usize = 64 << 10;

@@ -39,7 +39,8 @@ fn pieces<'a>(text: &'a [u8], radix: u32, marker: &str) -> Option<Pieces<'a>> {
 }
 
 fn exponent(text: &[u8]) -> Option<(i64, &[u8])> {
-    /// Exponents saturate here. No input has enough digits to offset an exponent this large.
+    /// Larger exponents are clamped to this value. That cannot change the result, because no input
+    /// has enough digits to offset an exponent this large.
     const EXPONENT_MAX: i64 = 1 << 40;
     let ([b'+' | b'-', unsigned @ ..] | unsigned) = text;
     let (digits, rest) = split_digits(unsigned, 10);
@@ -65,7 +66,8 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, &[u8])> {
         if mantissa >> 60 == 0 {
             mantissa = mantissa << 4 | value;
         } else {
-            // The remaining digits matter only for breaking a tie.
+            // The mantissa is full. Record only whether a further digit is nonzero, because that
+            // can break a tie when rounding.
             mantissa |= u64::from(value != 0);
             power += 4;
         }
@@ -88,7 +90,8 @@ fn nearest(mantissa: u64, power: i64) -> f64 {
         let below_half = (1 << (dropped_bits - 1)) - 1;
         (mantissa + below_half + (mantissa >> dropped_bits & 1)) >> dropped_bits
     };
-    // The leading bit of a normal number carries into the exponent field and adds one to it.
+    // For a normal number, `rounded` includes the implicit leading bit. Adding it carries into the
+    // exponent field, which supplies the missing 1.
     let bits = (((last_bit_power - POWER_MIN) as u128) << FRACTION_BITS) + rounded;
     f64::from_bits(bits.min(f64::INFINITY.to_bits().into()) as u64)
 }

@@ -21,21 +21,22 @@ use super::command::{Command, put_word};
 /// The name of the command that carries a [`Request`] as its only argument.
 pub const NAME: &[u8] = b"GATEWAY";
 /// The protocol version. A node serves gateways of this version and all earlier ones, because
-/// gateways are upgraded after the cluster. It replies to a request for a newer version with a
-/// [`Frame::Rejection`].
+/// gateways are upgraded after the cluster. The node replies to a request for a newer version with
+/// a [`Frame::Rejection`].
 pub const VERSION: u16 = 1;
-/// The client name of a shared upstream connection, shown to operators. Only nodes of release 0.2
-/// act on it, because they predate [`UpstreamKind`].
+/// The client name of a shared upstream connection, shown to operators. Nodes of release 0.2 also
+/// use this name to recognize such a connection, because they predate [`UpstreamKind`].
 pub const SHARED_UPSTREAM_NAME: &str = "gateway-shared";
-/// The shortest timeout that a client is expected to have. A client that disconnects sooner is
-/// assumed to have simply finished sending.
+/// The shortest timeout that a client is expected to have. A client that disconnects sooner than
+/// this after its last command is assumed to have finished sending, not to have timed out.
 pub const TIMED_OUT_US: u64 = 100_000;
 /// Limits for [`Chunk::further`].
 pub const FURTHER_COUNT_MAX: usize = 511;
 pub const FURTHER_BYTES_MAX: usize = 256 << 10;
 
-/// A random number known only to its gateway and the nodes. It must never appear in a command
-/// reply, log or HTTP endpoint, because it grants access to the session's replies.
+/// Identifies a gateway session with a random number, known only to that gateway and the nodes. It
+/// must never appear in a command reply, log or HTTP endpoint, because it grants access to the
+/// session's replies.
 #[derive(
     Clone,
     Copy,
@@ -50,16 +51,17 @@ pub const FURTHER_BYTES_MAX: usize = 256 << 10;
 )]
 pub struct SessionId(pub u128);
 
-/// Identifies a chunk. The store executes a chunk only if its session exists and has seen only
-/// lower numbers. Numbers start at 1, and a gateway never reuses one.
+/// Identifies a chunk, so that it is executed at most once. The store executes a chunk only if its
+/// session exists and its number is higher than any that the session has seen. Numbers start at 1,
+/// and a gateway never reuses one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct ChunkId {
     pub session: SessionId,
     pub number: u64,
 }
 
-/// Assigns an id to the next command on the connection, which may be any command. All earlier
-/// commands must already have their replies.
+/// A group of commands that is executed at most once. Its first command, which may be any command,
+/// follows this request on the connection. All earlier commands must already have their replies.
 ///
 /// The node replies with a [`Frame::Executed`] for each command that the store executed, followed
 /// by [`Frame::End`]. It may end a chunk after any command, and the gateway then resends the rest.
@@ -103,8 +105,8 @@ pub struct Position {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Resumption {
     pub position: Position,
-    /// How many frames of the message at `position` the client has received. Each matching pattern
-    /// adds a frame.
+    /// How many frames of the message at `position` the client has received. One message can
+    /// produce several frames, because it is delivered again for each matching pattern.
     pub seen_count: u32,
     /// Channels, patterns and shard channels.
     pub names: [Vec<Vec<u8>>; 3],
@@ -114,10 +116,12 @@ pub struct Resumption {
 /// older nodes ignore it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UpstreamKind {
-    /// The gateway is older than release 0.3, and does not understand [`Frame::Postponed`].
+    /// The gateway sent no kind, so it is older than release 0.3 and does not understand
+    /// [`Frame::Postponed`].
     #[default]
     Unstated,
-    /// The connection belongs to a single client, whose address is given as the gateway sees it.
+    /// The connection carries the commands of a single client. The field is that client's address
+    /// as the gateway sees it.
     Own(Option<SocketAddr>),
     /// The connection is shared, so one chunk can contain commands from several clients.
     Shared,
@@ -177,12 +181,13 @@ pub enum Request {
     /// Creates a session through the log. The reply is [`Frame::End`].
     Open(SessionId),
     Chunk(Chunk),
-    /// Determines through the log the outcome of a chunk whose connection broke. If the store
-    /// executed the chunk, the node resends its frames. Otherwise its number is voided, and the
-    /// reply is [`Frame::End`]. The reply is [`Frame::Unknown`] if the session is gone or this node
-    /// does not have the replies.
+    /// Determines, by way of a log entry, the outcome of a chunk whose connection broke. If the
+    /// store executed the chunk, the node resends its frames. Otherwise the chunk's number is
+    /// voided, so that it can never be executed, and the reply is [`Frame::End`]. The reply is
+    /// [`Frame::Unknown`] if the session is gone or this node does not have the replies.
     Settle(ChunkId),
-    /// Has the same effect as modifying a watched key. There is no reply.
+    /// Makes the client's next `EXEC` abort, as if a watched key had been modified. There is no
+    /// reply.
     BreakWatch,
     /// Resubscribes without sending confirmations. The node replies with the missed messages and
     /// [`Frame::End`], or with [`Frame::Unknown`] if it does not have all of them.
@@ -194,9 +199,9 @@ pub enum Request {
         indexes: Range<u32>,
     },
     /// A chunk whose commands are all in [`Chunk::further`], so that it can start with `MULTI`. If
-    /// the node cannot take even the first command, it *declines* the chunk with a [`Frame::Reply`]
-    /// that belongs to no command. The gateway then sends that command another way. Requires
-    /// [`Capabilities::BLOCKS`].
+    /// the node cannot run even the first command in this form, it *declines* the chunk with a
+    /// [`Frame::Reply`] that belongs to no command. The gateway then resends the commands without
+    /// using this request. Requires [`Capabilities::BLOCKS`].
     Blocks(Chunk),
 }
 
@@ -222,20 +227,22 @@ pub struct Status {
     pub shareable: Vec<String>,
     #[borsh(skip)]
     pub capabilities: Capabilities,
-    /// The blocking commands that a shared connection may send in [`Request::Blocks`]. The chunk
-    /// ends before such a command if it would block. Empty unless requested.
+    /// The blocking commands, such as `blpop`, that may be sent on a shared connection in
+    /// [`Request::Blocks`]. If such a command would block, the node ends the chunk before it. Empty
+    /// unless the request set `with_commands`.
     #[borsh(skip)]
     pub pops: Vec<String>,
 }
 
-/// The requests that a node supports within [`VERSION`]. A higher value includes the lower ones.
-/// Adding a request does not bump `VERSION`, because nodes that were rolled back would then reject
-/// the gateway.
+/// Which optional requests a node supports within the same protocol [`VERSION`]. A higher value
+/// includes the lower ones. Adding a request does not bump `VERSION`, because nodes that were
+/// rolled back would then reject the gateway.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Capabilities(u8);
 
 impl Capabilities {
-    /// Release 0.3. Earlier releases advertise nothing, which decodes as the default value.
+    /// The node supports the requests added in release 0.3. Earlier releases advertise nothing,
+    /// which decodes as the default value.
     pub const RELEASE_0_3: Capabilities = Capabilities(1);
     /// The node also supports [`Request::Blocks`], because store version 3 is in effect.
     pub const BLOCKS: Capabilities = Capabilities(2);
@@ -277,12 +284,14 @@ pub enum Frame<'a> {
     Executed(&'a [u8]),
     End,
     Unknown,
-    /// The chunk's first command is now blocked on a key. The frame carries the form of the command
-    /// that resumes the wait on another node, with each `$` of `XREAD` replaced by an ID.
+    /// The chunk's first command is now blocked on a key. The frame carries the command to resend
+    /// if the wait must resume on another node. For `XREAD`, each `$` in that command is replaced
+    /// by a concrete stream ID.
     Blocked(Command<'a>),
-    /// The chunk's first command is long-running and is waiting for its dry run. The chunk's number
-    /// is still unused. On a shared connection, the node has dropped the further commands, so the
-    /// gateway may resend them immediately.
+    /// The chunk's first command is a long write, which the node must try in a dry run before
+    /// executing it. The chunk's number is still unused, so the gateway can still void the chunk.
+    /// On a shared connection, the node has dropped the chunk's other commands, so the gateway may
+    /// resend them immediately.
     Postponed,
     /// Output that is neither a reply nor a Pub/Sub message: an invalidation or a `MONITOR` line.
     Push(&'a [u8]),
@@ -382,8 +391,8 @@ impl Request {
         }
         let mut body = command.words_after(1).next()?;
         let request = decode(&mut body)?;
-        // A newer gateway may send additional fields, and the node must still be able to read its
-        // version.
+        // Tolerate trailing bytes in requests that carry a version: a newer gateway may send
+        // additional fields, and the node must still be able to read the version.
         let has_version = matches!(request, Request::Status { .. } | Request::Upstream { .. });
         (has_version || body.is_empty()).then_some(request)
     }

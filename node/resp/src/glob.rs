@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(matches(&[&pattern[..], b"b"].concat(), &[b'a'; 500], &mut 10_000), Ok(false));
     }
 
-    /// The step for one star must not scan the stars that follow it. If it did, this test would run
+    /// Processing one `*` must not scan all the `*`s that follow it. If it did, this test would run
     /// for hours.
     #[test]
     fn long_run_of_stars_is_fast() {

@@ -44,9 +44,9 @@ impl RequestLimits {
         LINE_BYTES_MAX.min(self.command_bytes_max)
     }
 
-    /// Returns the error for a request that exceeds a limit: `early` before authentication,
-    /// otherwise `text`. `early` does not mention a setting, because the pre-authentication limits
-    /// are fixed.
+    /// Returns the error for a request that exceeds a limit. The message is `early` if the client
+    /// has not authenticated yet, and `text` otherwise. `early` does not mention a setting, because
+    /// the pre-authentication limits are fixed.
     fn limit_error(&self, early: String, text: String) -> ProtocolError {
         let early = format!("{early} before AUTH");
         invalid(if self.authenticated { text } else { early })
@@ -109,7 +109,8 @@ pub struct RequestParser {
     /// Number of bytes still missing from the current argument, including its line ending. 0
     /// between arguments.
     missing_bytes: usize,
-    /// Number of bytes of this request that [`RequestParser::release`] has returned.
+    /// Number of bytes of this request that the caller has already discarded after calling
+    /// [`RequestParser::release`].
     released_bytes: usize,
     /// The arguments received so far.
     command: CommandBuf,
@@ -225,7 +226,8 @@ impl RequestParser {
     /// Consumes the next bytes of an argument that arrives in pieces. Returns `None` if more are
     /// needed.
     fn continue_argument(&mut self, buffer: &[u8]) -> Option<()> {
-        /// Room for the short arguments that follow a value.
+        /// Extra capacity for the short arguments that may follow a large value, such as the
+        /// options of `SET`.
         const OPTIONS_BYTES: usize = 1 << 10;
         if self.released_bytes >= RESERVES_AFTER_BYTES {
             self.command.reserve(self.missing_bytes + OPTIONS_BYTES);
@@ -296,7 +298,6 @@ impl RequestParser {
         Ok(Some(ParsedRequest { consumed: end + 1, command }))
     }
 
-    /// Resets the parser for the next request.
     fn reset(&mut self) {
         self.missing = None;
         self.released_bytes = 0;

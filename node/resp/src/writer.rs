@@ -1,8 +1,9 @@
 //! Encodes replies as RESP into small buffers, up to a size limit.
 //!
 //! A command streams its reply instead of building a tree, and never checks how much memory is
-//! left. Past the limit, the writer only counts bytes. The command therefore has the same effect on
-//! every node, and the node finds out how much memory the full reply would need.
+//! left. Past the limit, the writer only counts bytes. The command therefore runs to completion and
+//! has the same effect on every node, whatever the limit, and the node finds out how much memory
+//! the full reply would need.
 
 use super::double::DoubleText;
 
@@ -48,7 +49,8 @@ impl ReplyWriter {
         self.protocol == Protocol::Resp3
     }
 
-    /// The length of the reply so far. It is also a position for [`Self::insert_array`].
+    /// The length of the reply so far. The value can later be passed as `position` to
+    /// [`Self::insert_array`].
     pub fn len_bytes(&self) -> usize {
         self.len_bytes
     }
@@ -92,7 +94,7 @@ impl ReplyWriter {
         if !self.full.is_empty() {
             self.close_piece();
             self.last.reserve_exact(self.full_bytes);
-            // Each piece is freed before the next one is copied.
+            // Free each buffer before copying the next one, to limit peak memory usage.
             for piece in std::mem::take(&mut self.full) {
                 self.last.extend_from_slice(&piece);
             }
@@ -130,7 +132,6 @@ impl ReplyWriter {
         self.number(b':', value);
     }
 
-    /// Writes a count as an integer.
     pub fn count(&mut self, count: usize) {
         self.integer(count as i64);
     }

@@ -11,8 +11,8 @@
 //!    sockets, and exits when its last client disconnects. The new process then serves the HTTP
 //!    endpoints for both ([`totals`]).
 //!
-//! Only these processes hold the listening socket, so a crash closes the port. Otherwise requests
-//! would queue in the kernel while client libraries retry them.
+//! Only the gateway processes hold the listening socket, so a crash closes the port. If the port
+//! stayed open, requests would queue in the kernel while client libraries time out and retry them.
 //!
 //! The Unix socket is passed along with the ports. Its file is not removed when a process exits,
 //! because another process may still be listening on it. Without a listener, connections to it are
@@ -40,17 +40,18 @@ use self::siblings::{DataDir, Offer, Ports, Report};
 use self::totals::Totals;
 use crate::service::{Service, listen_for_http};
 
-/// A draining process stays alive this long after its last client disconnects, so that its final
-/// counters can be read.
+/// A draining process stays alive this long after its last client disconnects, so that its
+/// successor can read its final metrics.
 const FINAL_REPORT_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) struct GatewayService {
     running: Running,
     dir: DataDir,
     offer: watch::Sender<Offer>,
-    /// The process whose ports this one shares, until that process starts draining or exits.
+    /// The pid of the old gateway process whose listening sockets this process shares. `None` once
+    /// that process starts draining or exits.
     predecessor: Option<u32>,
-    /// The latest report from each sibling process, by pid.
+    /// The latest status and metrics of each other process of this gateway, by pid.
     siblings: BTreeMap<u32, Report>,
     totals: watch::Sender<Totals>,
 }
@@ -73,8 +74,8 @@ fn open_ports(clients: SocketAddr, http: SocketAddr) -> Result<Ports> {
     })
 }
 
-/// Returns a socket at `path` that all accounts can connect to. `shared` is the predecessor's
-/// socket, which is reused if it has the same path.
+/// Returns a socket at `path` that all local users can connect to. `shared` is the previous gateway
+/// process's socket, which is reused if it has the same path.
 fn open_socket(
     path: &Path,
     data_dir: &Path,
@@ -85,7 +86,8 @@ fn open_socket(
         _ => gateway::listen_at_path(path)?,
     };
     fs::set_permissions(path, Permissions::from_mode(0o666))?;
-    // The agent's umask keeps the logs and the siblings' sockets private.
+    // Let all users traverse the data directory. The logs and the inter-process sockets in it stay
+    // private because of the host agent's umask.
     fs::set_permissions(data_dir, Permissions::from_mode(0o711))?;
     Ok(socket)
 }
@@ -110,7 +112,8 @@ impl GatewayService {
         if let Some(path) = &own.socket {
             match open_socket(path, &settings.data_dir, shared) {
                 Ok(socket) => ports.socket = Some(socket),
-                // TCP clients need the gateway even when the disk is full.
+                // If the disk is full, start without the Unix socket, so that TCP clients are still
+                // served.
                 Err(error) if error.kind() == ErrorKind::StorageFull && predecessor.is_none() => {
                     let path = path.display();
                     tracing::warn!("cannot create {path}: {error}; free some space, and restart");
@@ -132,7 +135,7 @@ impl GatewayService {
         let (offer, offered) =
             watch::channel(Offer { status: Status::default(), ports: Some(ports) });
         let endpoints = running.endpoints();
-        // A gateway must be able to start on a full disk.
+        // Treat a failure as a warning, because a gateway must be able to start on a full disk.
         if let Err(error) = dir.serve(offered, move || endpoints("/metrics").body).await {
             tracing::warn!(
                 "cannot create a socket in data_dir: {error}; the next upgrade will require a \
@@ -165,8 +168,8 @@ impl GatewayService {
         self.totals.send_modify(|totals| totals.set_gauges(endpoints));
     }
 
-    /// Starts accepting clients as soon as this process can serve them, or no other process accepts
-    /// them.
+    /// During an upgrade, starts accepting clients as soon as this process can serve them, or as
+    /// soon as the old process stops accepting them.
     fn check_predecessor(&mut self) {
         let Some(pid) = self.predecessor else { return };
         if self.siblings.get(&pid).is_none_or(|report| report.is_draining) {

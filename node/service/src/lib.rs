@@ -21,10 +21,11 @@ use tracing_appender::rolling::{RollingFileAppender, Rotation};
 use self::gateway_service::{GatewayService, siblings};
 use self::monitor_service::MonitorService;
 
-/// The agent waits for this file, because the file system of the data directory may be mounted
-/// late.
+/// The file that marks the data directory. The host agent waits for it to appear before starting
+/// the service, because the directory's file system may be mounted late.
 const IDENTITY_FILE: &str = "identity";
-/// A gateway or monitor has no key, and no member has its id.
+/// The contents of the identity file. A gateway or monitor has no key, and uses id 0, which no
+/// cluster member has.
 const IDENTITY: &str = r#"{"id":0,"cluster_uuid":"","incarnation":"","public_key":""}"#;
 const LOG_DAYS: usize = 7;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,7 +51,8 @@ impl Runner {
             .max_log_files(LOG_DAYS)
             .filename_suffix("log")
             .build(settings.data_dir.join("trace"));
-        // A gateway must be able to start on a full disk.
+        // Log to stderr if the log file cannot be created, because a gateway must be able to start
+        // on a full disk.
         let (queue, _guard) = match files {
             Ok(files) => tracing_appender::non_blocking(files),
             Err(_) => tracing_appender::non_blocking(std::io::stderr()),
@@ -131,8 +133,9 @@ impl Runner {
         Ok(serde_json::to_string(&deliveries)?)
     }
 
-    /// Reads the status of one specific gateway process. While a deployment is unconfirmed, the
-    /// predecessor still serves the HTTP port, and its response must not confirm the deployment.
+    /// Reads the status of the gateway process `pid`. While a deployment is unconfirmed, the old
+    /// process still serves the HTTP port, and a response from that process must not confirm the
+    /// new one.
     async fn read_status_of(&self, pid: u32) -> Result<Status> {
         let status = match siblings::DataDir::open(&self.settings.data_dir)?.read(pid).await {
             Ok(report) => report.status,

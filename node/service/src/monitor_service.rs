@@ -49,8 +49,8 @@ pub(crate) struct MonitorService {
     grafana: Component,
     alertmanager: Component,
     alerting: Alerting,
-    /// When Prometheus last had current samples, or when the monitor started if it has had none
-    /// yet.
+    /// When Prometheus was last seen to have recent samples, or when the monitor started if that
+    /// has not happened yet.
     saw_nodes_at: Instant,
     dashboard_check: Periodic<Option<String>>,
     host_probes: Periodic<()>,
@@ -72,8 +72,9 @@ impl MonitorService {
             alerting: Alerting::new(settings, own, access_file, alertmanager.is_installed()),
             prometheus,
             grafana,
-            // Alertmanager can miss an alert's resolution while it restarts. If it kept its
-            // notification log, it would mistake the next outage for the same one and send nothing.
+            // Delete Alertmanager's notification log on every restart. Alertmanager can miss an
+            // alert's resolution while it is down, and with the old log it would treat the next
+            // outage as already notified and send nothing.
             alertmanager: alertmanager.remove_before_start(monitor::NOTIFICATION_LOG),
             saw_nodes_at: Instant::now(),
             dashboard_check: Periodic::new(GRAFANA_CHECK_INTERVAL),
@@ -99,7 +100,8 @@ impl MonitorService {
     /// components.
     async fn keep_components_running(&mut self, access: &Access) -> Status {
         let mut status = Status::default();
-        // The secrets can change even if `access` does not.
+        // Rewrite the Alertmanager configuration on every poll, because the secrets file can change
+        // even if `access` does not.
         if let Err(error) = self.alerting.write_config(access) {
             status.problem = Some(format!("{error:#}"));
         }
@@ -131,8 +133,8 @@ impl MonitorService {
         status
     }
 
-    /// Returns true if Prometheus would notice an outage. Otherwise raises PaxosMonitorBlind, after
-    /// a grace period long enough for a restart.
+    /// Returns true if Prometheus would notice an outage. Otherwise returns false, and raises the
+    /// PaxosMonitorBlind alert after a grace period long enough for a restart.
     fn check_prometheus(
         &mut self,
         access: &Access,
@@ -163,8 +165,8 @@ impl MonitorService {
         self.dashboard_check.run(check)?.clone()
     }
 
-    /// Probes the gateways' hosts, because Prometheus cannot distinguish a dead gateway, whose
-    /// applications are failing, from a machine that is powered off.
+    /// Probes the gateways' hosts over TCP. Prometheus alone cannot distinguish a dead gateway on a
+    /// live host, where applications are failing, from a host that is powered off.
     fn probe_gateway_hosts(&mut self, access: &Access, samples: &Samples) {
         let probe = |target: &ScrapeTarget| {
             let gauge = self.metrics.gauge_with(&GATEWAY_HOST_UP, &[&target.node]);
@@ -195,7 +197,8 @@ impl Service for MonitorService {
 
     async fn poll(&mut self, access: &Access) -> Option<Status> {
         let mut status = self.keep_components_running(access).await;
-        // Unless our Prometheus is running, another cluster's may be listening on its port.
+        // Query the Prometheus port only while our Prometheus is running. Otherwise another
+        // cluster's Prometheus may be listening on it.
         let mut samples = Samples::default();
         if self.prometheus.is_ready() {
             samples = samples::read(&self.own.components).await.unwrap_or_default();

@@ -18,10 +18,12 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use crate::status::backup_files::Environment;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Bytes kept from the start of the command's output, and again from its end.
+/// Of the command's output, only this many bytes from the start and this many from the end are
+/// retained.
 const KEPT_BYTES: usize = 128 << 10;
-/// Characters that a report shows from the start of the output, and again from its end. The start
-/// matters because a command may print the cause before a long stack trace.
+/// A failure report shows this many characters from the start of the command's output, and this
+/// many from its end. The start matters because a command may print the cause before a long stack
+/// trace.
 const REPORTED_CHARACTERS: usize = 300;
 /// Shorter environment values, such as `1` or `s3`, are not redacted in reports. They are not
 /// secrets, and replacing them would garble other words.
@@ -42,8 +44,9 @@ pub(super) fn time_limit(bytes: u64) -> Duration {
 
 impl Sender {
     /// Runs the command and checks that it read the whole snapshot. On timeout the command is left
-    /// running, and the host agent kills it together with its children. If they exited one by one,
-    /// the last stage of a pipeline could store an incomplete backup.
+    /// running, and the host agent kills it together with its children. If those processes were
+    /// killed one by one, the last stage of a pipeline could see EOF and store an incomplete
+    /// backup.
     pub(super) fn send(&self, mut snapshot: &File, bytes: u64) -> Result<(), Failure> {
         let executable = self.argv.first().map_or("", String::as_str);
         let cannot_run = |error| {

@@ -20,8 +20,8 @@ pub(super) fn poll_interval(every_ms: u64) -> Duration {
     Duration::from_millis((every_ms / 30).min(30_000))
 }
 
-/// Whether the voter `id` must send a backup now. `own.newest` must include the successes of the
-/// `others`.
+/// Whether the voter `id` must send a backup now. The caller must already have merged the
+/// successful backups in `others` into `own.newest`.
 pub(super) fn is_due(
     now_ms: u64,
     id: u32,

@@ -1,5 +1,6 @@
-//! Delivers chosen slots to the data side, dropping void entries and batches (`log/order.rs`). Only
-//! their headers are needed for this, so it never waits for the store.
+//! Delivers chosen slots to the data side, dropping the entries and batches that are void, such as
+//! duplicates (`log/order.rs`). Their headers are enough to decide this, so delivery never waits
+//! for the store.
 
 use std::collections::VecDeque;
 
@@ -77,9 +78,10 @@ pub(super) struct ChosenLog {
     /// The size in bytes of each slot that is delivered but not yet applied.
     unapplied: VecDeque<(Slot, u64)>,
     unapplied_bytes: u64,
-    /// Whether a tick has run since the data thread was last woken for unapplied slots.
+    /// Whether a tick has run since the data thread was last woken to apply slots.
     pub(super) has_ticked: bool,
-    /// Set if a configuration requires a different release. No more slots are delivered after that.
+    /// Set if a configuration requires a store version that this binary does not support. No more
+    /// slots are delivered after that.
     unsupported: Option<UnsupportedStoreVersion>,
 }
 
@@ -123,7 +125,8 @@ impl Consensus {
         &self.log.configuration
     }
 
-    /// Returns `Some` if a configuration requires a different release. The node must then stop.
+    /// Returns `Some` if a configuration requires a store version that this binary does not
+    /// support. The node must then stop.
     pub fn unsupported_store_version(&self) -> Option<UnsupportedStoreVersion> {
         self.log.unsupported
     }
@@ -137,16 +140,17 @@ impl Consensus {
         unsupported.is_none()
     }
 
-    /// Whether the store is a full window behind the log. The leader proposes no batches while its
-    /// own store lags, or while the stores that keep up do not form a quorum. Acceptors reply as
-    /// fast as their disks allow, so unapplied slots could otherwise exhaust memory.
+    /// Whether the chosen slots that the store has not applied yet total at least `window_bytes`.
+    /// The leader proposes no batches while its own store lags like this, or while the nodes whose
+    /// stores keep up do not form a quorum. Acceptors reply as fast as their disks allow, so
+    /// unapplied slots could otherwise exhaust memory.
     pub(crate) fn store_lags(&self) -> bool {
         self.log.unapplied_bytes >= self.behaviour.window_bytes
     }
 
-    /// Whether to wake the data thread for slots that none of its clients is waiting for. Always
-    /// true at the memory limit, because the data thread rejects writes until it has applied a
-    /// `DEL`.
+    /// Whether to wake the data thread to apply slots even though no local client is waiting for
+    /// them. At the memory limit it is woken for every slot, because it keeps rejecting writes
+    /// until it has applied a `DEL` that frees memory.
     pub(super) fn has_slots_to_wake_for(&mut self) -> bool {
         !self.log.unapplied.is_empty()
             && (std::mem::take(&mut self.log.has_ticked)
@@ -155,17 +159,18 @@ impl Consensus {
                 || self.memory_is_full())
     }
 
-    /// Delivers the chosen slots in the replica's output to the data side. If this node was
-    /// deposed, first drops the batches it has not proposed; their nodes resend them to the next
-    /// leader.
+    /// Delivers the chosen slots in the replica's output to the data side. If this node just lost
+    /// its leadership, first drops the batches that it has not proposed yet; the originating nodes
+    /// resend them to the next leader.
     pub(crate) fn deliver_chosen(&mut self, now: Now) {
         if self.output.notes.iter().any(|note| matches!(note, Note::Deposed { led: true, .. })) {
             self.log_time.clock = None;
             self.leading = Leading::default();
         }
         for (slot, value) in std::mem::take(&mut self.output.applicable) {
-            // Startup does not check the initial store version: a new member of an old cluster
-            // receives a snapshot, and so never needs that version.
+            // The cluster's initial store version is checked here rather than at startup. A new
+            // member of an old cluster starts from a snapshot, so it does not have to support that
+            // version.
             if slot == Slot::FIRST {
                 self.supports_configuration(&self.log.configuration.clone());
             }
@@ -227,8 +232,9 @@ impl Consensus {
                 self.counts.batches_void += 1;
             }
         }
-        // Every node waits for a leader's first entry, and reads on any node may be waiting for a
-        // time mark.
+        // A new leader's first entry concerns all nodes, because they wait for it before sending
+        // requests. So does a time mark (an entry without batches), because reads on any node may
+        // be waiting for its timestamp.
         let concerns_all = has_new_leader || batches.is_empty();
         self.wakes_data |= concerns_all;
         if self.serves_as_leader() {

@@ -1,6 +1,6 @@
-//! Computes how much data clients may add, based on the memory and disk space of all nodes. The
-//! leader writes the lowest memory limit into each entry, and the store enforces it when applying
-//! the entry (`store/limits.rs`).
+//! Computes the data size limit, based on the memory and disk space of all nodes. The leader writes
+//! the lowest memory limit into each entry, and the store enforces it when applying the entry
+//! (`store/src/state/limits.rs`).
 
 use paxos::Now;
 use rules::{required, rule};
@@ -21,12 +21,14 @@ pub(super) struct DataLimit {
     pub(super) of_others: Option<u64>,
     /// Whether this node's disk is full, or the nodes with free disk space do not form a quorum.
     disks_are_full: bool,
-    /// Whether this follower's leader reports full disks and is going to remain leader.
+    /// Whether this node's leader rejects writes because disks are full, and is not about to step
+    /// down. Always false on the leader itself.
     leader_rejects: bool,
-    /// Whether the leader or its successor has a quorum with free space, despite `disks_are_full`.
+    /// Whether the nodes with free disk space still form a quorum, under this leader or the next,
+    /// even though `disks_are_full` is set.
     quorum_has_space: bool,
-    /// Whether this node has stopped accepting entries because its disk is full while the others
-    /// have space.
+    /// Whether this node has stopped accepting log entries because its disk is full and the other
+    /// nodes have enough space to continue without it.
     pub(super) is_stuck_on_full_disk: bool,
     pub(super) own_disk_is_full: bool,
 }
@@ -69,14 +71,14 @@ impl Consensus {
         self.data_limit.is_stuck_on_full_disk = full && !can_accept;
     }
 
-    /// Whether writes that add data are rejected because disks are full.
+    /// Whether disks are full, so that writes that increase the data size are rejected.
     pub fn is_full(&self) -> bool {
         self.data_limit.disks_are_full
     }
 
-    /// Whether this node rejects writes that add data from its own clients. If only the leader's
-    /// disk is full, such writes wait for its successor instead, because a leader that cannot
-    /// accept entries always steps down.
+    /// Whether this node rejects its clients' writes that would increase the data size. If only the
+    /// leader's disk is full, such writes are held for the next leader instead, because a leader
+    /// that cannot accept entries always steps down.
     pub(super) fn rejects_growth(&self) -> bool {
         let waits = rule!(WritesWaitForSuccessorWithSpace, self.data_limit.quorum_has_space);
         (self.is_full() && !waits) || self.data_limit.leader_rejects
@@ -99,7 +101,7 @@ impl Consensus {
             && required!(FollowerIgnoresDiskOfLeavingLeader, self.leader_can_accept(now));
     }
 
-    /// Returns the limits for the next entry.
+    /// Returns the resource limits that the leader writes into the next log entry.
     pub(super) fn limits(&self) -> Limits {
         let data_bytes_max = self.lowest_bytes_max().unwrap_or(0);
         Limits {

@@ -1,6 +1,6 @@
 //! Detects divergence: nodes that hold different data after applying the same slots. It can be
-//! caused by faulty memory, a faulty disk or a bug, or by a disk restored from a stale copy, if
-//! different values were then chosen for old slots.
+//! caused by faulty memory, a faulty disk or a bug. Restoring a disk from a stale copy can also
+//! cause it, if different values are then chosen for old slots.
 //!
 //! Each node periodically sends its peers a hash of its state. When two nodes connect, each first
 //! sends the hash of its latest slot, and the node that is further ahead compares it with its own
@@ -48,7 +48,7 @@ pub struct Divergence {
     /// True if a majority of all members shares one state and this node has a different one.
     pub diverged: bool,
     pub groups: Groups,
-    /// For each member, the latest slot whose hash this node knows.
+    /// For each member, the latest slot for which this node has that member's state hash.
     pub newest: Vec<(NodeId, Slot)>,
 }
 
@@ -82,8 +82,9 @@ pub struct DivergenceCheck {
     /// Peers whose state differed at the last comparison.
     disagreeing_peers: BTreeSet<NodeId>,
     diverged: Option<Divergence>,
-    /// A divergence in which no state has a majority, and when this node started waiting for more
-    /// members. The wait starts at the first call to [`DivergenceCheck::expired_dispute`].
+    /// A divergence in which no state has a majority, and the time at which this node started
+    /// waiting for more members to break the tie. The wait starts at the first call to
+    /// [`DivergenceCheck::expired_dispute`].
     disputed: Option<(Divergence, Option<u64>)>,
 }
 
@@ -122,7 +123,8 @@ impl DivergenceCheck {
         self.mismatches
     }
 
-    /// Returns the divergence from the majority, if any. The node must then stop and stay down.
+    /// Returns `Some` if this node's state has diverged from the majority's. The node must then
+    /// stop and stay down.
     pub fn diverged(&self) -> Option<&Divergence> {
         self.diverged.as_ref()
     }
@@ -162,7 +164,7 @@ impl DivergenceCheck {
         unsent
     }
 
-    /// Asks the peers to confirm the latest slot, at most once per slot.
+    /// Asks the peers to confirm this node's latest state hash, at most once per slot.
     fn ask_for_confirmation(&mut self) {
         if let Some((slot, _)) = self.newest_own()
             && slot > self.asked.max(self.confirmed_slot)
@@ -205,8 +207,8 @@ impl DivergenceCheck {
         }
     }
 
-    /// Compares the hashes of all members. Returns a divergence if it is new, or if a majority now
-    /// disagrees with this node.
+    /// Compares the state hashes of all members. Returns a divergence if it has not been reported
+    /// before, or if a majority now disagrees with this node.
     pub fn evaluate(&mut self, me: NodeId, members: &[NodeId]) -> Option<Divergence> {
         if self.diverged.is_some() {
             return None;
@@ -216,13 +218,14 @@ impl DivergenceCheck {
         }
         let compared = self.groups(me, members);
         self.sent.retain(|slot| compared.contains_key(slot) || *slot == self.asked);
-        // A joining node is not a member yet.
+        // Count only members toward the majority: this node itself may still be joining.
         let is_majority = |holders: &&Vec<NodeId>| {
             holders.iter().filter(|id| members.contains(id)).count() > members.len() / 2
         };
         let mut found = None;
         for (slot, groups) in compared {
-            // This slot has no periodic hash, so this node's hash must be sent explicitly.
+            // Hashes are sent automatically only for every 64th slot. For any other slot, this node
+            // must send its hash explicitly so that the peer can compare too.
             if slot.0 % HASH_EVERY_SLOTS != 0 && !self.sent.contains(&slot) {
                 self.wanted.insert(slot);
             }
@@ -293,6 +296,7 @@ impl Consensus {
         self.evaluate_states();
     }
 
+    /// Asks the peers to confirm the latest state hash if this node is the leader or is stopping.
     /// Call this about ten times per second, before [`Consensus::take_unsent_states`].
     pub fn ask_for_confirmation(&mut self) {
         if rule!(LastSlotIsConfirmed, self.serves_as_leader() || self.is_stopping) {
@@ -300,8 +304,8 @@ impl Consensus {
         }
     }
 
-    /// Compares all hashes again, because this node may have applied more slots. Returns the hashes
-    /// that must be sent to the peers now.
+    /// Compares all hashes again, because this node may have applied more slots since the last
+    /// comparison. Returns the hashes that must be sent to the peers now.
     pub fn take_unsent_states(&mut self) -> Vec<State> {
         self.evaluate_states();
         if self.replay.has_passed() { self.divergence.take_unsent() } else { Vec::new() }
@@ -411,8 +415,8 @@ mod tests {
         assert_eq!((sent.len(), sent[0].0), (65, Slot(6_470)), "the latest hash comes first");
     }
 
-    /// Returns node 1's check in a three-node cluster. Nodes 1 and 2 have different states after
-    /// slot 70, and node 3 has not reported its state.
+    /// Returns node 1's `DivergenceCheck` in a three-node cluster. Nodes 1 and 2 have different
+    /// states after slot 70, and node 3 has not reported its state.
     fn disputed() -> DivergenceCheck {
         let mut divergence = DivergenceCheck::default();
         for slot in 1..=80 {

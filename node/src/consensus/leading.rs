@@ -21,13 +21,14 @@ const RECORD_BYTES: usize = 128;
 /// State of the current leadership. Empty while this node is not serving as leader.
 #[derive(Debug, Default)]
 pub(super) struct Leading {
-    /// The state that the log's `Order` will have after all batches that this leader has queued.
+    /// The batch ordering state as it will be once all batches queued by this leader are in the
+    /// log.
     order: Order,
     /// Batches that are queued but not yet in an entry. Each node sends only a few at a time.
     waiting: VecDeque<Batch>,
     /// Whether to propose an entry even without batches, just for its timestamp.
     mark_wanted: bool,
-    /// Followers to notify of the chosen slots at the end of this iteration.
+    /// Followers that must be told at the end of this iteration which slots are chosen.
     pub(super) to_report: BTreeSet<NodeId>,
 }
 
@@ -42,8 +43,9 @@ pub(super) struct WriteThrottle {
 }
 
 impl Leading {
-    /// Queues a batch if it is the next one from its node. Any other batch would be void: it is
-    /// either a duplicate, or it follows a gap and its node will resend it.
+    /// Queues a batch if it has the next sequence number for its originating node. Any other batch
+    /// would have no effect in the log: it is either a duplicate, or it arrived after a missing
+    /// batch and will be resent.
     pub(super) fn take(&mut self, batch: Batch) {
         if rule!(LeaderTakesOnlyNextBatch, self.order.take(batch.name), instead_of = true) {
             self.waiting.push_back(batch);
@@ -52,16 +54,17 @@ impl Leading {
 }
 
 impl Consensus {
-    /// Starts serving as leader if this node was elected and knows all entries of earlier leaders.
-    /// Returns true if this call started the leadership.
+    /// Starts serving as leader if this node was elected and has caught up on all entries from
+    /// earlier leaders. Returns true if it started serving in this call.
     pub(super) fn start_leadership(&mut self, now: Now) -> bool {
         let opens = !self.serves_as_leader()
             && self.replica.is_ready_to_serve()
             && self.log.next == self.replica.first_unchosen();
         if opens {
             self.start_clock(now);
-            // The first entry is a time mark. It voids any later entry from an earlier leader, and
-            // a node that has seen it sends its requests to this leader.
+            // The leader's first entry is a time mark (an entry without batches). Entries from
+            // earlier leaders that follow it have no effect, and a node that has seen it sends its
+            // requests to this leader.
             let order = self.log.order.clone();
             self.leading = Leading { order, mark_wanted: true, ..Leading::default() };
         }
@@ -97,7 +100,8 @@ impl Consensus {
         });
     }
 
-    /// The size at which a batch or an entry is full. Several of them fit into the window.
+    /// The size at which a batch or an entry is considered full. It is small enough that several
+    /// entries can be in flight within `window_bytes`.
     pub(super) fn batch_bytes_max(&self) -> usize {
         let most = BATCH_BYTES_MAX.min(self.behaviour.window_bytes as usize / 8);
         self.throttle.map_or(most, |throttle| throttle.batch_bytes_max.min(most))
@@ -110,8 +114,9 @@ impl Consensus {
             return false;
         };
         let Some(count) = self.next_batch_count(now) else { return false };
-        // The leader cannot drop a whole batch, because that would void all later batches from the
-        // same node, and then not even a `DEL` could free space.
+        // When disks are full, reject individual commands rather than whole batches. Dropping a
+        // batch would leave a gap that voids all later batches from the same node, so not even a
+        // `DEL` could free space.
         let rejects = rule!(FullLeaderRejectsCommands, self.is_full());
         let batches = self.leading.waiting.drain(..count);
         let batches: Vec<Batch> =
@@ -131,7 +136,8 @@ impl Consensus {
     /// Returns how many of the waiting batches form the next entry. `None` if no entry is due.
     fn next_batch_count(&self, now: Now) -> Option<usize> {
         let Leading { waiting, mark_wanted, .. } = &self.leading;
-        // A time mark is never held back, because pending reads may need it.
+        // Only batches are held back. A time mark (an entry without batches) never is, because
+        // pending reads may need its timestamp.
         let holds_back = waiting.is_empty()
             || self.throttle.is_some_and(|throttle| throttle.bytes <= 0)
             || rule!(
@@ -153,8 +159,9 @@ impl Consensus {
         (is_due && self.replica.has_room_for(HEAD_LEN + bytes)).then_some(count)
     }
 
-    /// Completes the replies to read index requests from followers. A follower needs the leader's
-    /// clock to decide which keys have expired, and must learn that the index is chosen.
+    /// Adds the leader's clock to the replies to followers' read index requests, because a follower
+    /// needs it to decide which keys have expired. Also schedules a notification to each such
+    /// follower that the slot at the index is chosen.
     pub(super) fn complete_read_indexes(&mut self, now: Now, sends: &mut [Envelope]) {
         for Envelope { to, message, .. } in sends {
             if let Message::ReadFrom { slot: Some(_), clock_ms, .. } = message {
@@ -164,7 +171,7 @@ impl Consensus {
         }
     }
 
-    /// Reports the chosen slots to followers that have clients waiting.
+    /// Tells the followers that have waiting clients which slots are chosen.
     pub(super) fn report_chosen(&mut self, sends: &mut Vec<Envelope>) {
         for peer in std::mem::take(&mut self.leading.to_report) {
             self.replica.report_chosen(peer, &mut self.output);

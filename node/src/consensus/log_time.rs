@@ -7,15 +7,17 @@ use rules::{required, rule};
 use super::Consensus;
 use crate::log::time::{LogClock, LogTimeSample, OUTAGE_MS_MAX, UncountedOutage};
 
-/// After a process pause of this length, there may be a new leader.
+/// If this process was paused for at least this long, a new leader may have been elected in the
+/// meantime.
 const PAUSE_US: u64 = 100_000;
-/// For this long after a pause, the node distrusts what it knew about the leader.
+/// For this long after a process pause, the node assumes that its information about the leader may
+/// be stale.
 const IGNORE_LEADER_US: u64 = 1_000_000;
 /// A pause of the leader's process of at least this length is excluded from log time. Shorter
 /// pauses count, because the machine may merely have been busy.
 const LONG_PAUSE_US: u64 = 1_000_000;
-/// The log time reported by a newly connected peer is ignored unless it is ahead by more than this,
-/// because small differences are normal.
+/// A newly connected peer's log time is adopted only if it is ahead of this node's by more than
+/// this, because small differences are normal.
 const AHEAD_MS_MIN: u64 = 1_000;
 /// While any key can expire, the leader writes a timestamp at least this often. If all nodes fail,
 /// log time resumes from the last timestamp, so a key may outlive its TTL by up to this interval,
@@ -28,11 +30,12 @@ const MARK_INTERVAL_US: u64 = 10_000;
 pub(super) struct LogTimeTracker {
     /// The source of timestamps for this node's entries. `None` unless it is serving as leader.
     pub(super) clock: Option<LogClock>,
-    /// The time of this node's last election. `wall_ms` is the median wall clock of its quorum.
+    /// When this node was last elected. `wall_ms` is the median of the wall clocks in the quorum
+    /// that elected it.
     pub(super) quorum_clock: Now,
-    /// The last known log time, from a chosen entry or a peer's report.
+    /// The last known log time, taken from a chosen entry or reported by a peer.
     measured: Option<LogTimeSample>,
-    /// Ballot of the leader whose entry set `measured`. `None` for a peer's report.
+    /// Ballot of the leader whose entry set `measured`. `None` if a peer reported that time.
     measured_under: Option<Ballot>,
     /// When this node last heard from a leader.
     leader_seen_us: u64,
@@ -40,9 +43,10 @@ pub(super) struct LogTimeTracker {
     leader_seen_ballot: Ballot,
     /// When this node last ran an iteration or a tick. Used to detect pauses.
     awake_us: u64,
-    /// Until this time, the node distrusts what it knew about the leader before a pause.
+    /// Until this time, the node's information about the leader may be stale because of a recent
+    /// process pause.
     distrust_until_us: u64,
-    /// Earliest time for the next time mark.
+    /// Earliest time at which the leader may propose another entry just for its timestamp.
     next_mark_us: u64,
 }
 
@@ -67,7 +71,7 @@ impl LogTimeTracker {
 }
 
 impl Consensus {
-    /// Whether this node is the leader and knows everything that earlier leaders left in the log.
+    /// Whether this node is the leader and has caught up on all entries from earlier leaders.
     pub(super) fn serves_as_leader(&self) -> bool {
         self.log_time.clock.is_some()
     }
@@ -90,7 +94,8 @@ impl Consensus {
         })
     }
 
-    /// Requests a time mark if a key has expired on the leader's clock but not yet in the log.
+    /// Requests a time mark (an entry with only a timestamp) if a key has expired by the leader's
+    /// clock, but not yet by the log's latest timestamp.
     pub(super) fn mark_deadline(&mut self, now: Now) {
         if rule!(PassedDeadlineGetsTimeMark, self.next_mark_us(now) <= now.mono_us) {
             self.log_time.next_mark_us = now.mono_us + MARK_INTERVAL_US;
@@ -98,16 +103,17 @@ impl Consensus {
         }
     }
 
-    /// If the quorum's clocks have drifted from the log's wall time, the leader writes their time
-    /// to the log. Called on every tick.
+    /// On the leader, corrects the wall time recorded in the log if the quorum's wall clocks have
+    /// drifted from it. Called on every tick.
     pub(super) fn follow_wall_clocks(&mut self, now: Now) {
-        /// Smaller corrections are due to rounding, and wait for the next entry.
+        /// Smaller corrections are due to rounding. They do not get a log entry of their own, but
+        /// are included in the next one.
         const MARKED_MS_MIN: u64 = 2;
         let Some(clock) = &mut self.log_time.clock else { return };
         let Some((low_ms, mut high_ms)) = self.replica.wall_range_ms(now) else { return };
-        // After a pause, heartbeats may be stale, so they do not justify setting the time back. The
-        // exception is a wall time that an earlier leader left far in the future, because every new
-        // `PXAT` key would expire immediately.
+        // After a process pause, the clock readings in heartbeats may be stale, so do not set the
+        // wall time back based on them. The exception is when an earlier leader left the wall time
+        // far in the future, because every new `PXAT` key would then expire immediately.
         let is_far_ahead = clock.wall_ms(now.mono_us).saturating_sub(high_ms) > OUTAGE_MS_MAX;
         if now.mono_us < self.log_time.distrust_until_us && !is_far_ahead {
             high_ms = u64::MAX;
@@ -128,8 +134,8 @@ impl Consensus {
         self.follow_wall_clocks(now);
     }
 
-    /// Returns the outage that this leader did not add to log time, if any. Each outage is returned
-    /// only once.
+    /// Returns a leaderless period that this leader excluded from log time because its length was
+    /// implausible. Each such outage is returned only once.
     pub fn take_uncounted_outage(&mut self) -> Option<UncountedOutage> {
         self.log_time.clock.as_mut()?.uncounted.take()
     }
@@ -154,7 +160,8 @@ impl Consensus {
         }
     }
 
-    /// Whether this node knows a leader that has the entries of earlier leaders.
+    /// Whether there is a live leader. If it is this node, it must also have caught up on the
+    /// entries from earlier leaders.
     fn has_active_leader(&self, now: Now) -> bool {
         let is_open = self.replica.leading().is_none() || self.serves_as_leader();
         is_open && self.replica.working_leader(now).is_some()
@@ -180,9 +187,9 @@ impl Consensus {
         }
     }
 
-    /// Returns the last known log time, to report to a peer. After a pause, a leader does not
-    /// report its own clock: a new leader may have stopped log time in the meantime, so that clock
-    /// may be ahead.
+    /// Returns the last known log time, to report to a peer. Right after a process pause, a leader
+    /// does not report its own clock: another leader may have been elected and excluded the outage
+    /// from log time, so this node's clock may be ahead.
     pub fn measured_time(&self) -> Option<LogTimeSample> {
         let LogTimeTracker { clock, awake_us, distrust_until_us, .. } = self.log_time;
         let own =
@@ -209,8 +216,8 @@ mod tests {
     use super::*;
     use crate::engine::tests::TestNode;
 
-    /// The new leader n1 continues from the log time that it last got from n2. It may add the time
-    /// elapsed since then only if n2 was leader throughout. Otherwise it would also count time
+    /// The new leader n1 continues from the last log time that it received from n2. It may add the
+    /// time elapsed since then only if n2 was leader throughout. Otherwise it would also count time
     /// without a leader, and short-lived keys such as locks would expire immediately (PITFALLS
     /// 108).
     #[test]

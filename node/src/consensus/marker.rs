@@ -16,7 +16,7 @@ pub const MARKER_WITHIN_US: u64 = 1_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// All earlier records are for slots below this one.
+    /// All journal records before this marker are for slots below this one.
     pub entries_below: Slot,
     /// All slots below this one are chosen. Never above `entries_below`.
     pub chosen_below: Slot,
@@ -34,7 +34,7 @@ impl Marker {
         Record::ChosenRange { from: self.entries_below, below: self.chosen_below }
     }
 
-    /// Returns `None` if the record is not a marker's.
+    /// Decodes a marker. Returns `None` if the record does not represent one.
     pub fn in_record(record: &Record) -> Option<Marker> {
         match *record {
             Record::ChosenRange { from, below } if below <= from => {
@@ -51,8 +51,8 @@ impl Consensus {
         self.marker_due_us = Some(0);
     }
 
-    /// Adds a marker to `effects` if one is due. Skipped on a full disk, whose remaining space is
-    /// reserved for deletions.
+    /// Adds a marker to `effects` if one is due. Does nothing if the disk is full, because the
+    /// remaining space is reserved for commands that delete data.
     pub(super) fn record_marker(&mut self, now: Now, effects: &mut Effects) {
         if effects.has_records() {
             self.marker_due_us.get_or_insert(now.mono_us + MARKER_WITHIN_US);

@@ -1,9 +1,9 @@
 //! Tracks the batches that originate on this node. Each gets the next sequence number and is sent
 //! to the leader; a leader sends its batches to itself.
 //!
-//! The node keeps a batch until it appears in the log and is not void. Until then, it resends the
-//! batch after a leader change, a reconnect or a timeout. Only the first copy is executed, and only
-//! in order (`log/order.rs`), so every write gets the reply that reflects its real outcome.
+//! The node keeps a batch until it takes effect in the log. Until then, it resends the batch after
+//! a leader change, a reconnect or a timeout. Only the first copy is executed, and only in order
+//! (`log/order.rs`), so every write gets the reply that reflects its real outcome.
 //!
 //! A client's connection is closed without a reply in three cases: the wait times out, the node
 //! stops, or a snapshot from a peer covers the batch.
@@ -18,9 +18,9 @@ use crate::exchange::Event;
 use crate::log::batch::{Batch, BatchBuilder};
 use crate::log::order::BatchName;
 
-/// Minimum time that a write waits for its reply once it may have reached a leader, even if
-/// `hold_ms` is shorter. An error reply would be safe, but a closed connection leaves the outcome
-/// unknown to the client.
+/// Once a write may have reached a leader, the node waits at least this long for its outcome, even
+/// if `hold_ms` is shorter. At that point, giving up means closing the connection rather than
+/// replying with an error, which leaves the client unsure whether the write was executed.
 const WAITING_US_MIN: u64 = 10_000_000;
 /// Each byte in flight extends the resend timeout by this much. A batch travels to the leader and
 /// from there to several followers, possibly over an 8 Mbit/s link.
@@ -38,7 +38,7 @@ struct SentBatch {
 
 #[derive(Debug, Default)]
 pub(super) struct OwnBatches {
-    /// The name to give to the next batch that is sent.
+    /// The identifier (node, process and sequence number) of the next batch to be sent.
     next: BatchName,
     /// Batches not yet sent to any leader, each with its [`SentBatch::awaited_since_us`].
     unsent: VecDeque<(BatchBuilder, Option<u64>)>,
@@ -46,7 +46,8 @@ pub(super) struct OwnBatches {
     sent: VecDeque<SentBatch>,
     /// The leader to which all batches in `sent` were sent. `None` if they must be resent.
     sent_to: Option<Ballot>,
-    /// When the oldest batch in `sent` was last sent, or when the batch before it was executed.
+    /// Start of the resend timeout: when the oldest batch in `sent` was last sent, or when its
+    /// predecessor was executed.
     sent_us: u64,
     /// Number of times the resend timeout was doubled since a batch was last executed.
     doublings: u32,
@@ -65,7 +66,8 @@ impl OwnBatches {
         }
     }
 
-    /// Ensures that a batch is in flight, because its entry will carry a new timestamp.
+    /// Ensures that a batch is in flight, queuing an empty one if necessary, so that the leader
+    /// appends an entry with a new timestamp.
     pub(super) fn want_entry(&mut self) {
         if self.sent.is_empty() && self.unsent.is_empty() {
             self.unsent.push_back((BatchBuilder::default(), None));
@@ -144,9 +146,9 @@ impl Consensus {
         }
     }
 
-    /// Stops waiting for all batches. Those already sent are kept, because the log needs their
-    /// sequence numbers, but they are emptied so that they have no effect if they reach a leader
-    /// minutes later.
+    /// Stops waiting for the outcome of all batches. Those already sent are still resent, because
+    /// the log allows no gaps in their sequence numbers. However, their commands are removed, so
+    /// that a copy that reaches a leader minutes later has no effect.
     fn abandon_batches(&mut self) {
         let mut unknown = 0;
         for sent in &mut self.own.sent {
@@ -170,15 +172,15 @@ impl Consensus {
         }
     }
 
-    /// Call this when this node's removal is chosen. No later entry can execute its batches,
-    /// because no leader of the new configuration accepts them.
+    /// Call this when this node's removal from the cluster is chosen. Its pending batches can never
+    /// be executed, because no leader of the new configuration accepts them.
     pub(super) fn reject_batches_after_removal(&mut self) {
         self.own.sent.clear();
         self.abandon_batches();
     }
 
-    /// Call this after a snapshot replaced the store. The replies to the batches that it covers are
-    /// lost.
+    /// Call this after a peer's snapshot has replaced the store. Drops the pending batches whose
+    /// effects are already in the snapshot; their replies are lost.
     pub(super) fn drop_covered_batches(&mut self) {
         let next = self.log.order.next_of(self.replica.id());
         let is_covered = |name: BatchName| {
@@ -192,9 +194,9 @@ impl Consensus {
         }
     }
 
-    /// Returns true if the log contains batches from another process of this node that did not
-    /// start earlier than this one. That means that the machine was cloned or its disk is stale.
-    /// The node must stop, because its own batches would be void.
+    /// Returns true if the log contains batches from another process with this node's id, and that
+    /// process's start count is at least as high as this one's. This means that the machine was
+    /// cloned or its disk is stale. The node must stop, because its batches would have no effect.
     pub fn has_duplicate_process(&self) -> bool {
         let own = self.own.next.process;
         let next = self.log.order.next_of(self.replica.id());

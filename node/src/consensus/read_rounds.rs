@@ -10,13 +10,13 @@ use crate::exchange::{Event, Lease};
 
 #[derive(Debug, Default)]
 pub(super) struct ReadRounds {
-    /// The latest round requested by the data side, if it has not started yet.
+    /// The latest read confirmation round requested by the data side, if it has not started yet.
     pub(super) wanted: Option<u64>,
-    /// A random offset added to a round's number to form its id, so that a late reply to an earlier
-    /// process is not mistaken for a reply to this one.
+    /// A random offset added to a round's number to form its id, so that a late reply to a request
+    /// from before a restart is not mistaken for a current one.
     first_id: u64,
     last_begun: u64,
-    /// No read is waiting for this round or an earlier one.
+    /// The latest round that is closed: no read is waiting for it or for any earlier round.
     last_closed: u64,
     /// The highest log time that the current leader has sent with a read index.
     leader_clock_ms: u64,
@@ -27,7 +27,7 @@ impl ReadRounds {
         ReadRounds { first_id: random >> 1, ..ReadRounds::default() }
     }
 
-    /// Records the leader's clock from a reply to a round in progress.
+    /// If `envelope` is the reply to a read round in progress, records the leader's clock from it.
     pub(super) fn note_clock(&mut self, envelope: &Envelope) {
         if let Message::ReadFrom { read, clock_ms, .. } = envelope.message
             && (self.last_closed + 1..=self.last_begun).contains(&read.wrapping_sub(self.first_id))
@@ -46,7 +46,8 @@ impl Consensus {
         Some(Lease { until_us, clock })
     }
 
-    /// Starts the round requested by the data side. Returns false if there is none.
+    /// Starts the read confirmation round requested by the data side. Returns false if none was
+    /// requested.
     pub(super) fn begin_round(&mut self, now: Now) -> bool {
         let Some(round) = self.rounds.wanted.take() else { return false };
         self.rounds.last_begun = round;
@@ -64,8 +65,8 @@ impl Consensus {
         true
     }
 
-    /// Reports the results of rounds to the data side. Each event follows the slots up to its read
-    /// index.
+    /// Reports the results of read rounds to the data side. Each confirmation is queued after all
+    /// slots up to its read index.
     pub(super) fn end_rounds(
         &mut self,
         now: Now,
@@ -75,7 +76,8 @@ impl Consensus {
         let clock_ms = self.log_time_ms(now).unwrap_or(self.rounds.leader_clock_ms);
         for (id, index) in confirmed {
             let round = id.0 - self.rounds.first_id;
-            // The index has been delivered by now, unless the log requires a newer release.
+            // The slot at the read index has been delivered to the data side by now, unless
+            // delivery stopped because the log requires a newer release.
             self.notify_data(match index < self.log.next {
                 true => Event::RoundConfirmed { round, clock_ms },
                 false => Event::RoundRejected(round),
@@ -91,7 +93,8 @@ impl Consensus {
         self.replica.forget_reads_at_follower(ReadId(self.rounds.first_id + round));
     }
 
-    /// Call this before delivering a new leader's first entry.
+    /// Discards the read rounds in progress, so that the data side restarts its pending reads. Call
+    /// this before delivering a new leader's first entry.
     pub(super) fn restart_rounds(&mut self) {
         self.forget_rounds_up_to(self.rounds.last_begun);
         self.rounds.leader_clock_ms = 0;

@@ -2,8 +2,9 @@
 //! release that behaves differently would produce data other than what clients have seen.
 //!
 //! The journal records state hashes, and every replay must reproduce them. Only *confirmed* hashes
-//! are recorded, meaning those that a majority agrees on (`divergence.rs`). Otherwise a bad release
-//! on one node would lock out the good release.
+//! are recorded, meaning those that a majority agrees on (`divergence.rs`). Otherwise a buggy
+//! release could record a wrong hash on one node, and a correct release would then refuse to start
+//! there.
 //!
 //! Each hash follows a record stating that its slot is chosen, so a node checks all hashes while
 //! loading. Only a node that lost a snapshot needs its peers in order to reach those slots. Until
@@ -17,7 +18,8 @@ use rules::{required, rule};
 use super::{Consensus, Effects};
 use crate::exchange::State;
 
-/// How long a confirmed hash waits to piggyback on other records, which saves a separate fsync.
+/// How long a confirmed state hash may wait to be written together with other journal records,
+/// which saves a separate fsync.
 pub const RECORD_WAIT_US: u64 = 250_000;
 /// Maximum number of hashes that one replay checks. They take 2 MiB of memory.
 const EXPECTED_MAX: usize = 1 << 16;
@@ -44,13 +46,14 @@ pub struct ReplayCheck {
     failure: Option<ReplayMismatch>,
     /// The latest slot whose hash is in the journal.
     recorded: Slot,
-    /// When a newer confirmed hash started waiting to be recorded.
+    /// When the node first had a confirmed hash that is newer than the last one in the journal.
     waits_since_us: Option<u64>,
 }
 
 impl ReplayCheck {
-    /// Adds a hash from the journal. Checking only the last hash is not enough, because a later
-    /// write can mask a difference. If there are too many hashes, every other one is dropped.
+    /// Adds a state hash from the journal that the replay must reproduce. Checking only the last
+    /// hash is not enough, because a later write can mask a difference. If there are too many
+    /// hashes, every second one is dropped.
     pub fn expect(&mut self, state: State) {
         if self.expected.len() == EXPECTED_MAX {
             self.expected = self.expected.iter().copied().skip(1).step_by(2).collect();
@@ -60,7 +63,8 @@ impl ReplayCheck {
         self.recorded = self.recorded.max(state.0);
     }
 
-    /// Compares a store state with the journal. Skips slots covered by a snapshot.
+    /// Compares the store's hash after a slot with the hash recorded in the journal. Recorded
+    /// hashes for slots covered by a snapshot are skipped.
     fn compare(&mut self, (slot, computed): State) {
         while let Some(&(next, confirmed)) = self.expected.front()
             && next <= slot
@@ -99,8 +103,8 @@ impl Consensus {
         self.replay.recorded.max(of_process.unwrap_or_default())
     }
 
-    /// Adds the latest confirmed hash to `effects` if it is due. Skipped on a full disk, whose
-    /// remaining space is reserved for deletions.
+    /// Adds the latest confirmed state hash to `effects` if it is due to be written. Does nothing
+    /// if the disk is full, because the remaining space is reserved for commands that delete data.
     pub(super) fn record_confirmed(&mut self, now: Now, effects: &mut Effects) {
         let confirmed = rule!(
             OnlyConfirmedHashIsRecorded,
@@ -119,7 +123,8 @@ impl Consensus {
         }
     }
 
-    /// Adds the records that make every later replay check its state against `state`.
+    /// Adds journal records with the hash in `state`, so that every later replay must reproduce
+    /// that hash.
     pub(crate) fn record_state(&mut self, state: State, effects: &mut Effects) {
         if effects.records.is_empty() {
             effects.checkpoint = self.checkpoint.encoded.clone();

@@ -8,20 +8,21 @@ use rules::required;
 use super::Consensus;
 use crate::exchange::{Contact, Service};
 
-/// How long a node without a leader keeps expecting an election to succeed. If only its link to the
-/// leader is down, the leadership moves sooner than that.
+/// How long a node without a leader still expects an election to succeed. If only the link between
+/// this node and the leader is down, another node takes over as leader within this time.
 const ELECTION_US_MAX: u64 = 5_000_000;
-/// A follower may always lag by this much, even if `hold_ms` is short.
+/// A follower that lags by no more than this still serves clients, even if `hold_ms` is short.
 const LAG_US_MIN: u64 = 1_000_000;
-/// The data thread counts as stalled after this long without a report. When idle, it reports once
-/// per second.
+/// The data thread is considered stalled if it has not reported to the consensus thread for this
+/// long. When idle, it reports once per second.
 const DATA_SILENCE_US_MAX: u64 = 3_000_000;
 
 /// Measures a follower's lag in time rather than slots, because a few slots can hold hundreds of
 /// megabytes.
 #[derive(Debug, Default)]
 pub(super) struct Lag {
-    /// The leader's first unchosen slot, and when this node heard of it.
+    /// The slot that this node is catching up to (the leader's first unchosen slot), and when the
+    /// leader reported it.
     goal: Option<(Slot, u64)>,
     /// This node has all slots that were chosen as of this time. `None` until it first catches up.
     current_at_us: Option<u64>,
@@ -38,11 +39,12 @@ impl Lag {
 }
 
 impl Consensus {
-    /// Call this at the end of each iteration, before [`Consensus::service`].
+    /// Updates the lag and the time of the last contact with a leader. Call this at the end of each
+    /// iteration, before [`Consensus::service`].
     pub(super) fn update_service(&mut self, now: Now) {
         self.measure_lag(now);
-        // On a slow link, a follower can lag for a long time, but the writes that it has sent still
-        // get replies.
+        // On a slow link, a follower can lag for a long time, but its forwarded writes still get
+        // replies, so this counts as contact with the leader.
         let is_only_late =
             self.serving_leader(now).is_some() && !self.lag.is_missing_too_many_slots;
         let service = self.service(now);
@@ -58,16 +60,18 @@ impl Consensus {
             lag.goal = Some((of_leader, now.mono_us));
             lag.check_goal(self.log.next);
         }
-        // A read takes about as long as the lag, and must finish well within `hold_ms`.
+        // A read on a follower waits for about as long as the follower lags, and must finish well
+        // within `hold_ms`.
         let lag_us_max = LAG_US_MIN.max(self.behaviour.hold_ms * 1_000 / 2);
-        // With a full disk, this node may not have space for even one missing entry.
+        // If the disk is full, tolerate no missing slots, because this node may not have space for
+        // even one more entry.
         let lag_slots_max = if self.data_limit.own_disk_is_full { 0 } else { LAG_SLOTS_MAX };
         lag.is_too_old = lag.current_at_us.is_none_or(|at_us| now.mono_us > at_us + lag_us_max);
         lag.is_missing_too_many_slots =
             of_leader.0 > self.replica.first_unchosen().0 + lag_slots_max;
     }
 
-    /// Directs clients to other nodes from now on.
+    /// Marks this node as stopping, so that clients are directed to other nodes.
     pub fn announce_stop(&mut self) {
         self.is_stopping = true;
     }
@@ -79,7 +83,8 @@ impl Consensus {
 
     fn contact(&self, now: Now) -> Contact {
         let me = self.replica.id();
-        // A write sent to a leader that cannot hear this node would have an unknown outcome.
+        // Require that the leader receives this node's messages. Otherwise a write sent to it would
+        // end with an unknown outcome.
         let has_leader = self.replica.working_leader(now).is_some_and(|leader| leader != me)
             && required!(UnheardNodeDoesNotServe, self.replica.is_heard_by_leader(now));
         match self.serving_leader(now) {

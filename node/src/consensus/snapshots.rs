@@ -50,8 +50,8 @@ impl Consensus {
     }
 
     /// Returns the entries from [`Consensus::first_undelivered`] up to the first gap or
-    /// configuration entry. A configuration ends the run because it determines how later entries
-    /// are applied.
+    /// configuration entry. A configuration entry ends the sequence because it determines how later
+    /// entries are applied.
     pub(crate) fn accepted_tail(&self) -> AcceptedTail {
         let (mut records, mut slot) = (Vec::new(), self.log.next);
         while let Some(value @ (Value::Batch { .. } | Value::Noop)) = self.replica.value_at(slot) {
@@ -66,8 +66,8 @@ impl Consensus {
         self.replica.has_store() && self.copy.is_none()
     }
 
-    /// Asks the data side for its state below [`Consensus::first_undelivered`]. Collect it later
-    /// with [`Consensus::take_snapshot`].
+    /// Asks the data side for a copy of the store that covers the slots below
+    /// [`Consensus::first_undelivered`]. Collect it later with [`Consensus::take_snapshot`].
     pub fn begin_snapshot(&mut self) {
         let is_ready = self.can_begin_snapshot();
         assert!(is_ready, "a snapshot requires a store, and must wait for the previous snapshot");
@@ -100,7 +100,8 @@ impl Consensus {
         true
     }
 
-    /// Whether the data side has dropped its store, and no copy of it is pending.
+    /// Whether the data side has dropped its store, and no copy of the store is pending for a
+    /// snapshot.
     pub fn has_dropped_store(&self) -> bool {
         self.report.has_dropped_store && self.copy.is_none()
     }

@@ -43,7 +43,7 @@ use crate::settings;
 
 const LINE_LEN_MAX: u64 = 64 << 10;
 const CONNECTIONS_MAX: usize = 16;
-/// Timeout for receiving a request and for sending its reply. Execution itself has no timeout.
+/// Timeout for receiving a request and for sending its reply. Executing the request has no timeout.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct AdminRequest {
@@ -142,8 +142,8 @@ pub fn call(data_dir: &Path, words: &[String], timeout: Duration) -> Result<Valu
     Ok(response?)
 }
 
-/// Asks the node to scrub and repair its files now, after another process failed to read one. A
-/// stopped node detects the corruption at startup instead.
+/// Asks the node to scrub and repair its files now. Called by another process that failed to read
+/// one of those files. A stopped node detects the corruption at startup instead.
 pub fn request_scrub(data_dir: &Path) {
     let _ = call(data_dir, &Request::Scrub.words(), Duration::from_secs(5));
 }
@@ -185,7 +185,8 @@ async fn execute(line: &str, requests: &mpsc::Sender<AdminRequest>) -> Result<Va
 pub async fn submit(request: Request, requests: &mpsc::Sender<AdminRequest>) -> Result<Value> {
     tracing::info!(words = ?request.redacted_words(), "admin request");
     let (reply, mut replied) = mpsc::unbounded_channel();
-    // Ignore errors: the event loop has exited, and the next line reports that to the client.
+    // Ignore a send error: it means that the event loop has exited, which the next line reports to
+    // the client.
     let _ = requests.send(AdminRequest { request, reply }).await;
     replied.recv().await.unwrap_or_else(|| Err(try_again("the node is stopping")))
 }

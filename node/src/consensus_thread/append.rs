@@ -1,6 +1,6 @@
-//! Appends records to the journal, and reports the durable promise and last slot to the peers. If
-//! this node comes back from a restart with less than it reported, the peers can tell that its disk
-//! is stale.
+//! Appends records to the journal, and tells the peers which promise and last slot this node has
+//! made durable. If the node restarts with an older promise or slot than it reported, the peers can
+//! tell that its disk is stale.
 
 use paxos::{Now, Position};
 
@@ -13,14 +13,14 @@ use crate::peers::VotingState;
 pub(super) struct SyncedJournal {
     /// The journal position last reported to the consensus side as durable.
     position: Position,
-    /// The next report to the peers. It may be sent only once the journal is fsynced up to that
-    /// position.
+    /// The voting state to report to the peers next, and the journal position that must be fsynced
+    /// before it may be sent.
     next_report: (Position, VotingState),
 }
 
 impl ConsensusThread {
     /// Passes new records to the sync thread, which writes them to the journal. Occasionally adds a
-    /// record with the peers' latest reports about their disks.
+    /// record of the voting state that each peer last reported as durable.
     pub(super) fn append(&mut self, now: Now, effects: &mut Effects) {
         let with_records = effects.has_records();
         if !with_records && self.log_writer.state.is_full() {

@@ -14,7 +14,7 @@ pub struct ClusterStats {
     leader_changes: LeaderChanges,
     /// Sends each new value of `leader_changes` to the thread that writes it to disk.
     file: Option<Sender<LeaderChanges>>,
-    /// The leader that last reported a lag, and that lag.
+    /// The last leader that reported its largest follower lag, and that lag in slots.
     lag_slots: Option<(NodeId, u64)>,
     sent: Stats,
     repeat_at_us: u64,
@@ -60,7 +60,7 @@ impl ClusterStats {
 
     fn set_leader_changes(&mut self, changes: LeaderChanges) {
         if let Some(file) = self.file.as_ref().filter(|_| changes != self.leader_changes) {
-            // The writer thread outlives this sender.
+            // This cannot fail, because the writer thread outlives this sender.
             let _ = file.send(changes);
         }
         self.leader_changes = changes;

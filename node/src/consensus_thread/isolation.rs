@@ -22,8 +22,8 @@ impl ConsensusThread {
         if now.mono_us.saturating_sub(since_us) < ISOLATED_AFTER_US {
             return None;
         }
-        // Recompute the reasons for every status, because a peer that was down may now be rejecting
-        // this node.
+        // Recompute the reason on every status update, because a peer that was down may now be
+        // rejecting this node.
         let text = self.isolation_reason(&others);
         if !self.tracker.has_logged_isolation {
             tracing::warn!("{text}");

@@ -9,13 +9,13 @@ use api::status::LoopLoad;
 /// to wake up.
 const WAIT_US_MIN: u64 = 1_000;
 const SAMPLE_US: u64 = 1_000_000;
-/// The load is averaged over roughly this many seconds. It is unknown until half of them have
-/// passed.
+/// The load is averaged over roughly this many seconds. No load is reported until half that time
+/// has passed.
 const SAMPLES_MAX: usize = 10;
 
-/// Measures the CPU time of each iteration. Reading the CPU clock takes a system call, so it is
-/// read only after iterations totaling a millisecond. Anything shorter cannot contain a wait that
-/// counts.
+/// Measures the CPU time of each event-loop iteration. Reading the CPU clock takes a system call,
+/// so it is read only once the iterations since the last reading total a millisecond. Shorter waits
+/// for a CPU are ignored anyway.
 #[derive(Default)]
 pub(super) struct WorkClock {
     /// The last clock reading, and the total duration of the iterations since then.
@@ -51,8 +51,8 @@ pub(super) struct LoadMeter {
 }
 
 impl LoadMeter {
-    /// Records an iteration that just ended. It was due `took_us` ago and used `worked_us` of CPU
-    /// time.
+    /// Records an iteration that just ended. It was due to start `took_us` ago and used `worked_us`
+    /// of CPU time.
     pub(super) fn note(&mut self, now_us: u64, took_us: u64, worked_us: u64) {
         let waited_us = took_us.saturating_sub(worked_us);
         self.totals.at_us = now_us;

@@ -20,7 +20,7 @@ use crate::settings;
 use store::commands::split_address;
 
 /// Connections to a removed member stay open for this long, so that it finds out about its removal.
-/// It cannot use them for anything else (`peers/members.rs`).
+/// The removed member cannot use them for anything else (`peers/members.rs`).
 const DEPARTING_US: u64 = 60_000_000;
 /// After this long without a leader, a node assumes that its configuration is the latest.
 const CONFIGURATION_KNOWN_AFTER: Duration = Duration::from_secs(10);
@@ -43,12 +43,13 @@ pub struct Membership {
     /// Removed members that may not know of their removal yet, each with the time until which its
     /// connections stay open.
     departing: BTreeMap<NodeId, (Member, u64)>,
-    /// Nodes listed in the members file from this node's first start, plus nodes named by an
-    /// administrator. This node connects to them as well, because it may not know the current
-    /// members. If such a node is a member, the address given here is used until the configuration
-    /// changes it. The rest are forgotten once this node is a member and has a leader.
+    /// Nodes that this node connects to in addition to its configuration, because it may not know
+    /// the current members. They come from the members file used at its first start, or from an
+    /// administrator. If such a node is a member, the address given here is used until the
+    /// configuration changes that address. Non-members are dropped once this node has joined and
+    /// has a leader.
     pub introduced: BTreeMap<NodeId, Member>,
-    /// Number of the last configuration whose differences from `node.toml` were logged.
+    /// Number of the last configuration for which differences from `node.toml` were logged.
     logged_for: Option<u32>,
     /// The store version at the first slot. A new member may replay the log from there.
     first_store_version: u32,
@@ -78,8 +79,8 @@ impl Membership {
     pub fn follow(&mut self, now: Now, current: &Configuration, leader: Option<NodeId>) -> bool {
         let count = self.departing.len() + self.introduced.len();
         self.departing.retain(|id, (_, end_us)| now.mono_us < *end_us && !current.contains(*id));
-        // A malicious host may have planted an introduced node. Forget all non-members as soon as
-        // this node can get later configurations from its leader.
+        // A malicious host may have added a node to `introduced`. Drop all non-members from that
+        // list as soon as this node can get later configurations from its leader.
         if current.contains(self.own) && leader.is_some_and(|leader| current.contains(leader)) {
             self.introduced.retain(|id, _| current.contains(*id));
         }
@@ -87,9 +88,9 @@ impl Membership {
         if current.number == self.followed.number {
             return has_forgotten;
         }
-        // Keep nodes that are not in this configuration: a joining node first applies old
-        // configurations, which do not include the current members. Forget a member's address once
-        // the configuration changes it.
+        // Keep introduced nodes that are not in this configuration: a joining node first applies
+        // old configurations, which do not include the current members. Drop an introduced member
+        // once the configuration changes its address.
         self.introduced.retain(|id, _| {
             let Some(member) = current.members.get(id) else { return true };
             let known = self.followed.members.get(id);
@@ -106,9 +107,9 @@ impl Membership {
         true
     }
 
-    /// Drops untrusted members from an old configuration. A joining node applies configurations
-    /// whose members may have been removed long ago and had their keys stolen, so it trusts only
-    /// the members that were introduced to it.
+    /// Drops untrusted members from an old configuration. A joining node replays old
+    /// configurations. Their members may have been removed long ago, and their keys stolen since,
+    /// so it trusts only the members listed in `introduced`.
     fn trusted(&self, mut configuration: Configuration) -> Configuration {
         let is_old = is_before_joining(self.own, &configuration);
         configuration.members.retain(|id, _| !is_old || self.introduced.contains_key(id));
@@ -138,8 +139,8 @@ impl Membership {
     }
 }
 
-/// Whether `configuration` predates the joining of node `own`. In that case the node's members file
-/// is newer, so the addresses in the file must be kept.
+/// Whether `configuration` dates from before node `own` joined. In that case the node's members
+/// file is newer, so the addresses in the file take precedence.
 fn is_before_joining(own: NodeId, configuration: &Configuration) -> bool {
     !configuration.contains(own) && !configuration.removed.contains(&own)
 }
@@ -203,8 +204,9 @@ impl ConsensusThread {
             .collect()
     }
 
-    /// Logs, once per configuration, how `node.toml` differs from it. First waits for a leader or
-    /// for [`CONFIGURATION_KNOWN_AFTER`], because the configuration may be outdated.
+    /// Logs the differences between `node.toml` and the cluster configuration, once per
+    /// configuration. Does nothing until there is a leader or [`CONFIGURATION_KNOWN_AFTER`] has
+    /// passed, because until then the configuration may be outdated.
     pub(crate) fn log_settings_differences(&mut self, now: Now) {
         let number = self.consensus.configuration().number;
         let is_known = self.consensus.replica.working_leader(now).is_some()
@@ -271,9 +273,10 @@ impl ConsensusThread {
         }
     }
 
-    /// Imports a configuration from another node. Useful when all known peers have been replaced or
-    /// reject this node's connections. If this node was removed, it stops without asking a quorum
-    /// to confirm the removal, because the members may reject its connections.
+    /// Imports a configuration exported by another node. Useful when all known peers have been
+    /// replaced or reject this node's connections. If the configuration shows that this node was
+    /// removed, the node stops without asking a quorum to confirm the removal, because the members
+    /// may reject its connections.
     pub(super) fn import(&mut self, text: &str) -> Result<Value> {
         let exported: Exported =
             serde_json::from_str(text).context("the input is not the output of `member export`")?;
@@ -335,9 +338,9 @@ impl ConsensusThread {
     }
 }
 
-/// Whether peers know this node under an address other than `own`. Compares only the ports, because
-/// `known` may be a host name or a router's address. For a loopback address, compares the hosts
-/// too.
+/// Whether the address that peers have for this node (`known`) differs from its listen address
+/// (`own`). Compares only the ports, because `known` may be a host name or a router's address. If
+/// `own` is a loopback address, compares the hosts too.
 fn is_different_address(own: SocketAddr, known: &str) -> bool {
     let (host, port) = split_address(known);
     let is_other_host = host.parse::<IpAddr>().is_ok_and(|host| host != own.ip());
@@ -365,8 +368,8 @@ mod tests {
         let reached = |membership: &Membership, configuration: &Configuration| {
             membership.reachable(configuration).members[&n2].peer_address.clone()
         };
-        // The administrator's entry for n2 has a different disk's `incarnation`, so it describes a
-        // different node. This node must keep using n2's known address.
+        // The administrator's entry for n2 has a different `incarnation`, so it describes a node
+        // with a different disk. This node must keep using n2's known address.
         membership.introduced.insert(n2, member("10.0.0.66:7380", 8));
         assert_eq!(reached(&membership, &old), "10.0.0.2:7380");
         membership.introduced.insert(n2, member("10.0.0.22:7380", 7));
@@ -427,9 +430,9 @@ mod tests {
     }
 
     /// A new node starts with the current members in its members file, then applies the log from
-    /// the beginning, including old configurations. It must never accept the other members of those
-    /// configurations, n2 and n3. The addresses in the file are used until a configuration that
-    /// includes the new node changes them.
+    /// the beginning, including old configurations. It must never accept connections from n2 and
+    /// n3, which appear only in those old configurations. The addresses in the file are used until
+    /// a configuration that includes the new node changes them.
     #[test]
     fn joining_node_is_connected_only_to_current_members_while_it_applies_old_configurations() {
         let file = configuration(1, [(1, "new"), (4, "d"), (5, "e"), (6, "own")]);

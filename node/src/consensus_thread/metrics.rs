@@ -39,7 +39,8 @@ impl ConsensusThread {
         let ended_us = std::mem::replace(&mut self.tracker.iteration_ended_us, ends_us);
         let took_us = ends_us.saturating_sub(ended_us.max(WOKE_US.get()));
         let worked_us = self.tracker.work_clock.worked_us(took_us, clock::thread_cpu_us);
-        // A thread that is starved of CPU also wakes up late.
+        // Measure from when the tick was due, because a thread that is starved of CPU also wakes up
+        // late.
         let due_us = ended_us.max(WOKE_US.get().min(tick_due_us));
         self.tracker.load_meter.note(ends_us, ends_us.saturating_sub(due_us), worked_us);
         self.metrics.loop_seconds.observe(seconds(took_us));

@@ -1,9 +1,9 @@
-//! Decides how long the status reports that a write was rejected by the data size limit. The data
-//! size alone does not reveal this, because a large write can be rejected while small ones still
-//! fit.
+//! Decides for how long the status shows that a write was rejected for exceeding the data size
+//! limit. The data size alone does not reveal this, because a large write can be rejected while
+//! small ones still fit.
 
-/// How long a rejection is reported if the data is not near its limit, which means that the write
-/// was simply huge.
+/// How long the status shows a rejected write if the data is not near its limit. In that case the
+/// write itself was too large.
 const HUGE_WRITE_US: u64 = 300_000_000;
 
 #[derive(Default)]
@@ -21,8 +21,8 @@ struct Rejection {
 }
 
 impl RejectedWrites {
-    /// Returns the age of the last rejection in milliseconds, until a further 5% of the limit has
-    /// been freed. `count` is the number of rejections since startup.
+    /// Returns the age of the last rejected write in milliseconds, or `None` once 5% of the limit
+    /// has been freed since that rejection. `count` is the number of rejections since startup.
     pub(super) fn observe(
         &mut self,
         now_us: u64,
@@ -33,7 +33,8 @@ impl RejectedWrites {
         let limit_bytes = limit_bytes.unwrap_or(u64::MAX);
         let free_bytes = limit_bytes.saturating_sub(data_bytes);
         if count > self.count {
-            // A client may have deleted keys between the rejection and this observation.
+            // Use the lower value, because a client may have deleted keys between the rejection and
+            // this observation.
             let free_bytes = free_bytes.min(self.free_bytes);
             self.last = Some(Rejection { at_us: now_us, free_bytes });
         }

@@ -4,8 +4,8 @@
 //! 2. A leader transfers its leadership, while still serving its clients.
 //! 3. The data thread replies to the remaining requests and closes the connections
 //!    (`data_thread/stopping.rs`).
-//! 4. The peers confirm the final state, so that the next replay can check all writes. Steps 3 and
-//!    4 together time out after one second.
+//! 4. The peers confirm the node's final state hash, so that the replay at the next startup can be
+//!    verified up to the last write. Steps 3 and 4 together time out after one second.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -21,15 +21,15 @@ use crate::mailboxes::{ControlRequest, REJECT_AFTER_US};
 use crate::os::{binary, clock};
 use crate::peers::StaleDisk;
 
-/// A stopping leader waits at most this long for a new leader.
+/// A leader that is shutting down waits at most this long for another node to take over.
 const TRANSFER_TIMEOUT_US: u64 = 2_000_000;
-/// Timeout for closing all client connections and confirming the final state.
+/// Timeout for closing all client connections and having the peers confirm the final state hash.
 const CLOSE_TIMEOUT_US: u64 = 1_000_000;
 /// A removed node waits this long before exiting, so that its last replies are sent.
 const REPLY_GRACE_PERIOD: Duration = Duration::from_millis(50);
 
-/// The reason for fencing a node that detects [`Consensus::has_duplicate_process`]. It is written
-/// to the data directory.
+/// The reason recorded in the data directory when a node is fenced because
+/// [`Consensus::has_duplicate_process`] returned true.
 const DUPLICATE_PROCESS: &str = "the log contains writes from another process of this node, which did not \
                           start before this one, so the machine was cloned or the data directory \
                           is stale";
@@ -48,7 +48,7 @@ pub struct NodeShutdown {
     pub(super) removed_by: Option<u32>,
     /// When the node started closing client connections.
     closing_since_us: Option<u64>,
-    /// The last log slot at the time all connections were closed.
+    /// The last slot in the log at the moment when all client connections had closed.
     last_slot: Option<Slot>,
 }
 
@@ -108,8 +108,8 @@ impl NodeShutdown {
         self.deadline_us.is_some() || self.removed_by.is_some()
     }
 
-    /// Returns true if the cluster can continue without this stopping node. It should then not be
-    /// reelected, and its peers should not rely on its vote.
+    /// Returns true if this node is stopping and the cluster can continue without it. The node
+    /// should then not be reelected, and its peers should not rely on its vote.
     pub fn declines_leadership(&self, consensus: &Consensus, now: Now) -> bool {
         self.deadline_us.is_some() && other_leads(consensus) && others_form_quorum(consensus, now)
     }
@@ -174,9 +174,9 @@ impl ConsensusThread {
         (has_closed && self.confirm_last_state(now)) || closing_us >= CLOSE_TIMEOUT_US
     }
 
-    /// Returns true if this node's final state is confirmed, or if too few members remain to
-    /// confirm it. Slots that are only accepted count too, because the leader may have acknowledged
-    /// their writes.
+    /// Returns true if a majority has confirmed this node's final state hash, or if too few members
+    /// remain to confirm it. The final state must also cover slots that are accepted but not known
+    /// to be chosen, because the leader may have acknowledged their writes.
     fn confirm_last_state(&mut self, now: Now) -> bool {
         self.consensus.ask_for_confirmation();
         self.send_states();
@@ -184,8 +184,8 @@ impl ConsensusThread {
         let last_slot =
             *self.shutdown.last_slot.get_or_insert(replica.last_slot().unwrap_or_default());
         let running = 1 + replica.peer_views(now).iter().filter(|peer| peer.connected).count();
-        // A peer that has since stopped may have sent the hash for a slot that this node has yet to
-        // apply.
+        // Even without a running majority, wait until all delivered slots are applied: a peer may
+        // have sent its hash for one of them before it stopped.
         let is_possible = running > consensus.configuration().members.len() / 2
             || consensus.first_unapplied() < consensus.first_undelivered();
         consensus.confirmed_slot() >= last_slot
@@ -219,8 +219,9 @@ impl ConsensusThread {
         }
         if let Some(divergence) = self.consensus.divergence.expired_dispute(now.mono_us) {
             let ((name, data_dir), contradiction) = (own(), divergence.to_string());
-            // After a restart, a snapshot from the other side of the fork could overwrite the last
-            // copy of the lost writes.
+            // If a peer ran on a stale disk, this node may hold the only copy of the writes that
+            // the peer lost. Prevent a restart, because a snapshot from the diverged nodes could
+            // then overwrite that copy.
             if let Some(copy) = self.peer_with_stale_disk() {
                 let contradiction = format!("{copy} ran on a stale disk, and {contradiction}");
                 let confirmed = self.consensus.first_undelivered().previous();
@@ -267,8 +268,9 @@ impl ConsensusThread {
         Ok(())
     }
 
-    /// If this node diverged from the majority, prevents this release from starting again. A
-    /// different release must reproduce the majority's state.
+    /// If this node diverged from the majority, records that on disk so that the same release
+    /// cannot start again. A different release may start only if its replay reproduces the
+    /// majority's state.
     pub(super) fn record_failure(&mut self, failure: anyhow::Error) -> anyhow::Error {
         let (Some(LockoutError::Diverged { .. }), Some(divergence)) =
             (failure.downcast_ref(), self.consensus.divergence.diverged().cloned())

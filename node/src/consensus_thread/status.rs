@@ -16,7 +16,8 @@ use crate::peers::StaleDisk;
 impl ConsensusThread {
     pub(super) fn status(&mut self, now: Now) -> NodeStatus {
         let isolation = self.check_isolation(now);
-        // A follower that hears the leader but cannot send to it neither votes nor serves clients.
+        // Report a leader only if this node is connected to it. A follower that receives from the
+        // leader but cannot send to it neither votes nor serves clients.
         let is_reached =
             |id: &NodeId| *id == self.setup.identity.id || self.connections.is_connected(*id);
         let leader = self.consensus.replica.working_leader(now).filter(is_reached).map(|id| id.0);
@@ -125,8 +126,8 @@ impl ConsensusThread {
             certificate_expires_ms: self.setup.tls.as_ref().map(|tls| tls.expires_ms),
             chaos: self.faults.keys().map(ToString::to_string).collect(),
             store_version_newest: replica.store_version_newest(),
-            // Until its first snapshot, a new member knows only the cluster's initial store
-            // version.
+            // Report at least the oldest supported version, because until its first snapshot, a new
+            // member knows only the cluster's initial store version.
             store_version_on_disk: self
                 .snapshots
                 .store_version_on_disk(&self.consensus)

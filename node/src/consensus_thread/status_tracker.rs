@@ -87,12 +87,13 @@ impl StatusTracker {
 const SAMPLE_US: u64 = 100_000;
 /// Once there are this many samples, older ones are merged.
 const SAMPLES_MAX: usize = 1_500;
-/// Samples are merged if their ages differ by less than 1/N, so a long lag is overestimated by up
-/// to 1/N.
+/// Samples are merged if their ages differ by less than a fraction of `1 / PRECISION`, so a long
+/// lag is overestimated by at most that fraction.
 const PRECISION: u64 = 50;
 
 /// Records when this node learned of chosen slots, in order to express a follower's lag as a
-/// duration. A lag that predates this process is measured from process start.
+/// duration. If the follower was already lagging before this process started, its lag is measured
+/// from the process start.
 #[derive(Default)]
 pub(super) struct ChosenHistory {
     /// Each sample is a time in microseconds and the highest slot chosen at that time.

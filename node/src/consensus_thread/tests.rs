@@ -186,8 +186,8 @@ pub(crate) fn with_single_node(
     with_timeout(async {
         let (single, ended) = SingleNode::start(disk, &FaultyDisk::new(9), 1 << 30);
         let status = async || single.administer("status", &[]).await.expect("a status");
-        // A leader's first entries are a no-op and a time mark. Further marks may correct its
-        // clock.
+        // Wait for the leader's first two entries, a no-op and a time mark (an entry with only a
+        // timestamp). More time marks may follow to correct its clock.
         while ["0", "1"].contains(&status().await["applied_slot"].as_str().expect("a slot")) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -241,7 +241,8 @@ fn bad_admin_request_gets_an_error_that_explains_it() {
             ("chaos", &["disk", "1", "3601"], "SECONDS = `3601` is not a number from 1 to 3600"),
             ("member", &["remove", "n2.example"], "no member is named `n2.example`"),
             ("member", &["settings"], "`member settings [--lease-ms N]"),
-            // With this address, `paxosctl` could not parse the output of `member export`.
+            // This address must be rejected, or `paxosctl` could not parse the output of
+            // `member export`.
             ("member", &["move", "1", "127.0.0.1:1", ":2", "h:3"], "`:2` is not host:port"),
         ] {
             let error = single.administer(verb, args).await.expect_err("rejected").to_string();
@@ -263,8 +264,8 @@ fn injected_faults_are_active_until_they_are_healed() {
     });
 }
 
-/// A node that knows that it was removed waits for other nodes to confirm it, but they may reject
-/// its connections. An administrator can still make it stop by importing the configuration.
+/// A removed node waits for other nodes to confirm its removal, but they may reject its
+/// connections. An administrator can still make it stop by importing the configuration.
 #[test]
 fn import_stops_a_node_that_already_knows_of_its_removal() {
     with_single_node(&FaultyDisk::new(1), async |single, ended| {

@@ -1,6 +1,6 @@
-//! Admission control. Rejects producers (writes that add data) while memory or disks are full, but
-//! admits consumers so that queues can drain. Also keeps long reads out of batches, where they
-//! would delay all other clients.
+//! Admission control. While memory or disks are full, it rejects producers (writes that grow the
+//! data set), but admits consumers (such as pops) so that queues can drain. It also keeps long
+//! reads out of batches, where they would delay all other clients.
 
 use store::activity::CallLog;
 use store::resp::Command;
@@ -10,13 +10,14 @@ use super::Data;
 use super::clients::{Growth, LONG_REPLY_BYTES};
 use crate::log::batch::{BATCH_BYTES_MAX, Mode};
 
-/// A read that takes more steps than this waits until its connection's earlier writes are applied.
+/// A read that takes more steps (units of work) than this does not join a batch. It waits until its
+/// connection's earlier writes are applied.
 const BATCHED_READ_STEPS_MAX: usize = 1_024;
 
 impl Data {
-    /// Decides whether to admit the write encoded in `parts`. On success, returns whether the
-    /// leader must still reject it if disks become full. Otherwise returns the limit that it
-    /// exceeds.
+    /// Decides whether to admit the write encoded in `parts`. `Ok(true)` means that the write may
+    /// grow the data set, so the leader must still reject it if disks become full. `Err` names the
+    /// limit that the write exceeds.
     pub(super) fn admit(
         &self,
         growth: Growth,
@@ -26,22 +27,24 @@ impl Data {
         let may_grow = growth.produces || growth.publishes || growth.runs_script;
         let may_consume = growth.consumes || growth.runs_script;
         if may_grow && self.consensus_status.disks_are_full {
-            // A long request would exhaust the journal's reserved space.
+            // Treat a long request as a producer, because it would exhaust the journal's reserved
+            // space.
             let is_long = parts.iter().map(|part| part.len()).sum::<usize>() > BATCH_BYTES_MAX;
             let is_producer = !may_consume
                 || is_long
                 || self.store.is_producer((sender, Command::decode(&parts.concat())));
             return if is_producer { Err(Limit::Disk) } else { Ok(false) };
         }
-        // For all other requests, the decision is made at apply time.
+        // Reject early only if the request can do nothing but grow the data set. For all other
+        // requests, the store checks the memory limit at apply time.
         if growth.produces && !may_consume && self.memory_is_full() {
             return Err(Limit::Data);
         }
         Ok(may_grow)
     }
 
-    /// Runs a read on the current data to estimate its cost. Returns its steps and reply length, or
-    /// `None` if it is too long for a batch.
+    /// Estimates a read's cost by running it on the current data. Returns its step count and reply
+    /// length, or `None` if it is too expensive for a batch.
     pub(super) fn estimate_read(&self, mode: Mode, command: Command<'_>) -> Option<(usize, usize)> {
         let reply = &mut *self.estimate_reply.borrow_mut();
         reply.restart(mode.protocol, LONG_REPLY_BYTES);

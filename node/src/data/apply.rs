@@ -39,12 +39,12 @@ const PARTS_ARE_LOST: &str = "OOM the long command was not executed: disks were 
 /// Local context of the log command being applied.
 struct CurrentCommand {
     origin: Origin,
-    /// Position and wall-clock time, for crash reports.
+    /// The command's log position and wall-clock time, for crash reports.
     position: Position,
     wall_ms: u64,
-    /// `None` if the command was not proposed by this process.
+    /// `None` if the command was proposed by another node, or by this node before it restarted.
     request: Option<BatchedRequest>,
-    /// `None` unless the command is a chunk.
+    /// `None` unless the command is a chunk (a group of commands from a gateway).
     chunk: Option<ChunkReplies>,
 }
 
@@ -194,7 +194,8 @@ impl Data {
                 if log.flushed().is_some() || self.clients.statistics.activity.is_slow(&log) {
                     self.log_write(current.origin, command, &log);
                 }
-                // The log does not record whether a direct client's command may block.
+                // For a direct (non-gateway) client, the log does not record whether the command
+                // may block, so check that here.
                 let sleeps = current.chunk.is_none()
                     && self.blocking.sleep_if_empty(
                         &mut self.clients,
@@ -239,13 +240,15 @@ impl Data {
                 let replies = current.chunk.take().expect("only a chunk ends");
                 self.reply_cache.insert(replies, &self.clients.table.memory);
                 self.limit_reply_cache();
-                // Free a long reply, because no memory limit counts the writer's buffer.
+                // Free the buffer of a long reply now, because it does not count toward any memory
+                // limit.
                 self.reply.truncate(0);
                 self.clients.complete_with_end(id);
             }
             Applied::DeclinedChunk => self.clients.decline_chunk(id),
             Applied::VoidChunk(first) => {
-                // A void pop has used its turn, so other nodes need not wait for it.
+                // If the voided chunk was a pop, count it as its node's round-robin turn, so that
+                // other nodes do not wait for it.
                 self.record_for_fairness(current, first, usize::MAX);
                 self.clients.complete_with_end(id);
             }
@@ -253,7 +256,7 @@ impl Data {
             Applied::Part(PartOutcome::Complete(write)) => {
                 self.apply_command(current, Command::decode(&write))
             }
-            // Only the last part carries the client's request.
+            // Only the last part of a long write carries the client's request.
             Applied::Part(PartOutcome::Lost) if id != NO_CLIENT => {
                 self.clients.statistics.count_rejection(Limit::Memory);
                 self.clients.complete(id, &current.rejection(PARTS_ARE_LOST));
@@ -290,8 +293,8 @@ impl Data {
 
     #[cold]
     fn log_write(&mut self, origin: Origin, command: Command<'_>, log: &CallLog) {
-        // A node without metrics is replaying its journal. These writes were already logged before
-        // the restart.
+        // Metrics are absent only during journal replay. The node already printed log messages for
+        // these writes before it restarted.
         if self.clients.statistics.metrics.is_none() {
             return;
         }
@@ -318,10 +321,12 @@ impl Data {
         self.blocking.record_for_fairness(&self.store, other_node, write, reply_bytes);
     }
 
-    /// Counts a log command, and sends the current reply if its client is connected to this node.
+    /// Updates the statistics for an applied command, and sends `self.reply` if its client is
+    /// connected to this node.
     fn reply_from_log(&mut self, current: &mut CurrentCommand, op: Op, mut log: CallLog) {
         let (id, read_keys) = (current.id(), rule!(ReadInWriteIsTracked, log.take_read_keys()));
-        // As for direct clients, only the originating node counts a read or a `SELECT`.
+        // A read or `SELECT` in a chunk is counted only by the node that proposed it, just as for
+        // direct clients.
         if current.request.is_some() || matches!(op, Op::Write) {
             self.count_execution(NodeId(current.origin.node), id, log);
         }
@@ -339,7 +344,8 @@ impl Data {
         let id = current.id();
         let rejection = current.rejection(&self.store.limit_error(Limit::Disk));
         match current.request.take().map(|request| request.kind) {
-            // Only this chunk's further commands add data, so retry its first command alone.
+            // The chunk was rejected because of the commands after its first one, so retry the
+            // first command alone.
             Some(RequestKind::MixedChunk(first)) => {
                 self.clients.table.update(id.client_id, Client::drop_further_commands);
                 self.clients.restart(id, ClientRequest::Command(first));
@@ -357,8 +363,8 @@ impl Data {
         }
     }
 
-    /// Queues a postponed request for its dry run. Its commands are restored from the log, which
-    /// has the only remaining copy.
+    /// Queues a postponed write (one that ran out of steps and was rolled back) for a dry run. Its
+    /// commands are restored from the log entry, which has the only remaining copy.
     fn postpone(&mut self, current: &mut CurrentCommand, command: Command<'_>, seed: u64) {
         let Some(BatchedRequest { id, kind }) = current.request.take() else { return };
         let request = match kind {
@@ -398,12 +404,13 @@ impl Data {
         self.clients.complete_with_end(id);
     }
 
-    /// Executes a direct client's read that follows its write. The read is not in the log, so only
-    /// this node executes it.
+    /// Executes a read that a direct client pipelined after a write. The read is not in the log, so
+    /// only this node executes it.
     fn read_in_batch(&mut self, applying: Applying, id: RequestId, read: &OwnedCommand) {
         let table = &self.clients.table;
         let Some(client) = table.get(id.client_id) else { return };
-        // An earlier write may have made the replies much longer than expected.
+        // Check the limits again, because an earlier write may have made the replies much longer
+        // than estimated.
         let is_far_above = table.memory.is_far_above_limit();
         if (is_far_above && !table.has_memory_for_short_reply(id.client_id))
             || client.reply_bytes() >= OUT_BYTES_REJECT

@@ -34,7 +34,7 @@ impl Ticket {
 #[derive(Debug, Default)]
 pub(super) struct Background {
     waiting: VecDeque<Ticket>,
-    /// A canceled task stays here until its thread exits.
+    /// The running tasks. A canceled task stays here until its thread exits.
     running: Vec<Ticket>,
 }
 

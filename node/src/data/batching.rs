@@ -16,11 +16,11 @@ use crate::log::batch::{BatchBuilder, Mode};
 /// A batch is full once applying it takes this many [steps](store::STEP_BYTES), about one
 /// millisecond. This bounds how long one client's pipeline can delay the others.
 pub(super) const STEPS_MAX: usize = 2 * 1024;
-/// A batch with this many commands does not wait for more. With larger batches, the nodes would
-/// work one after another instead of in parallel.
+/// A batch with this many commands is sent without waiting for more. With larger batches, the nodes
+/// would work one after another instead of in parallel.
 const GATHERED_MAX: usize = 64;
-/// A batch waits for more requests only if the previous batch completed within this time. This
-/// spares writes between distant nodes a second round trip.
+/// A batch waits for more requests only if the previous batch completed within this time. Between
+/// distant nodes, waiting would add a second round trip to each write.
 const GATHER_US_MAX: u64 = 10_000;
 /// Maximum memory that a new batch preallocates for its commands.
 const RESERVED_BYTES_MAX: usize = 128 << 10;
@@ -38,10 +38,11 @@ pub(super) struct BatchedRequest {
 #[derive(Debug)]
 pub(super) enum RequestKind {
     Write,
-    /// A chunk that may add data although its first command does not. If the leader rejects the
-    /// chunk, the first command is retried alone.
+    /// A chunk whose first command cannot grow the data set, but whose later commands may. If the
+    /// leader rejects the chunk, the first command is retried alone.
     MixedChunk(OwnedCommand),
-    /// A chunk that consists only of further commands.
+    /// A chunk that has no separate first command, and consists only of blocks (commands or
+    /// complete transactions).
     Blocks,
     /// A read. It is not written to the log: only this node executes it, after the preceding
     /// writes.
@@ -49,7 +50,7 @@ pub(super) enum RequestKind {
     /// A transaction, encoded in the batch as one command.
     Exec(Box<Exec>),
     Update(Update),
-    /// An operator's request (`users.rs`).
+    /// An operator's request concerning the users (`users.rs`).
     Users(UsersReply),
 }
 
@@ -72,7 +73,7 @@ pub(super) enum UpdateCause {
 #[derive(Debug, Default)]
 struct Contents {
     requests: Vec<BatchedRequest>,
-    /// The number of further commands in its chunks.
+    /// How many commands the batch's chunks contain in addition to their first commands.
     further_count: usize,
     /// Total steps of all requests, to the extent that they are known in advance.
     steps: usize,
@@ -98,9 +99,9 @@ pub(super) struct Batches {
     long_write: Option<LongWrite>,
     /// Sent batches that have not been executed yet, oldest first.
     sent: VecDeque<Contents>,
-    /// Once the batches contain this many bytes of large writes, further large writes are held. The
-    /// log is ordered, so every small write has to wait for them. The limit grows while large
-    /// writes complete quickly, so it stays low only on a slow link.
+    /// Once the batches contain this many bytes of large writes, further large writes are held.
+    /// This bounds the delay for small writes, which have to wait behind them in the log. The limit
+    /// grows as long as large writes complete quickly, so it stays low only on a slow link.
     large_bytes_max: usize,
     /// Number of times the consensus side has abandoned the sent batches.
     abandon_count: u64,
@@ -127,13 +128,13 @@ impl Batches {
         self.open.requests.push(BatchedRequest { id, kind });
     }
 
-    /// Accounts for the further commands of the last request, which is a chunk.
+    /// Accounts for the commands that follow the first one in the chunk that was just added.
     pub(super) fn add_further(&mut self, count: usize, steps: usize) {
         self.open.further_count += count;
         self.open.steps += steps;
     }
 
-    /// Accounts for additional work of the last request.
+    /// Charges additional steps for the request that was just added.
     pub(super) fn add_steps(&mut self, steps: usize) {
         self.open.steps += steps;
     }
@@ -169,9 +170,9 @@ impl Batches {
     }
 
     /// Whether the open batch should wait for more requests, since every batch costs messages and
-    /// fsyncs on all nodes. It waits until it has as many commands as the sent batches, or until
-    /// those are executed. This needs no timer, and never delays a request when no batch is in
-    /// flight.
+    /// fsyncs on all nodes. It waits until it has as many commands as are in flight, or until the
+    /// in-flight batches are executed. This needs no timer, and never delays a request when no
+    /// batch is in flight.
     fn should_wait_for_more(&self) -> bool {
         let in_flight = self.sent.iter().map(Contents::command_count).sum::<usize>();
         self.last_took_us < GATHER_US_MAX && self.open.command_count() < GATHERED_MAX.min(in_flight)
@@ -263,7 +264,7 @@ impl Batches {
 
     /// Empties the open batch, and returns its requests.
     pub(super) fn remove_open(&mut self) -> Vec<BatchedRequest> {
-        // A long write may lose parts here, so it has to start over.
+        // The open batch may contain parts of a long write, so that write has to start over.
         self.long_write = None;
         self.commands = BatchBuilder::default();
         std::mem::take(&mut self.open).requests

@@ -46,18 +46,18 @@ const ARGUMENTS_MAX: usize = 2 * KEYS_MAX + 16;
 const BYTES_MAX: usize = 128 << 10;
 /// Memory used by one entry in a wait queue.
 const QUEUE_ENTRY_BYTES: usize = 96;
-/// How long a node keeps tracking fairness after its last waiter has left, because a queue worker
-/// blocks again after each job.
+/// How long a node keeps tracking fairness after its last waiter has left. This bridges the gaps in
+/// which a queue worker runs a job before it blocks again.
 const FAIRNESS_RETENTION_US: u64 = 600_000_000;
 
 /// What a blocking command does next.
 pub(super) enum Attempt {
     /// The store executes it.
     Execute,
-    /// A confirmed read must check its keys first.
+    /// A linearizable read must first check whether its keys are empty.
     CheckKeys,
     Sleep,
-    /// Older waiters get the elements first.
+    /// It is held, because older waiters get the elements first.
     Yield,
 }
 
@@ -81,7 +81,8 @@ impl Blocking {
         !self.touched_keys.is_empty()
     }
 
-    /// Whether any sleepers are delayed because it is another node's turn.
+    /// Whether any sleeping commands are not being woken yet, because it is another node's turn to
+    /// pop.
     pub(super) fn has_delays(&self) -> bool {
         self.fairness.has_delays()
     }
@@ -97,7 +98,8 @@ impl Blocking {
         deadline_us.min(self.alarms.next_due_us().unwrap_or(u64::MAX))
     }
 
-    /// Call this with the log time of each log entry and of each confirmed key check.
+    /// Call this with the log time of each log entry, and of each confirmed read that checks a
+    /// blocking command's keys.
     pub(super) fn observe_log_time(&mut self, now_us: u64, log_ms: u64) {
         self.alarms.observe_log_time(now_us, log_ms);
     }
@@ -146,8 +148,8 @@ impl Blocking {
         Some(id)
     }
 
-    /// Whether a new pop can run without a waiter: an element is available, and no older command is
-    /// waiting for its keys.
+    /// Whether a new pop can run without being registered as a waiter: an element is available, and
+    /// no older command is waiting for its keys.
     pub(super) fn can_pop_immediately(&self, store: &Store, pop: BlockingCall<'_>) -> bool {
         if !pop.spec.is_blocking_pop() || is_too_large(pop.keys().count(), pop.command) {
             return false;
@@ -173,7 +175,8 @@ impl Blocking {
             (true, true) => Attempt::Sleep,
             (true, false) => Attempt::CheckKeys,
             (false, _) if waiter.command.spec.is_read() => Attempt::CheckKeys,
-            // The pop must not sleep, because it could then time out although its key was never empty.
+            // Hold the pop instead of putting it to sleep. A sleeping pop could time out although
+            // its key was never empty.
             (false, _)
                 if rule!(
                     NewPopYieldsToOlderWaiters,
@@ -186,8 +189,9 @@ impl Blocking {
         }
     }
 
-    /// Enqueues a blocking command under its keys, and returns the command to use from now on. Call
-    /// this when it is served as a confirmed read, or found nothing when it was applied.
+    /// Adds a blocking command to the wait queues of its keys, and returns the command to use for
+    /// later attempts. Call this when the command is served as a confirmed read, or when it was
+    /// applied and found no element.
     pub(super) fn join_queues(&mut self, store: &Store, id: RequestId) -> Option<&OwnedCommand> {
         if !self.waiters.get(id)?.is_in_queues() {
             self.waiters.enqueue(id.client_id, store);
@@ -209,7 +213,8 @@ impl Blocking {
             return clients.restart(id, ClientRequest::Command(waiter.command.clone()));
         }
         match store.announcement(call, log_ms) {
-            // Idle consumers must not exhaust the journal's reserved space.
+            // Skip the announcement if disks are full, because idle consumers must not exhaust the
+            // journal's reserved space.
             Some(command) if !disks_are_full => {
                 clients.restart(id, ClientRequest::Command(OwnedCommand::new(call.spec, command)));
             }
@@ -273,7 +278,8 @@ impl Blocking {
 
     /// Records the keys that a command changed. `client` is its sender, if connected to this node.
     pub(super) fn touch_queues(&mut self, changed: &KeyList, client: Option<ClientId>) {
-        // If a woken `BLMOVE` fills another list, attribute that to the original pusher too.
+        // If the writer is itself a woken `BLMOVE`, attribute the change to the client whose push
+        // woke it.
         let woken = client.and_then(|id| self.waiters.of_client(id));
         let cause = woken.and_then(|waiter| waiter.cause).or(client);
         let all =
@@ -281,8 +287,8 @@ impl Blocking {
         self.touched_keys.extend(changed.ids().chain(all).map(|key| (key, cause)));
     }
 
-    /// Call this for each applied command, with the length of its reply. The reply itself is not
-    /// kept if the command came from `other_node`.
+    /// Call this for each applied command. It takes only the length of the reply, because the reply
+    /// itself is discarded if the command came from `other_node`.
     pub(super) fn record_for_fairness(
         &mut self,
         store: &Store,
@@ -306,7 +312,7 @@ impl Blocking {
         }
     }
 
-    /// Call this on each tick.
+    /// Ends the fairness delays that have timed out. Call this on each tick.
     pub(super) fn expire_fairness_delays(&mut self, now_us: u64) {
         for awaited in self.fairness.take_overdue(now_us) {
             self.touched_keys.entry(awaited.key).or_default();
@@ -324,7 +330,8 @@ impl Blocking {
         self.touched_keys.extend(keys.into_iter().map(|key| (key, None)));
     }
 
-    /// Removes a connection's blocking command. Other waiters may get the element it leaves behind.
+    /// Removes a connection's blocking command, and rechecks its keys, because another waiter may
+    /// now get the element.
     pub(super) fn remove_waiter(&mut self, id: ClientId) {
         let Some(waiter) = self.waiters.remove(id) else { return };
         for key in waiter.keys() {
@@ -332,9 +339,9 @@ impl Blocking {
         }
     }
 
-    /// Wakes the sleepers whose keys are ready, and replies to those that timed out. Returns false
-    /// if no command was woken. `store` is `None` while the store is dropped. `write_us` is the
-    /// latency of the last write.
+    /// Wakes the sleeping commands whose keys are ready, and replies to the ones that timed out.
+    /// Returns false if no command was woken. `store` is `None` while the store is dropped.
+    /// `write_us` is the latency of the last write.
     pub(super) fn wake_waiters(
         &mut self,
         clients: &mut Clients,
@@ -390,7 +397,7 @@ impl Blocking {
         self.waiters.sleeping_count()
     }
 
-    /// Completes the client's sleeping command with `reply`.
+    /// Completes the client's blocked command with `reply`.
     pub(super) fn unblock(&mut self, clients: &mut Clients, id: ClientId, reply: &Reply) {
         let Some(waiter) = self.waiters.of_client(id).filter(|_| clients.table.is_blocked(id))
         else {

@@ -66,7 +66,8 @@ impl Data {
     pub(super) fn note_changed_keys(&mut self, client: Option<ClientId>) {
         let Some(changed) = self.store.take_changed_keys() else { return };
         if !self.trackers.is_empty() {
-            // A command also removes expired keys, and its client is unaware of those changes.
+            // A command may also remove expired keys. Its client does not know about those
+            // removals, so it must be notified like any other client.
             let has_expired_keys = rule!(ExpiryIsNotOwnWrite, self.count_expired_keys() > 0);
             self.trackers.invalidate(
                 &mut self.clients.table,

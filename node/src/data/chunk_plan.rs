@@ -1,9 +1,9 @@
-//! Decides which further commands of a gateway's chunk enter the log together with its first
-//! command.
+//! Decides which of the *further commands* in a gateway's chunk (those pipelined after its first
+//! command) enter the log together with the first command.
 //!
-//! The chunk ends before any command that the regular path would not simply add to a batch, and the
-//! gateway resends that command. As a result, rejections and hold reasons need no chunk-specific
-//! variants.
+//! The chunk ends before any command that the regular path would hold or reject, or would not add
+//! to a batch at all. The gateway then resends that command. As a result, rejections and hold
+//! reasons need no chunk-specific variants.
 
 use rules::rule;
 use store::apply::{ChunkHead, ChunkKind};
@@ -16,10 +16,11 @@ use super::batching::{STEPS_MAX, argument_steps};
 use super::clients::{Client, Growth, Queue, RequestId};
 use crate::log::batch::Mode;
 
-/// What a chunk adds to its first command. For a direct client's write, `further` is empty.
+/// The header and the further commands that are logged along with a chunk's first command. For a
+/// direct client's write, `further` is empty.
 #[derive(Default)]
 pub(super) struct ChunkPlan {
-    /// The arguments of the log command that precede the first command.
+    /// The leading arguments of the log command, which come before the chunk's first command.
     pub(super) head: CommandBuf,
     pub(super) further: Cost,
 }
@@ -43,8 +44,8 @@ pub(super) struct FirstCommand<'a> {
 }
 
 impl Data {
-    /// Plans the chunk that starts with `first`. A long write has no further commands, so each of
-    /// its parts gets the same plan.
+    /// Plans the chunk that starts with `first`. A write that is split into parts is alone in its
+    /// chunk, so each part gets the same plan.
     pub(super) fn plan_chunk(
         &self,
         id: RequestId,
@@ -55,7 +56,8 @@ impl Data {
             return ChunkPlan { head: client.direct_head(id.sequence), ..ChunkPlan::default() };
         };
         let (mode, may_sleep) = (client.mode(id.sequence), client.is_exclusive(id.sequence));
-        // Which database is selected after such a transaction depends on whether it is executed.
+        // A transaction that contains `SELECT` ends the chunk, because the database of later
+        // commands depends on whether the transaction is executed.
         let selects = first.transaction.is_some_and(|queue| queue.selected_db.is_some());
         let is_alone = may_sleep
             || self.batches.has_begun(id)
@@ -70,8 +72,8 @@ impl Data {
         ChunkPlan { head: head.command(precomputed, mode.protocol, &logged), further }
     }
 
-    /// Plans a chunk that consists only of further commands. Returns `None` if none of them can be
-    /// included.
+    /// Plans a chunk that has no separate first command, only blocks (commands or complete
+    /// transactions). Returns `None` if no block can be included.
     pub(super) fn plan_blocks(&self, id: RequestId, client: &Client) -> Option<ChunkPlan> {
         let (chunk, mode) = (client.chunk_of(id.sequence)?, client.mode(id.sequence));
         if self.store.version() < 3 || client.queue.is_some() || !client.wants_reply(id.sequence) {
@@ -92,7 +94,8 @@ impl Data {
         Some(ChunkPlan { head, further })
     }
 
-    /// Returns the blocks of `offered` commands that enter the log, each encoded as one argument.
+    /// Chooses how many of the `offered` blocks (commands or complete transactions) enter the log.
+    /// Returns them, each encoded as one argument, with their cost.
     fn choose_blocks(
         &self,
         client: &Client,
@@ -152,7 +155,8 @@ impl Data {
                 let steps = steps.max(read_steps);
                 return Some(Cost { count: 1, steps, reply_bytes, may_grow: false });
             }
-            // Admission would run each script on a copy of the store, delaying other clients.
+            // While disks are full, admission control would run each script on a copy of the store,
+            // which delays other clients.
             Block::Data(spec, _) if spec.runs_script && disks_are_full => return None,
             Block::Data(spec, _) => Growth::of(spec),
             Block::Transaction(..) if is_at_memory_limit || disks_are_full => return None,

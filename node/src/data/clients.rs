@@ -50,7 +50,7 @@ pub use resume::Resume;
 pub use statistics::Statistics;
 pub use table::ClientTable;
 
-/// Identifies a connection. IDs are never reused within a process.
+/// Identifies a connection. IDs are never reused until the node restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u64);
 
@@ -78,13 +78,16 @@ pub struct Client {
     /// Identities that this connection previously authenticated as. Their requests and
     /// subscriptions may outlive an `AUTH`.
     previous_user_ids: Vec<UserId>,
-    /// The command that is waiting for a barrier (`data/users.rs`).
+    /// The command that is deferred until this node has an up-to-date copy of the users
+    /// (`data/users.rs`).
     deferred: Option<CommandBuf>,
     chunk: Option<UpstreamChunk>,
-    /// Indexes of the commands whose replies the current settle request asks for.
+    /// The range of commands, within the chunk being settled, whose replies the gateway has
+    /// requested.
     pub(super) settled_indexes: Option<std::ops::Range<usize>>,
     postponement: Option<(Sequence, Postponement)>,
-    /// Seed of the long write that ended the previous chunk. The next chunk starts with that write.
+    /// Random seed of the long write that ended the previous chunk. The next chunk starts with that
+    /// write, and reuses the seed.
     pub(super) next_chunk_seed: Option<u64>,
     replies: ReplyQueue,
     /// The commands queued since `MULTI`. `None` outside a transaction.
@@ -120,14 +123,16 @@ const VALUES_MAX: u32 = 256;
 /// A read with a longer reply does not join a batch, because all replies of a batch are produced at
 /// once.
 pub const LONG_REPLY_BYTES: usize = store::CHUNK_LIMITS.read_bytes_max;
-/// With this many unread bytes, a client gets no more replies until it reads.
+/// Once a client has this many bytes of unread replies, the node produces no more until the client
+/// reads them.
 pub const OUT_BYTES_PAUSE: usize = 8 << 20;
 /// Like `OUT_BYTES_PAUSE`, for an unauthenticated client, whose replies are all short.
 const UNAUTHENTICATED_OUT_BYTES_PAUSE: usize = 4 << 10;
-/// Once a client has this many unread bytes, its remaining reads in a batch get an error instead of
-/// a value. This is rare: a read joins a batch only below `OUT_BYTES_PAUSE`, and at most
-/// `VALUES_MAX` short values are expected on top of that. However, an unapplied write can make a
-/// value longer than it was when the read joined its batch.
+/// Once a client has this many bytes of unread replies, its remaining reads in a batch get an error
+/// instead of a value. This is rare: a read joins a batch only while the backlog is below
+/// `OUT_BYTES_PAUSE`, and at most `VALUES_MAX` short values are expected on top of that. It can
+/// still happen if an earlier write makes a value longer than it was when the read joined its
+/// batch.
 pub(super) const OUT_BYTES_REJECT: usize = OUT_BYTES_PAUSE + VALUES_MAX as usize * LONG_REPLY_BYTES;
 
 impl Client {
@@ -192,7 +197,7 @@ pub struct Clients {
     pub table: ClientTable,
     pub statistics: Statistics,
     /// Connections with held requests, in retry order. A connection stays here until its next
-    /// retry, even if its requests were rejected.
+    /// retry, even if its held requests have been rejected in the meantime.
     holding: VecDeque<ClientId>,
     /// See [`Clients::take_completed_exclusive`].
     completed_exclusive: Vec<ClientId>,
@@ -214,7 +219,7 @@ impl Clients {
         }
     }
 
-    /// Counts a command that the store does not execute, such as `WATCH`.
+    /// Updates the statistics for a command that the store does not execute, such as `WATCH`.
     pub(super) fn executed_locally(&mut self, id: ClientId, call: Call<'_>) {
         let (log, db) = (self.statistics.activity.call_log(), self.table.selected_db(id));
         log.note(call.spec.label(), (db, call.command));
@@ -278,7 +283,8 @@ impl Clients {
         self.complete(id, &Reply::Null);
     }
 
-    /// Call this when a read or a transaction joins a batch.
+    /// Reserves memory for the expected reply. Call this when a read or a transaction joins a
+    /// batch.
     pub(super) fn expect_value(&mut self, id: RequestId, reply_bytes: usize) {
         self.table.memory.allows_one_reply &= self.table.has_memory_for_short_reply(id.client_id);
         self.set_stage(id, Stage::ValueInBatch, reply_bytes);
@@ -338,7 +344,8 @@ impl Clients {
         });
     }
 
-    /// Completes a connection's first request with bytes that `CLIENT REPLY` cannot suppress.
+    /// Completes a connection's oldest pending request with a reply that `CLIENT REPLY` cannot
+    /// suppress.
     pub(super) fn complete_with_push(&mut self, id: RequestId, bytes: &[u8]) {
         self.finish(id, Code::Ok, |client| {
             if !client.wants_reply(id.sequence) {
@@ -376,7 +383,8 @@ impl Clients {
         self.table.update(id, |client| client.watches.failed = true);
     }
 
-    /// Counts `MULTI` and `EXEC`. For a transaction in the log, the store does this.
+    /// Updates the statistics for `MULTI` and `EXEC` of a transaction that does not enter the log.
+    /// For all other transactions, the store does this.
     pub(super) fn count_transaction_without_log(&mut self, id: ClientId) {
         let (log, db) = (self.statistics.activity.call_log(), self.table.selected_db(id));
         Transaction::record_multi(&log, db);

@@ -23,7 +23,8 @@ use store::{Limit, PastDeadline, Reading, Unfinished};
 pub(super) const ITERATION_BYTES: usize = 512 << 10;
 /// Reply bytes served to one connection before moving on to the next.
 const QUANTUM_BYTES: usize = 64 << 10;
-/// Each step of a read is charged as this many reply bytes.
+/// Each step (unit of work) of a read is charged to the iteration's budget as this many reply
+/// bytes.
 const STEP_REPLY_BYTES: usize = 128;
 /// A read is long if it takes more steps than this, or if its reply exceeds `SHORT_BYTES_MAX`.
 const SHORT_STEPS_MAX: usize = store::CHUNK_LIMITS.read_steps_max;
@@ -83,7 +84,8 @@ impl Data {
             } else if read.is_long
                 || (has_value && !self.clients.table.has_memory_for_short_reply(id))
             {
-                // At the memory limit, the task queue decides which read gets memory first.
+                // At the memory limit, short reads become background tasks too, so that the task
+                // queue decides which read gets memory first.
                 let runs_script = read.command.as_ref().is_some_and(|it| it.spec.runs_script);
                 let kind = if runs_script { TaskKind::ReadingScript } else { TaskKind::Read };
                 self.background.add(read.id, kind);
@@ -123,8 +125,8 @@ impl Data {
         Reading { clock_ms: clock_ms.max(self.store.time_ms()), seed: self.random.next_u64() }
     }
 
-    /// Serves a read unless it is long. Returns the steps it took, including those charged for the
-    /// reply.
+    /// Serves a read, unless it turns out to be too long for the data thread. Returns the steps it
+    /// took, including those charged for the reply.
     fn serve_read(&mut self, read: &WaitingRead, mode: Mode) -> Result<usize, Unfinished> {
         let reading = self.reading(read.clock_ms);
         let Some(call) = read.command.as_ref().map(OwnedCommand::call) else {
@@ -132,7 +134,8 @@ impl Data {
             return Ok(1);
         };
         let command = call.command;
-        // The store checks permissions only for the commands that it executes.
+        // Check permissions here for commands that the store does not execute, such as `WATCH`. The
+        // store checks all others.
         if !call.spec.is_read()
             && let Err(rejection) = self.clients.check_permissions(&self.users, read.id, call)
         {
@@ -175,7 +178,7 @@ impl Data {
         Ok(steps)
     }
 
-    /// Replies to a read that saw the slots below `below`.
+    /// Replies to a read that saw the state after all slots before `below`.
     pub(super) fn reply_to_read(
         &mut self,
         read: &WaitingRead,
@@ -210,7 +213,8 @@ impl Data {
             return Ok(Reply::error(rejection));
         }
         // A watched key may have expired by the clock but not yet by the log's timestamps. Its
-        // later deletion would abort the transaction, so the `WATCH` waits for a new timestamp.
+        // later deletion would abort the transaction, so the `WATCH` waits until the log has a
+        // newer timestamp.
         self.store.check_deadlines(reading, db, keys.clone())?;
         let slot = self.first_unapplied.previous().0;
         self.clients

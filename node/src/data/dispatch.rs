@@ -31,7 +31,8 @@ impl Data {
         let bytes = exec.len_bytes() + REQUEST_BYTES;
         let Some(id) = self.clients.add_request(client_id, Op::Write, bytes) else { return };
         let Some(client) = self.clients.table.get_mut(client_id) else { return };
-        // The next request's database depends on whether this transaction is executed.
+        // Pause the connection, because the transaction contains a `SELECT`: the next request's
+        // database depends on whether the transaction is executed.
         if exec.queue.selected_db.is_some() {
             rule!(RequestWaitsForQueuedSelect, client.pause_after(id.sequence));
         }
@@ -102,7 +103,8 @@ impl Data {
         id: RequestId,
         find_route: impl FnOnce(&Data, &Client) -> Routed<'a>,
     ) -> Result<(), Hold> {
-        // Drop the request if the node abandoned an earlier one, which it must not overtake.
+        // The connection may be closing because the outcome of an earlier request is unknown. Drop
+        // this request, because it must not overtake the earlier one.
         let Some(client) = self.clients.table.get(id.client_id).filter(|it| !it.is_closing())
         else {
             return Ok(());
@@ -147,7 +149,8 @@ impl Data {
                 let may_grow = may_grow || chunk.further.may_grow;
                 batches.add_write(&clients.table, random, id, mode, &parts, may_grow)?;
                 clients.expect_value(id, chunk.further.reply_bytes);
-                // `bytes` includes the replies to queued commands such as `ECHO`, which the batch keeps.
+                // `bytes` includes the precomputed replies to queued commands such as `ECHO`,
+                // because they stay in memory with the batch.
                 let steps = argument_steps(exec.queue.word_count, exec.queue.bytes);
                 if !exec.begins_mixed_chunk {
                     exec.queue.data = Vec::new();

@@ -15,14 +15,16 @@ use super::clients::{ClientId, ClientRequest, REQUEST_BYTES, Resume};
 use super::name_index::entry_bytes;
 use crate::status::metrics::Op;
 
-/// Does not echo the argument, which may contain a session ID.
+/// The error for an invalid `GATEWAY` request. It does not echo the argument, which may contain a
+/// session ID.
 const INVALID: &str = "ERR GATEWAY is only for `paxosctl gateway`";
 
-/// Longer requests are invalid, because a decoded list of short names uses several times its
-/// encoded length in memory.
+/// Maximum length of a gateway request. The limit is needed because a decoded list of short names
+/// uses several times its encoded length in memory.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// The parts of the status reported to gateways that do not come from the consensus side.
+/// The fields of the status reported to gateways, other than those that come from the consensus
+/// side.
 #[derive(Clone, Debug, Default)]
 pub struct Profile {
     pub cluster_uuid: String,
@@ -106,7 +108,8 @@ impl Data {
             let error = format!("ERR the subscriptions would be {}", longer_than(bytes_max));
             return self.clients.complete(id, &Reply::error(error));
         }
-        // If this node's ACL rules are stale, the gateway tries another node.
+        // Reject without waiting for up-to-date ACL rules: if this node's rules are stale, the
+        // gateway tries another node.
         if let Err(error) = resume.check_permissions(&self.clients, &self.users, id) {
             return self.clients.complete(id, &error);
         }
@@ -114,7 +117,8 @@ impl Data {
         self.begin(id, ClientRequest::Resume(Box::new(resume)));
     }
 
-    /// Sends an unframed error. The commands that follow the request are not executed.
+    /// Rejects a gateway with a plain RESP error, not wrapped in a frame, and closes the
+    /// connection. The commands that follow the request are not executed.
     fn reject_gateway(&mut self, id: ClientId, why: &str) {
         self.clients.reply_protocol_error(id, format!("-ERR {why}\r\n").as_bytes());
     }

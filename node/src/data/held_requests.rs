@@ -45,13 +45,15 @@ impl Data {
         let (client, hold_us) =
             (self.clients.table.get(held.id.client_id)?, self.behaviour.hold_ms * 1_000);
         let arrived_us = client.pending_request(held.id.sequence).arrived_us;
-        // No hold reason has an earlier deadline.
+        // Skip the routing if possible: no request is overdue before `hold_us` has passed, whatever
+        // its hold reason.
         if now.mono_us < arrived_us + hold_us {
             return None;
         }
         let reason = match self.route(held.id, client, &mut held.request) {
             Err(reason) => reason,
-            // The leader did not confirm this read in time, or a full batch stopped the retries.
+            // The read is routable, so it is still held either because the leader did not confirm
+            // it in time, or because the batch was full and it was not retried.
             Ok(Route::Read(_)) => match unconfirmed_hold_reason(held.id, client) {
                 Hold::NoLeader if self.batches.is_full() => Hold::FullBatch,
                 reason => reason,
@@ -124,7 +126,8 @@ impl Data {
         }
     }
 
-    /// Call this for each request in a batch that will not be applied on this node.
+    /// Cleans up after a request whose batch will not be applied on this node. Call this for each
+    /// request in the batch.
     fn abandon(&mut self, kind: RequestKind) {
         const UNKNOWN: &str = "this node got no reply from a leader, so a change may still take effect: list the \
              users again";
@@ -143,8 +146,8 @@ impl Data {
         }
     }
 
-    /// Abandons all batches. The oldest `unknown` batches have an unknown outcome. The others are
-    /// guaranteed not to be executed.
+    /// Abandons all batches. `unknown` is the number of batches, starting with the oldest, whose
+    /// outcome is unknown. The others are guaranteed not to be executed.
     pub(super) fn abandon_batches(&mut self, unknown: usize) {
         (0..unknown).for_each(|_| self.close_oldest_batch());
         let requests = self.batches.remove_sent();

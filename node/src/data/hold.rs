@@ -16,8 +16,8 @@ pub enum Hold {
     /// The request must see earlier writes on its connection, but cannot follow them into a batch.
     EarlierWrite,
     FullBatch,
-    /// Other large writes are already in batches, and every small write has to wait for all of
-    /// them.
+    /// Other large writes are already in batches. Adding more would further delay small writes,
+    /// which have to wait for all of them.
     LargeWrites,
     /// The write is split into parts, and is waiting for the next batch or for another long write.
     LongWrite,
@@ -66,11 +66,12 @@ impl Hold {
 
     /// Returns the time at which the request is rejected. `served_us` is when this node was last
     /// able to serve. Returns `None` if the request is waiting for other requests or for its
-    /// client, which have their own timeouts.
+    /// client, because separate timeouts cover those waits.
     pub(super) fn deadline_us(self, arrived_us: u64, served_us: u64, hold_us: u64) -> Option<u64> {
         match self {
             Hold::NoLeader | Hold::FullBatch | Hold::ClientMemory => Some(arrived_us + hold_us),
-            // On a slow link, the parts can take arbitrarily long.
+            // On a slow link, a write that is split into parts can take arbitrarily long, so the
+            // timeout runs only while the node cannot serve.
             Hold::LongWrite => Some(arrived_us.max(served_us) + hold_us),
             Hold::EarlierRequest
             | Hold::EarlierRead

@@ -15,7 +15,8 @@ impl Monitors {
         activity.is_monitored = true;
     }
 
-    /// Call this at the end of each iteration. A monitor that would miss a line is disconnected.
+    /// Sends the new lines to all monitors. Call this at the end of each iteration. A monitor that
+    /// would miss a line is disconnected.
     pub(super) fn send_lines(&mut self, clients: &mut ClientTable, activity: &mut Activity) {
         if self.0.is_empty() {
             return;

@@ -78,7 +78,8 @@ impl NameIndex {
         while let Some((name, _)) =
             self.by_name.range::<[u8], _>((Bound::Unbounded, Bound::Included(text))).next_back()
         {
-            // All remaining prefixes sort before `name`, so they are also prefixes of `name`.
+            // Any prefix of `text` that is still to be found sorts no later than `name`, so it is
+            // also a prefix of `name`. Continue with their common prefix.
             let common_len = text.iter().zip(name.iter()).take_while(|(a, b)| a == b).count();
             text = &text[..common_len];
             if common_len == name.len() {

@@ -35,11 +35,12 @@ use super::clients::{
 use super::name_index::{Name, entry_bytes};
 use crate::log::batch::Mode;
 
-/// A node with subscribers renews the lease on its subscriber counts three times per lease period.
+/// Interval at which a node with subscribers renews the lease on its subscriber counts: three times
+/// per lease period.
 const RENEWAL_US: u64 = SubscriberUpdate::LEASE_MS * 1_000 / 3;
 const LEASE_EXPIRED: &str = "the cluster has not heard from this node for too long";
-/// Maximum length of an update. Updates are not split into parts, so each must fit in one log
-/// entry.
+/// Maximum length of an update to the subscriber counts. Updates are not split into parts, so each
+/// must fit in one log entry.
 const UPDATE_BYTES_MAX: usize = crate::wire::VALUE_BYTES_MAX / 2;
 
 #[derive(Debug, Default)]
@@ -47,17 +48,20 @@ pub(super) struct PubSub {
     subscribers: Subscribers,
     /// Unauthenticated subscribers (`sentinel.rs`).
     unauthenticated: Subscribers,
-    /// Subscriptions of closed connections that the log still counts.
+    /// Subscriptions of closed connections that are still included in the replicated subscriber
+    /// counts.
     departed: VecDeque<(Topic, Name)>,
     /// Incremented whenever the node resets its subscriber counts to zero.
     epoch: u64,
-    /// Whether the log has counts for this epoch, or will have once the in-flight updates are
-    /// applied.
+    /// Whether the store has this node's subscriber counts for this epoch, or will have them once
+    /// the in-flight updates are applied.
     has_logged_counts: bool,
-    /// Whether the log still counts disconnected subscribers from the previous epoch.
+    /// Whether the replicated counts still include disconnected subscribers from the previous
+    /// epoch.
     has_stale_counts: bool,
     last_update_us: u64,
-    /// The log time from which `PUBLISH` no longer counts this node's subscribers.
+    /// The log time at which this node's lease expires. From then on, `PUBLISH` no longer counts
+    /// this node's subscribers.
     lease_end_ms: u64,
     counts: PubSubCounts,
     ring: Ring,
@@ -106,14 +110,16 @@ impl PubSub {
         }
     }
 
-    /// Returns the number of subscribers, and the number of subscribed names per topic.
+    /// Returns the number of subscribers, and how many channels, patterns and shard channels have
+    /// subscribers.
     pub(super) fn subscriber_counts(&self) -> (usize, [usize; 3]) {
         let subscribers = &self.subscribers;
         (subscribers.clients().len(), subscribers.name_counts())
     }
 
-    /// Adds the update for a client's command to the open batch, or replies immediately if none is
-    /// needed or allowed. `bytes_max` limits the memory used by the client's subscriptions.
+    /// Handles a command such as `SUBSCRIBE` by adding an update of the subscriber counts to the
+    /// open batch. Replies immediately if no update is needed or allowed. `bytes_max` limits the
+    /// memory used by the client's subscriptions.
     pub(super) fn request(
         &mut self,
         clients: &mut Clients,
@@ -174,9 +180,9 @@ impl PubSub {
         );
     }
 
-    /// Whether the next update resets the counts to zero first.
+    /// Whether the next update must first reset this node's subscriber counts to zero.
     fn resets_counts(&self, batches: &Batches) -> bool {
-        // A node without subscribers has not been renewing its lease.
+        // A node without subscribers has not been renewing its lease, so it has to start afresh.
         let is_idle = !self.has_subscribers() && self.departed.is_empty() && !batches.has_updates();
         !self.has_logged_counts || is_idle
     }
@@ -198,7 +204,8 @@ impl PubSub {
         self.last_update_us = clients.now_us;
     }
 
-    /// Logs the subscriptions that ended without an unsubscribe command, and renews the lease.
+    /// Proposes an update that removes the subscriptions that ended without an unsubscribe command,
+    /// and renews the lease.
     pub(super) fn log_own_update(&mut self, clients: &ClientTable, batches: &mut Batches) {
         let is_old = clients.now_us >= self.last_update_us + RENEWAL_US;
         let is_due = self.has_stale_counts
@@ -216,8 +223,8 @@ impl PubSub {
         self.log_update(clients, batches, NO_CLIENT, &update, UpdateCause::Node);
     }
 
-    /// Call this when the store has applied an update. `request` is `None` if the update was not
-    /// proposed by this process.
+    /// Call this when the store has applied an update of the subscriber counts. `request` is `None`
+    /// if the update was proposed by another node, or by this node before it restarted.
     pub(super) fn finish_update(
         &mut self,
         clients: &mut Clients,
@@ -241,8 +248,9 @@ impl PubSub {
             UpdateCause::Command(command) => {
                 let call = command.call();
                 let change = change_of(call.spec).expect("only subscriptions have updates");
-                // The ACL rules may have changed since the command arrived, but the log has already
-                // counted it.
+                // The ACL rules may have changed since the command arrived. The subscription is
+                // already in the replicated counts, so disconnect the client instead of rejecting
+                // the command.
                 if clients.check_permissions(store.users(), id, call).is_err() {
                     clients.table.dismiss_now(id.client_id);
                 }
@@ -254,7 +262,8 @@ impl PubSub {
         }
     }
 
-    /// Executes a client's command, and sends one confirmation per name.
+    /// Executes a client's subscribe or unsubscribe command, and sends one confirmation per channel
+    /// or pattern.
     fn change_subscriptions(
         &mut self,
         clients: &mut Clients,
@@ -356,7 +365,7 @@ impl PubSub {
     }
 
     /// Delivers the store's new messages. Call this after each command in a log entry, and after
-    /// the entry's time mark, which can expire keys.
+    /// applying the entry's timestamp, which can expire keys.
     pub(super) fn deliver(&mut self, clients: &mut ClientTable, store: &mut Store) {
         let has_lost_events = store.take_has_lost_events();
         let has_gap = store.take_has_lost_unmatched() || has_lost_events;
@@ -367,7 +376,8 @@ impl PubSub {
         if has_lost_events && self.has_subscribers() {
             self.close_subscribers(clients, "a write generated too many keyspace events");
         }
-        // Without a lease, the store did not count this node's subscribers for these messages.
+        // If this node's lease has expired, the store did not count its subscribers when these
+        // messages were published.
         let has_ended = store.time_ms() >= self.lease_end_ms;
         if rule!(NoMessageAfterExpiredLease, has_ended) && self.has_subscribers() {
             self.close_subscribers(clients, LEASE_EXPIRED);
@@ -390,14 +400,15 @@ impl PubSub {
         }
     }
 
-    /// Call this after each slot. No message may be carried over to the next slot, because it would
-    /// be missing from a snapshot.
+    /// Call this after each slot. It delivers all remaining messages, because a message carried
+    /// over to the next slot would be missing from a snapshot.
     pub(super) fn end_slot(&mut self, clients: &mut ClientTable, store: &mut Store, slot: Slot) {
         self.deliver(clients, store);
         self.ring.begin_slot(slot.next());
     }
 
-    /// Call this when the store has been replaced by a snapshot of the slots below `below`.
+    /// Call this when the store has been replaced by a snapshot that covers the slots before
+    /// `below`.
     pub(super) fn skip_to(&mut self, below: Slot) {
         self.ring.begin_slot(below);
         rule!(SnapshotIsGap, self.ring.clear());

@@ -88,7 +88,8 @@ impl PendingReads {
         });
     }
 
-    /// Whether only barriers are waiting for confirmation.
+    /// Whether all unconfirmed reads are barriers, which only wait for an up-to-date copy of the
+    /// users.
     pub(super) fn are_only_barriers(&self) -> bool {
         self.waiting.iter().all(|read| read.command.is_none())
     }
@@ -142,8 +143,8 @@ impl PendingReads {
         now: Now,
     ) -> bool {
         let (hold_us, resend_us) = (behaviour.hold_ms * 1_000, behaviour.resend_ms * 1_000);
-        // A read may have used up `hold_us` waiting behind other requests or a long write, so the
-        // leader always gets at least `resend_us` to reply.
+        // A read may have used up `hold_us` while waiting behind other requests or a long write.
+        // Still give the leader at least `resend_us` to reply.
         let is_overdue = |read: &WaitingRead| {
             now.mono_us >= read.accepted_us + resend_us
                 && clients.get(read.id.client_id).is_none_or(|client| {

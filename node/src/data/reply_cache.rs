@@ -23,7 +23,8 @@ use store::resp::gateway::{ChunkId, Frame, SessionId, split_frames};
 
 use super::clients::{MemoryLimit, SharedBytes};
 
-/// Replies expire once the node has been serving for this many seconds since their chunk.
+/// Cached replies expire after this many seconds. Only time during which the node is serving
+/// counts.
 const TTL_SECONDS: u64 = 60;
 /// Memory overhead of an entry, excluding its frames.
 const ENTRY_BYTES: usize = 160;
@@ -63,7 +64,7 @@ impl CacheEntry {
 pub(super) struct ChunkReplies {
     head: ChunkHead,
     short: Vec<u8>,
-    /// The last frame if it is long. Empty if it is short, or too long to cache.
+    /// The last frame, if it is long. Empty if that frame is short, or too long to cache.
     long: Vec<u8>,
     reply_count: usize,
     reply_bytes: usize,
@@ -71,7 +72,7 @@ pub(super) struct ChunkReplies {
 }
 
 impl ChunkReplies {
-    /// Longer replies are not cached.
+    /// The chunk's replies are cached only up to this total size.
     pub(super) fn bytes_max(&self) -> usize {
         self.bytes_max
     }
@@ -79,8 +80,8 @@ impl ChunkReplies {
     pub(super) fn add(&mut self, reply: &mut ReplyWriter) {
         self.reply_bytes += reply.len_bytes();
         self.reply_count += 1;
-        // The store does not count the replies to `MULTI` and queued commands, so the chunk may
-        // continue after a long reply.
+        // A long reply usually ends the chunk, but not always, because the store does not count the
+        // replies to `MULTI` and queued commands. Move any earlier long reply to `short`.
         self.short.append(&mut self.long);
         if self.reply_bytes > self.bytes_max {
             return;
@@ -100,8 +101,9 @@ impl ReplyCache {
         ChunkReplies { head, short, long, reply_count: 0, reply_bytes: 0, bytes_max }
     }
 
-    /// Returns the size limit for one chunk's frames, and for all frames after an eviction. The
-    /// largest value uses at most a quarter of the client memory limit.
+    /// Returns the size limit for one chunk's frames, which is also the size that an eviction
+    /// reduces the cache to. The largest value fits, because it uses at most a quarter of the
+    /// client memory limit.
     fn bytes_max(&self, memory: &MemoryLimit) -> usize {
         self.unused_bytes.saturating_add(memory.bytes_max() / 3)
     }
@@ -177,7 +179,8 @@ impl ReplyCache {
     pub(super) fn limit(&mut self, unused_bytes: usize, memory: &mut MemoryLimit) {
         self.unused_bytes = unused_bytes;
         let bytes_max = self.bytes_max(memory);
-        // The margin keeps evictions rare, because each one sorts all entries.
+        // Evict only once the limit is exceeded by a margin. This keeps evictions rare, because
+        // each one sorts all entries.
         if self.bytes.saturating_sub(memory.bytes_max() / 24) > bytes_max {
             self.evict(bytes_max);
         }

@@ -125,8 +125,8 @@ impl Data {
         None
     }
 
-    /// Starts a command such as `SUBSCRIBE`. The next request waits for its reply, because only a
-    /// few commands are allowed in subscriber mode.
+    /// Starts a command such as `SUBSCRIBE`. The connection's next request waits until this one has
+    /// completed, because only a few commands are allowed in subscriber mode.
     fn request_subscription(&mut self, client_id: ClientId, call: Call<'_>) {
         let op =
             if self.clients.table.is_unauthenticated(client_id) { Op::Local } else { Op::Write };
@@ -158,8 +158,8 @@ impl Data {
     }
 }
 
-/// Whether this is a write on an upstream connection that is not part of a numbered chunk. The
-/// gateway could otherwise resend it and execute it twice.
+/// Whether this is a write on an upstream connection that is not part of a numbered chunk. Such a
+/// write is not allowed, because it could be executed twice if the gateway resent it.
 fn is_unnumbered_upstream_write(client: &Client, spec: &Spec) -> bool {
     let is_exec = matches!(spec.handler, Handler::Transaction(TransactionStep::Exec));
     let writes = if client.queue.is_some() { is_exec } else { spec.is_write() };

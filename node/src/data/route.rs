@@ -42,10 +42,12 @@ pub(super) enum Route<'a> {
         steps: usize,
         reply_bytes: usize,
     },
-    /// The request is confirmed, and then served from the store. A barrier has no command.
+    /// The read is confirmed by the leader, and then served from the store. `None` stands for a
+    /// barrier (`users.rs`).
     Read(Option<Call<'a>>),
     Subscription(Call<'a>, SubscriptionChange),
-    /// The action joins the open batch, even if memory or disks are full.
+    /// The request to open a session or settle a chunk joins the open batch, even if memory or
+    /// disks are full.
     Session(SessionAction),
     Resume(&'a Resume),
     /// The blocking command waits for its keys.
@@ -61,7 +63,8 @@ pub(super) enum Route<'a> {
     Reject(Limit, Reply),
 }
 
-/// If several hold reasons apply, the error is the one with the latest deadline.
+/// A route, or the reason for holding the request. If several reasons apply, this is the one with
+/// the latest deadline.
 pub(super) type Routed<'a> = Result<Route<'a>, Hold>;
 
 fn hold_if(condition: bool, reason: Hold) -> Result<(), Hold> {
@@ -97,7 +100,8 @@ impl Data {
                 self.check_exclusive(id, client, 0)?;
                 Ok(Route::Read(None))
             }
-            // These requests need the watched keys, and the earlier read may be a `WATCH`.
+            // These requests need the complete set of watched keys, and the read in progress may be
+            // a `WATCH`.
             ClientRequest::Unwatch(_) | ClientRequest::Exec(_) if client.is_reading() => {
                 Err(Hold::EarlierRead)
             }
@@ -138,8 +142,9 @@ impl Data {
         self.check_batch(id, bytes)
     }
 
-    /// Checks whether an exclusive request can start. It does not wait for its client to read
-    /// earlier replies, because other clients may be queued behind a woken pop.
+    /// Checks whether an exclusive request (one that runs alone on its connection) can start. The
+    /// request does not wait for its client to read earlier replies, because it may be a woken pop
+    /// with other clients queued behind it.
     fn check_exclusive(&self, id: RequestId, client: &Client, bytes: usize) -> Result<(), Hold> {
         hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
         self.check_batch(id, bytes)
@@ -191,8 +196,8 @@ impl Data {
         client: &Client,
         call: Call<'a>,
     ) -> Routed<'a> {
-        // An earlier write can make a script loop forever. Outside a batch, that delays no other
-        // client.
+        // Keep scripts out of the batch: an earlier write could make one loop forever, which in a
+        // batch would delay all other clients.
         hold_if(call.spec.runs_script, Hold::EarlierWrite)?;
         hold_if(call.is_watch() || call.len_bytes() > LARGE_BYTES, Hold::EarlierWrite)?;
         self.check_write(id, client, 0)?;
@@ -267,8 +272,8 @@ impl Data {
     }
 }
 
-/// Returns the hold reason for a read that no leader has confirmed. It may have spent its time
-/// waiting behind unread replies.
+/// Returns the hold reason for a read that no leader has confirmed. The cause may be the client's
+/// unread replies rather than a missing leader.
 pub(super) fn unconfirmed_hold_reason(id: RequestId, client: &Client) -> Hold {
     if client.has_room_for_reply(id.sequence) { Hold::NoLeader } else { Hold::UnreadReplies }
 }

@@ -16,7 +16,7 @@ pub struct BackgroundTask(Ticket, Work);
 pub struct FinishedTask(Ticket, Outcome);
 
 enum Outcome {
-    /// The read saw the slots below this one.
+    /// The read saw the state after all slots before the given one.
     Read(Slot, Result<ReplyWriter, PastDeadline>, Box<CallLog>),
     DryRun(Result<u64, Limit>),
 }
@@ -29,10 +29,11 @@ impl BackgroundTask {
 }
 
 impl Data {
-    /// Returns the next task to run. Call this right after [`Data::turn`], run the task on another
-    /// thread, then call [`Data::finish_task`].
+    /// Returns the next task to run. Call this right after [`Data::run_iteration`], run the task on
+    /// another thread, then call [`Data::finish_task`].
     pub fn begin_task(&mut self) -> Option<BackgroundTask> {
-        // The memory limit counts a reply only once it is complete.
+        // The memory limit counts a reply only once it is complete, so start only as many reads as
+        // there is room for replies of the maximum size.
         let memory = &self.clients.table.memory;
         let free_bytes = memory.bytes_max().saturating_sub(memory.bytes());
         let reads_max = (free_bytes / self.store.reply_bytes_max()).max(1);
@@ -136,8 +137,8 @@ impl Data {
     pub(super) fn cancel_obsolete_scripts(&mut self) {
         let store = (!self.has_dropped_store).then_some(&self.store);
         for Ticket { id, kind, .. } in Vec::from_iter(self.background.scripts().cloned()) {
-            // A direct client that has half-closed its connection may still be reading. A gateway
-            // never is.
+            // A direct client that has half-closed its connection may still read its replies. A
+            // gateway never does, so close its connection.
             if self.clients.table.get(id.client_id).is_some_and(|client| client.is_ending()) {
                 self.clients.table.close_upstream(id.client_id);
             }

@@ -25,8 +25,8 @@ use store::{KeyList, Store};
 use super::clients::{Client, ClientId, ClientTable};
 use super::name_index::{Name, NameIndex};
 
-/// Tracked keys use at most a quarter of the client memory limit, and never more than this. Other
-/// clients wait while the node removes all of a tracker's keys.
+/// Tracked keys use at most a quarter of the client memory limit, and never more than this. The cap
+/// bounds how long other clients wait while the node removes all of one client's tracked keys.
 const KEYS_BYTES_MAX: usize = 64 << 20;
 /// A RESP2 subscriber receives invalidations as messages on this channel.
 const CHANNEL: &str = "__redis__:invalidate";
@@ -34,8 +34,8 @@ const CHANNEL: &str = "__redis__:invalidate";
 #[derive(Debug, Default)]
 pub(super) struct Trackers {
     ids: BTreeSet<ClientId>,
-    /// The keys that trackers have read since their last invalidation. As in Redis, a name covers
-    /// that key in all databases.
+    /// The keys that tracking clients have read since each key was last invalidated. As in Redis, a
+    /// key name covers all databases.
     keys: NameIndex,
     prefixes: NameIndex,
     /// Eviction cursor. Keys are evicted in name order.
@@ -97,7 +97,7 @@ impl Trackers {
         self.count_tracked(clients, id);
     }
 
-    /// Disconnects all trackers and their `REDIRECT` targets.
+    /// Disconnects all tracking clients and their `REDIRECT` targets.
     pub(super) fn close_all(&mut self, clients: &mut ClientTable, reason: &str) {
         let ids = std::mem::take(self).ids;
         if !ids.is_empty() {
@@ -108,7 +108,8 @@ impl Trackers {
             );
         }
         for id in ids {
-            // Such a connection stays open until its writes have completed.
+            // A connection with writes in flight stays open until they have completed, so
+            // invalidate its whole cache now.
             if clients.get(id).is_some_and(|client| client.count_in_batches() > 0) {
                 send_invalidation(clients, id, Invalidation::All);
             }
@@ -127,7 +128,8 @@ impl Trackers {
     }
 
     /// Call this right after a reply, with the keys that its client may cache. If the store has
-    /// changed since the read, `old` holds the store and the first slot that the read did not see.
+    /// changed since the read, `old` holds the current store and the first slot that the read did
+    /// not see.
     pub(super) fn track(
         &mut self,
         clients: &mut ClientTable,
@@ -169,8 +171,8 @@ impl Trackers {
         }
     }
 
-    /// Call this after each command in a log entry. `client` sent the command, and so already knows
-    /// about all these changes.
+    /// Sends invalidations for the `changed` keys. Call this after each command in a log entry.
+    /// `client` is the command's sender, which already knows about all these changes.
     pub(super) fn invalidate(
         &mut self,
         clients: &mut ClientTable,
@@ -228,7 +230,7 @@ fn tracking_of(clients: &ClientTable, id: ClientId) -> Option<&Tracking> {
     clients.get(id)?.connection.tracking.as_ref()
 }
 
-/// Sends an invalidation to a tracker, or to its `REDIRECT` target.
+/// Sends an invalidation to a tracking client, or to its `REDIRECT` target.
 fn send_invalidation(clients: &mut ClientTable, id: ClientId, invalidation: Invalidation<'_>) {
     let Some(redirect) = tracking_of(clients, id).map(|tracking| tracking.redirect) else { return };
     let receiver = redirect.map_or(id, ClientId);
@@ -248,7 +250,8 @@ fn send_invalidation(clients: &mut ClientTable, id: ClientId, invalidation: Inva
     }
 }
 
-/// Notifies a tracker that its target missed an invalidation. Does nothing without `REDIRECT`.
+/// Notifies a tracking client that its `REDIRECT` target missed an invalidation. Does nothing if it
+/// has no target.
 fn report_broken_redirect(clients: &mut ClientTable, id: ClientId) {
     let Some(connection) = clients.get_mut(id).map(|it| &mut it.connection) else {
         return;

@@ -95,7 +95,8 @@ impl Data {
     }
 
     /// Queues or rejects a command inside `MULTI`. Returns false if the command must be executed
-    /// immediately; the caller must then execute it and pass the reply to [`Data::answered`].
+    /// immediately; the caller must then execute it and pass the reply to
+    /// [`Data::send_local_reply`].
     pub(super) fn queue_command(&mut self, id: ClientId, call: Call<'_>) -> bool {
         let Call { spec, command } = call;
         let database = || commands::database(spec.arguments(command).next()?).ok();

@@ -23,12 +23,12 @@ use super::clients::{Client, ClientId, NO_CLIENT, RequestId};
 use crate::exchange::UsersReply;
 use crate::log::batch::Mode;
 
-/// A deferred command whose barrier has completed. Pass it to [`Data::resume`] before reading from
-/// its connection again.
+/// A command that was deferred until the users were up to date, and can now continue. Pass it to
+/// [`Data::resume`] before reading from its connection again.
 pub struct Deferred {
     pub id: ClientId,
     pub command: CommandBuf,
-    /// The error for the client if the barrier was not confirmed.
+    /// The error for the client if the node could not confirm that its users are up to date.
     pub(super) failure: Option<Reply>,
 }
 
@@ -37,8 +37,8 @@ impl Data {
         &self.users
     }
 
-    /// Adds an operator's user management request to the open batch. The request does not count as
-    /// new data, so it works even when disks are full.
+    /// Adds an operator's user management request to the open batch. The request is not treated as
+    /// growing the data set, so it works even when disks are full.
     pub fn request_users(&mut self, request: &UsersRequest, responder: UsersReply) {
         if let Some(why) = self.consensus_status.service.not_ready_reason() {
             return responder.send(Err(UsersError::TryAgain(why.to_lowercase())));
@@ -54,7 +54,7 @@ impl Data {
     }
 
     /// Call this when the store has applied an operator's request. `request` is `None` if it was
-    /// not proposed by this process.
+    /// proposed by another node, or by this node before it restarted.
     pub(super) fn finish_users_request(
         &mut self,
         outcome: Result<(), UsersError>,
@@ -66,7 +66,7 @@ impl Data {
         }
     }
 
-    /// Returns, for each password, the number of connections that removing it would close.
+    /// Returns, for each password, how many connections would be closed if it were removed.
     fn connections_by_user_id(&self) -> BTreeMap<UserId, u32> {
         let mut counts = BTreeMap::new();
         for (_, client) in self.clients.table.iter() {
@@ -113,7 +113,8 @@ impl Data {
         }
     }
 
-    /// Returns the commands whose barriers have completed. Call this after each [`Data::turn`].
+    /// Returns the deferred commands that can now continue. Call this after each
+    /// [`Data::run_iteration`].
     pub fn take_deferred(&mut self) -> Vec<Deferred> {
         std::mem::take(&mut self.deferred)
     }

@@ -1,22 +1,25 @@
-//! Logs flushes and slow writes to the log file. The lines contain no keys or values.
+//! Logs flushes (`FLUSHDB`, `FLUSHALL`) and slow writes to the log file. The lines contain no keys
+//! or values.
 //!
-//! Every node writes them, so they survive the loss of the client's node. Under heavy load, one
-//! line summarizes many similar writes.
+//! Every node writes these lines, so they survive the loss of the node that the client used. Under
+//! heavy load, one line summarizes many similar writes.
 
 use std::collections::BTreeMap;
 
 use store::activity::Databases;
 
-/// In each period, this many flushes and this many slow writes are logged immediately.
+/// In each period, up to this many flushes and this many slow writes are logged immediately. The
+/// rest are summarized.
 const LINES_MAX: u64 = 10;
 const PERIOD_US: u64 = 5_000_000;
 
-/// Writes of the same kind can share a line.
+/// Writes of the same kind can be summarized in one log line.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WriteKind {
     pub user: String,
     pub command: String,
-    /// `None` for a write that is only slow.
+    /// The databases that the write flushed. `None` for a write that is logged only because it was
+    /// slow.
     pub flushed: Option<Databases>,
 }
 

@@ -73,9 +73,9 @@ pub async fn accept(handle: Rc<Handle>, listener: TcpListener) {
     }
 }
 
-/// Starts serving `first` and any other clients that have already connected. In the scheduler, all
-/// new clients share a single connection's turn, which counts as an unauthenticated client's if
-/// authentication is required. A connection flood therefore cannot starve other clients.
+/// Starts serving `first` and any other clients that have already connected. The scheduler treats
+/// accepting as the work of a single connection, and of an unauthenticated one if authentication is
+/// required. A connection flood therefore cannot starve other clients.
 async fn accept_backlog(
     handle: &Rc<Handle>,
     listener: &TcpListener,
@@ -88,8 +88,8 @@ async fn accept_backlog(
     };
     let mut next = Poll::Ready(Ok(first));
     while let Poll::Ready(Ok((stream, peer))) = next {
-        // If few file descriptors are left, displaced connections must close before more are
-        // accepted.
+        // If few file descriptors are left, stop after this client. The connections that were
+        // evicted to make room must close before more are accepted.
         let is_last = descriptors::is_reserved(&stream);
         start_serving(handle, stream, peer);
         if is_last || handle.scheduler.is_interval_over() {
@@ -129,13 +129,13 @@ fn start_serving(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     tokio::task::spawn_local(async move {
         let until_closed = async {
             let ended_here = ConnectionTask::new(&handle, id, &connection).serve().await.is_ok();
-            // If a command was too long, the client sends the rest of it before it reads the error.
-            // Unauthenticated commands must be short, so the node discards only a few bytes in that
-            // case.
+            // If a command was too long, the client sends the rest of it before it reads the error,
+            // so the node has to discard those bytes. It discards only a few for an unauthenticated
+            // client, whose commands must be short.
             let ignored_bytes_max = 4 * handle.thread.borrow().request_limits(id).command_bytes_max;
             handle.thread.borrow_mut().data.close(id);
-            // Other clients may now get a blocked client's element, and a departed subscriber must
-            // be logged.
+            // Wake the event loop: another client may now get the element that this one was waiting
+            // for, and its subscriptions must be removed through the log.
             handle.mailboxes.wake_data.notify_one();
             if ended_here {
                 connection.transport.send_close_notify(&connection.stream);
@@ -163,9 +163,9 @@ struct ConnectionTask<'a> {
     has_requests: bool,
     /// True if the client half-closed the connection after the requests in `buffered`.
     has_sent_all: bool,
-    /// True if data, presumably credentials, arrived together with the connection. It is read
-    /// before more connections are accepted. Otherwise clients could not authenticate fast enough,
-    /// and would displace each other.
+    /// True if data, presumably credentials, arrived together with the connection. That data is
+    /// read before more connections are accepted. Otherwise new connections would evict earlier
+    /// ones before those could authenticate.
     has_early_data: bool,
     next_heartbeat_at: Cell<Instant>,
 }
@@ -227,7 +227,8 @@ impl<'a> ConnectionTask<'a> {
         Ok(())
     }
 
-    /// Returns `None` after the last reply.
+    /// Decides what the task does next. Returns `None` once the connection is closing and its last
+    /// reply has been sent.
     fn next_step(&self) -> io::Result<Option<NextStep>> {
         let data = &self.handle.thread.borrow().data;
         let client = data.clients.table.get(self.id).ok_or(ErrorKind::NotConnected)?;
@@ -315,8 +316,8 @@ impl<'a> ConnectionTask<'a> {
             handle.mailboxes.wake_data.notify_one();
             return Ok(());
         }
-        // Large reads would let every client below the memory floor overshoot the memory limit
-        // considerably.
+        // At the memory limit, read only a little at a time. With large reads, the clients that are
+        // still being served could together overshoot the limit considerably.
         let is_at_limit = handle.thread.borrow().data.clients.table.limits_reading(id);
         let read_bytes = match (is_unauthenticated, is_at_limit) {
             (true, _) if self.is_heartbeat() => HEARTBEAT_READ_BYTES,
@@ -334,7 +335,8 @@ impl<'a> ConnectionTask<'a> {
         })
     }
 
-    /// Buffers requests that the node cannot start yet in `buffered`.
+    /// Reads into `buffered` without parsing, while the node cannot start new requests from this
+    /// client.
     fn read_ahead(&mut self) -> io::Result<()> {
         let mut bytes = [0; READ_BYTES];
         let mut thread = self.handle.thread.borrow_mut();
@@ -423,13 +425,14 @@ pub(super) fn parse_requests(
             }
         }
     }
-    // An idle connection must not keep the buffers from its last request, because no memory limit
-    // counts them.
+    // An idle connection must not keep the buffers from its last request, because they do not count
+    // toward any memory limit.
     if consumed > 0 {
         *parser = RequestParser::default();
     }
     consumed += parser.release();
-    // Copying frees the consumed bytes. For a long pipeline, copy only each time its length halves.
+    // Copying the remainder frees the consumed bytes. For a long pipeline, copy only each time the
+    // remainder halves.
     let left_bytes = buffer.len() - consumed;
     if had_buffered && left_bytes > READ_BYTES && left_bytes.ilog2() == buffer.len().ilog2() {
         buffered.advance(consumed);
@@ -499,7 +502,8 @@ impl DataThread {
             let is_unauthenticated = connection.is_unauthenticated();
             let was_unauthenticated = client.connection.is_unauthenticated();
             client.replace_connection(connection);
-            // Subscriptions made before authentication would silently miss the messages in the log.
+            // Close a subscriber that has just authenticated: subscriptions made before
+            // authentication would silently miss the messages published through the log.
             closes |=
                 was_unauthenticated && !is_unauthenticated && client.connection.is_subscriber();
             if is_unauthenticated != was_unauthenticated {
@@ -518,8 +522,8 @@ impl DataThread {
         }
     }
 
-    /// Closes a connection immediately. Otherwise its held requests could be executed at any later
-    /// time, whenever the client resumes reading.
+    /// Closes a connection immediately, without waiting for its replies to be read. Otherwise its
+    /// held requests could be executed at any later time, whenever the client resumes reading.
     pub(super) fn kill(&mut self, id: ClientId) {
         self.data.clients.table.dismiss_now(id);
         self.flush_replies(id);

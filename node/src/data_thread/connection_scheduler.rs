@@ -20,10 +20,10 @@ use tokio::time::{Instant, sleep_until};
 /// How long client connections may run before the event loop gets a turn. A single long command may
 /// overrun this.
 const INTERVAL: Duration = Duration::from_millis(1);
-/// After an unauthenticated client has run, all of them pause. The work and the pause together last
-/// this many times as long as the work.
+/// Limits unauthenticated clients to `1 / UNAUTHENTICATED_SHARE` of the thread's time. After one of
+/// them has run, all of them pause for long enough to maintain this ratio.
 const UNAUTHENTICATED_SHARE: u32 = 4;
-/// The maximum time charged for an unauthenticated client's turn, and for a turn during a TLS
+/// The maximum time charged for an unauthenticated client's turn. The limit is higher during a TLS
 /// handshake, which may sign with a large RSA key. A longer turn means that the process was paused,
 /// which is not the client's fault.
 const TURN_MAX: Duration = Duration::from_millis(2);
@@ -33,7 +33,8 @@ const HEARTBEAT_PAUSE: Duration = Duration::from_millis(50);
 /// A connection counts as *pipelining* if it sent more requests than this in its last turn. A short
 /// transaction does not count as a pipeline.
 const FEW_REQUESTS: u32 = 8;
-/// Maximum total number of requests in the queued pipelines. Reading them takes about one interval.
+/// Maximum total number of pipelined requests that may be queued in the scheduler. Reading that
+/// many takes about one `INTERVAL`.
 const PIPELINED_MAX: u32 = 512;
 
 pub(super) struct ConnectionScheduler {
@@ -57,7 +58,8 @@ pub(super) struct ConnectionScheduler {
 /// A task's permission to run. The task must not await while it holds this permit.
 pub(super) struct WorkPermit<'a> {
     scheduler: &'a ConnectionScheduler,
-    /// For an unauthenticated client: its position in the queue, and when it started running.
+    /// For an unauthenticated client: the lock that lets only one such client queue at a time, and
+    /// when the client started running.
     unauthenticated_client: Option<(MutexGuard<'a, ()>, Instant)>,
     turn_max: Duration,
 }
@@ -95,9 +97,9 @@ impl ConnectionScheduler {
         self.enter().await
     }
 
-    /// Like `enter`, for an unauthenticated client. It first waits for the other unauthenticated
-    /// clients from its address, then for one from each address in its network, and then for one
-    /// from each other network.
+    /// Like `enter`, for an unauthenticated client. Queuing is hierarchical: the client waits first
+    /// for the other unauthenticated clients from its address, then for one from each address in
+    /// its network, and finally for one from each other network.
     pub(super) async fn enter_as_unauthenticated(
         &self,
         source_locks: &[Rc<Mutex<()>>; 2],
@@ -113,9 +115,9 @@ impl ConnectionScheduler {
         permit
     }
 
-    /// Like `enter`, for a gateway's heartbeats. They must not wait while the gateway's own
-    /// upstream connections authenticate, or the gateway would reroute those again. `next_at` is
-    /// the earliest time of the next turn.
+    /// Like `enter`, for a gateway's heartbeats. Heartbeats must not queue behind the gateway's
+    /// upstream connections while these authenticate, or the gateway would suspect this node and
+    /// reroute its clients again. `next_at` is the earliest time of the next turn.
     pub(super) async fn enter_as_heartbeat(&self, next_at: &Cell<Instant>) -> WorkPermit<'_> {
         if next_at.get() > Instant::now() {
             sleep_until(next_at.get()).await;

@@ -21,12 +21,13 @@ use crate::os::sockets::{
 };
 use crate::status::logging::LogLimiter;
 
-/// Maximum number of unauthenticated clients. Beyond this, a new one displaces an older one.
+/// Maximum number of unauthenticated clients. Beyond this, each new one evicts an older one.
 const UNAUTHENTICATED_MAX: usize = 1_000;
 /// Maximum number of unauthenticated clients that are treated as gateway heartbeats. Additional
 /// ones get no priority, because anyone can send a heartbeat.
 const HEARTBEATS_MAX: usize = UNAUTHENTICATED_MAX / 4;
-/// Maximum number of rejected clients that are still reading the error.
+/// Maximum number of rejected connections that are kept open so that their clients can read the
+/// error.
 const REJECTED_MAX: usize = 16;
 /// A rejected client must read the error within this time.
 const REJECTED_READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,8 +41,8 @@ pub(super) struct ClientSocket {
     address: IpAddr,
     opened_at: Instant,
     /// Unauthenticated clients from the same address share the first lock, and those from the same
-    /// network share the second. Only the holder of both may queue in the scheduler, so that each
-    /// source delays other clients' authentication by only one turn.
+    /// network share the second. A client must hold both to queue in the scheduler, so that each
+    /// address or network delays other clients' authentication by only one turn.
     pub(super) source_locks: [Rc<Mutex<()>>; 2],
     /// Wakes the connection's task, so that it writes, resumes reading, or closes the connection.
     pub(super) wake: Notify,
@@ -51,10 +52,10 @@ pub(super) struct ClientSocket {
     pub(super) paused: Cell<bool>,
     /// When the last complete request arrived, or when the client connected if there has been none.
     pub(super) last_request_at: Cell<Instant>,
-    /// The number of requests in the last turn that had any.
+    /// How many requests the client sent in its most recent non-empty turn in the scheduler.
     pub(super) last_requests: Cell<u32>,
-    /// Stops the connection's task immediately, because the connection was displaced or its user
-    /// was removed.
+    /// Stops the connection's task immediately, because the connection was evicted or its user was
+    /// removed.
     pub(super) abort: Notify,
 }
 
@@ -203,8 +204,8 @@ impl Connections {
         if limit.is_none() && self.unauthenticated.len() < UNAUTHENTICATED_MAX {
             return false;
         }
-        // A gateway's heartbeat connection is older than its new upstream connections, so it would
-        // otherwise be displaced first.
+        // Spare heartbeat connections unless they are the majority. They are older than their
+        // gateway's new upstream connections, so they would otherwise be evicted first.
         let spares_heartbeats = 2 * self.heartbeats.len() <= self.unauthenticated.len();
         let candidates = self
             .unauthenticated

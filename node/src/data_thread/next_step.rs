@@ -4,10 +4,11 @@ use crate::data::clients::{Client, ClientId, ClientTable};
 
 pub(super) const READ_BYTES: usize = 64 << 10;
 /// Like `READ_BYTES`, for an unauthenticated client. It is enough for `HELLO 3 AUTH …`, and keeps
-/// the wait short for other unauthenticated clients. At the memory limit, it applies to all
-/// clients, except in the middle of an argument.
+/// the wait short for other unauthenticated clients. At the memory limit, this size applies to all
+/// clients, except while a long argument is being received.
 pub(super) const SHORT_READ_BYTES: usize = 1 << 10;
-/// Maximum number of bytes that the node reads ahead after a blocked request.
+/// Maximum number of bytes that the node buffers from a client that is waiting in a blocking
+/// command.
 const BLOCKED_BYTES_MAX: usize = 1 << 20;
 
 /// Input that the task has received but not yet submitted.
@@ -49,7 +50,8 @@ pub(super) fn next_step(
     let is_unauthenticated = client.connection.is_unauthenticated();
     let is_blocked = client.connection.is_blocked && !client.is_ending();
     let ahead_bytes_max = if is_blocked {
-        // The node must notice a disconnect, or it would pop an element that no client receives.
+        // Keep reading to notice a disconnect. Otherwise the node could pop an element that no
+        // client receives.
         if clients.memory.is_reached() { SHORT_READ_BYTES } else { BLOCKED_BYTES_MAX }
     } else if client.is_below_output_limit()
         || client.is_ending()
@@ -59,7 +61,8 @@ pub(super) fn next_step(
     {
         0
     } else {
-        // Many client libraries send a whole pipeline before they read the first reply.
+        // Keep reading, because many client libraries send a whole pipeline before they read the
+        // first reply.
         command_bytes_max
     };
     let intake = match clients.has_room(id) {

@@ -9,7 +9,8 @@ use super::DataThread;
 use crate::data::clients::ClientId;
 
 impl DataThread {
-    /// Writes a client's replies with one system call. The connection's task writes the rest.
+    /// Writes as much of a client's replies as one system call accepts. The connection's task
+    /// writes the rest.
     pub fn flush_replies(&mut self, id: ClientId) {
         let Some(connection) = self.connections.sockets.get(&id) else { return };
         let Some(client) = self.data.clients.table.get_mut(id) else { return };

@@ -34,7 +34,7 @@ impl DataThread {
             Contact::Electing | Contact::NoLeader | Contact::Removed
         );
         if has_no_leader || closing_us >= REJECT_AFTER_US {
-            // This tells the clients that these requests were not executed.
+            // Rejecting the remaining requests tells their clients that they were not executed.
             self.data.reject_unsent();
         }
         self.data.close_sleepers();

@@ -38,8 +38,8 @@ fn announced_value_length_is_not_preallocated() {
     });
 }
 
-/// The event loop has new work after every iteration, as it would under long writes from another
-/// node. It must still read its own clients' requests between iterations.
+/// The event loop has new work after every iteration, as it would while applying long writes from
+/// another node. The node must still read its own clients' requests between iterations.
 #[test]
 fn busy_event_loop_reads_requests_between_two_iterations() {
     with_single_node(&FaultyDisk::new(1), async |alone, _ended| {

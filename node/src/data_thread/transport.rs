@@ -107,8 +107,8 @@ impl Transport {
     /// Like [`TcpStream::try_write`]. After `WouldBlock`, the next call must start with the same
     /// bytes.
     ///
-    /// Bytes count as written only once the socket has accepted their whole record. Until then the
-    /// memory limit still counts them, and the connection is not closed prematurely.
+    /// Bytes count as written only once the socket has accepted their whole TLS record. Until then
+    /// they still count toward the memory limit, and the connection is not closed prematurely.
     pub(super) fn try_write(&self, stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
         let State::Tls(session) = &mut *self.0.borrow_mut() else { return stream.try_write(bytes) };
         if session.encrypted_bytes == 0 {
@@ -136,7 +136,8 @@ impl Transport {
     pub(super) fn send_close_notify(&self, stream: &TcpStream) {
         if let State::Tls(session) = &mut *self.0.borrow_mut() {
             session.tls.send_close_notify();
-            // If the socket is full, the client still gets all replies, followed by EOF.
+            // Ignore errors. If the socket is full, the client misses `close_notify`, but still
+            // gets all replies, followed by EOF.
             let _ = session.flush(stream);
         }
     }
@@ -166,7 +167,8 @@ impl Session {
         let count = self.unread.len().min(buffer.len());
         self.unread.copy_to_slice(&mut buffer[..count]);
         if self.unread.is_empty() {
-            // An idle connection must not keep this buffer, because no memory limit counts it.
+            // Free the buffer. An idle connection must not keep it, because it does not count
+            // toward any memory limit.
             self.unread = BytesMut::new();
         }
         Ok(count)

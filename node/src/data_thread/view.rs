@@ -31,7 +31,8 @@ impl DataThread {
 
     fn cluster(&self) -> ClusterView {
         let (status, consensus_status) = (self.status(), &self.data.consensus_status);
-        // If the consensus thread is hung, this node knows nothing about the cluster.
+        // If the consensus thread is hung, its last status is stale and says nothing reliable about
+        // the cluster.
         let is_current = self.latest_status.check_age().is_ok();
         let is_usable = is_current && !consensus_status.service.should_reroute_clients();
         let members = status.configuration.members.iter().map(|member| {

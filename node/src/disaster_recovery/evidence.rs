@@ -22,9 +22,9 @@ pub(super) enum AcceptedIn {
     Unknown,
 }
 
-/// The logs that hosts exchange have no record type for [`Evidence::Salvaged`]. It is encoded as a
-/// [`Record::Accepted`] with this ballot's round and node, which no real leader uses. This ballot's
-/// configuration stands for [`AcceptedIn::Unknown`].
+/// The logs that hosts exchange during recovery have no record type for [`Evidence::Salvaged`], so
+/// it is encoded as a [`Record::Accepted`] with this sentinel ballot's round and node, which no
+/// real leader uses. The sentinel's configuration number stands for [`AcceptedIn::Unknown`].
 const SALVAGED: Ballot =
     Ballot { configuration: u32::MAX, round: u64::MAX, node: NodeId(u32::MAX) };
 
@@ -40,7 +40,7 @@ impl Evidence {
         }
     }
 
-    /// Encodes a value with this evidence.
+    /// Encodes a slot's value and this evidence as a record.
     pub(super) fn record(self, slot: Slot, value: Value) -> Record {
         let ballot = match self {
             Evidence::Accepted(ballot) => ballot,

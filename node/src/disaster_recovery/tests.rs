@@ -209,7 +209,8 @@ fn entries_from_ballots_superseded_by_a_configuration_are_dropped() {
     assert_eq!(merged, MergeReport { below: 7, unconfirmed: 2, ..MergeReport::default() });
 }
 
-/// Batches 2 to 6 were in the lost slots. A duplicate batch is still void.
+/// Batches 2 to 6 were in the lost slots. Batch 7 must be executed despite the gap, but its
+/// duplicate must not.
 #[test]
 fn entries_after_a_gap_continue_the_state_before_it() {
     let mut log = Log::default();

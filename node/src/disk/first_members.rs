@@ -17,7 +17,7 @@ use super::small_file::write_durably;
 const STAMP: &str = "# Do not edit. This file belongs to ";
 
 /// Returns an error if the file is missing, corrupt or has a different owner. A file written by
-/// release 0.2 has no checksum, so the caller must still compare the result with the journal.
+/// release 0.2 has no checksum, so the caller must still verify the members against the journal.
 pub fn read(data_dir: &Path, owner: Owner) -> Result<Members> {
     let path = data_dir.join(MEMBERS_COPY);
     let name = path.display().to_string();

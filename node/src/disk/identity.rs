@@ -7,8 +7,8 @@
 //! peers reject its node. That node has forgotten its promises, so it must never vote again (DESIGN
 //! §3, "Disk identity"; PITFALLS 8, 27 and 75).
 //!
-//! To detect cloned data directories and restored stale copies (PITFALLS 9 and 10), each process
-//! increments an on-disk counter at startup and generates a random nonce. Peers remember the
+//! To detect cloned data directories and restored stale copies (PITFALLS 9 and 10), the node
+//! increments an on-disk counter at every startup and generates a random nonce. Peers remember the
 //! highest counter they have seen: see `peers/disk_history.rs`.
 //!
 //! ```text
@@ -77,19 +77,19 @@ pub struct Public {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Process {
-    /// Number of processes that have started from this directory, including this one. It is fsynced
-    /// before the node sends it to a peer.
+    /// Number of times that a node has started from this directory, including this start. The count
+    /// is fsynced before the node sends it to a peer.
     pub starts: u64,
     /// Random number that distinguishes this process from one running on a copy of the directory.
     pub nonce: u64,
-    /// The nonces of the previous processes, newest first. Unused entries are 0.
+    /// The nonces of the node's previous runs, newest first. Unused entries are 0.
     pub previous: [u64; PREVIOUS_COUNT],
 }
 
 pub const PREVIOUS_COUNT: usize = 8;
 
 impl Process {
-    /// Returns the nonce of the process whose start count was `starts`, or `None` if it is no
+    /// Returns the nonce of the run whose start count was `starts`, or `None` if that nonce is no
     /// longer stored.
     pub fn ancestor(&self, starts: u64) -> Option<u64> {
         let back = usize::try_from(self.starts.checked_sub(starts)?).ok()?;
@@ -148,8 +148,9 @@ pub fn format(config: &NodeConfig) -> Result<Public> {
     Ok(identity.public())
 }
 
-/// Removes the files left by a failed [`format`], so that it can be retried. Only valid if no
-/// process has run in this directory. If a file cannot be removed, the next `format` reports it.
+/// Removes the files left by a failed [`format`], so that it can be retried. Call this only if no
+/// node has ever started from this directory. If a file cannot be removed, the next `format`
+/// reports it.
 pub(crate) fn undo_format(dir: &Path) {
     let _ = fs::remove_file(dir.join(IDENTITY));
     let _ = fs::remove_file(dir.join(STARTS));
@@ -200,8 +201,8 @@ pub fn check_owner(
     Ok(())
 }
 
-/// Returns the identity of the process that is starting. [`count_process`] writes it to disk later.
-/// Call this once per process, while holding the journal lock.
+/// Returns the start count and nonces for the run that is starting. [`count_process`] writes them
+/// to disk later. Call this once per startup, while holding the journal lock.
 pub fn next_process(data_dir: &Path, owner: Owner) -> Result<Process> {
     let path = data_dir.join(STARTS);
     let corrupt = |what: &str| {
@@ -243,9 +244,10 @@ pub fn next_process(data_dir: &Path, owner: Owner) -> Result<Process> {
 pub fn count_process(data_dir: &Path, owner: Owner, process: &Process) -> Result<()> {
     let path = data_dir.join(STARTS);
     let file = OpenOptions::new().write(true).open(&path).with_context(cannot("open", &path))?;
-    // Write both entries: if the newer one got corrupted, an older count in the other would fence
-    // this node. If a write is interrupted, the other entry remains valid. The entry written first
-    // is the one in which release 0.2 left the older count.
+    // Write the new count to both entries. Otherwise, if the newer entry got corrupted, the older
+    // count in the other would make the disk look stale and fence this node. If a write is
+    // interrupted, the other entry remains valid. Start with the entry in which release 0.2 left
+    // the older count.
     let places = [process.starts % 2, (process.starts + 1) % 2];
     for place in rules::rule!(StartCountIsWrittenTwice, &places[..], instead_of = &places[..1]) {
         let entry = encode_starts(process, owner);
@@ -401,7 +403,8 @@ const STARTS_LEN: usize = 8 * (2 + PREVIOUS_COUNT) + 4;
 /// Format version of a `starts` entry. It is stored as two bytes: the version and its bitwise
 /// complement.
 const STARTS_VERSION: u8 = 2;
-/// The owner follows the version. Release 0.2 writes zeroes there, and ignores them.
+/// Offset of the owner (cluster, node id and incarnation), which follows the format version.
+/// Release 0.2 writes zeroes there, and ignores them.
 const OWNER_OFFSET: usize = STARTS_LEN + 2;
 
 fn encode_starts(process: &Process, owner: Owner) -> Vec<u8> {
@@ -414,8 +417,8 @@ fn encode_starts(process: &Process, owner: Owner) -> Vec<u8> {
 }
 
 /// Decodes a `starts` entry. Returns `None` if it was never written, or if its last write was torn.
-/// An entry from a newer release is an error; the caller must not fall back to the other entry,
-/// whose count is older and must not be reused.
+/// Returns an error for an entry from a newer release. The caller must not fall back to the other
+/// entry in that case, because its older count must not be reused.
 fn decode_starts(path: &Path, mut entry: &[u8]) -> Result<Option<Process>> {
     let computed = crc32fast::hash(&entry[..STARTS_LEN - 4]);
     let (process, stated, version, inverted) =

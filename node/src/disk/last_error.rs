@@ -1,7 +1,5 @@
-//! The file that holds the error the last process exited with. It is removed once a process starts
+//! The file that holds the error that the node last exited with. It is removed once the node starts
 //! successfully.
-//!
-//! Every failed startup rewrites the file, so it needs no fsync, and write errors are ignored.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::os::binary::RELEASE;
 
-/// `format` tolerates files ending in `.log` in the data directory.
+/// The name ends in `.log` because `format` tolerates such files in the data directory.
 const NAME: &str = "last_error.log";
 
 #[derive(Serialize, Deserialize)]
@@ -23,12 +21,13 @@ struct Record {
 pub(crate) fn write(data_dir: &Path, error: StartError) {
     let record = Record { release: RELEASE.clone(), error };
     let json = serde_json::to_vec(&record).expect("all keys are strings");
-    // The previous file may belong to another account.
+    // Remove the previous file first, because it may belong to another account and not be writable.
     remove(data_dir);
     let _ = fs::write(data_dir.join(NAME), json);
 }
 
-/// Returns `None` if a different release wrote the file, because this release may be able to start.
+/// Returns the recorded error. Returns `None` if a different release wrote the file, because this
+/// release may still be able to start.
 pub(crate) fn read(data_dir: &Path) -> Option<StartError> {
     let record: Record = serde_json::from_slice(&fs::read(data_dir.join(NAME)).ok()?).ok()?;
     (record.release == *RELEASE).then_some(record.error)

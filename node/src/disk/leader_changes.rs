@@ -48,8 +48,8 @@ fn write(data_dir: &Path, cluster_uuid: &str, changes: LeaderChanges) -> io::Res
     file.set_len(bytes.len() as u64)
 }
 
-/// The checksum also covers the cluster id, because a wrong count would spread to all peers
-/// permanently.
+/// Encodes the count with a checksum. The checksum also covers the cluster id, because a count from
+/// another cluster would spread to all peers permanently.
 fn encode(changes: LeaderChanges, cluster_uuid: &str) -> Vec<u8> {
     let checked = borsh::to_vec(&(changes, cluster_uuid)).expect("writing to a Vec cannot fail");
     borsh::to_vec(&(changes, crc32fast::hash(&checked))).expect("writing to a Vec cannot fail")

@@ -16,8 +16,9 @@ use crate::os::binary::RELEASE;
 
 const TOMBSTONE: SmallFile = SmallFile { name: "tombstone", version: 2 };
 const DIVERGED: SmallFile = SmallFile { name: "outvoted", version: 1 };
-/// After a rollback, release 0.2 would ignore a file with a new name, but it rejects this version
-/// of the existing file.
+/// The fence reuses the file name of `DIVERGED` with a higher version. After a rollback, release
+/// 0.2 would ignore a file with a new name, but an unknown version of this file makes it refuse to
+/// start.
 const FENCED: SmallFile = SmallFile { version: 2, ..DIVERGED };
 
 /// Why a node stops or refuses to start.
@@ -65,8 +66,8 @@ pub fn ensure_may_start(data_dir: &Path, name: &str) -> Result<Option<Diverged>>
     }
 }
 
-/// Returns an error if this node was removed, or diverged under any release. A fenced node passes,
-/// because its data is merely stale.
+/// Returns an error if this node was removed, or diverged under any release. A fenced node passes
+/// this check, because its data is merely stale.
 pub fn ensure_not_removed_or_diverged(data_dir: &Path, name: &str) -> Result<()> {
     ensure_not_removed(data_dir)?;
     Diverged::read(data_dir)?.map_or(Ok(()), |diverged| Err(diverged.into_error(data_dir, name)))
@@ -79,8 +80,8 @@ pub(crate) fn ensure_not_removed(data_dir: &Path) -> Result<()> {
     }
 }
 
-/// Records on disk that this data directory must never vote again. Returns the error that the node
-/// exits with.
+/// Fences this node: records on disk that it must never vote from this data directory again.
+/// Returns the error that the node exits with.
 pub fn fence(data_dir: &Path, name: &str, reason: &str) -> DataDirError {
     // An empty file is enough to fence the node, so this works even if the disk has no space for
     // the reason.
@@ -96,7 +97,7 @@ pub fn fence(data_dir: &Path, name: &str, reason: &str) -> DataDirError {
     fence_error(data_dir, name, reason)
 }
 
-/// Returns the error of an earlier [`fence`].
+/// If [`fence`] was called for this data directory earlier, returns the same error again.
 fn fenced(data_dir: &Path, name: &str) -> Option<DataDirError> {
     fence_reason(data_dir).map(|reason| fence_error(data_dir, name, &reason))
 }
@@ -126,8 +127,8 @@ pub fn mark_removed(data_dir: &Path, number: u32) -> io::Result<()> {
     TOMBSTONE.write(data_dir, &format!("removed by configuration {number}"))
 }
 
-/// The contents of the file named "outvoted": this node's data diverged from a majority, or from
-/// nodes that voted with a stale disk.
+/// The contents of the file named "outvoted": it records that this node's data diverged from a
+/// majority, or from nodes that voted with a stale disk.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Diverged {
     /// The release that produced this data.
@@ -157,7 +158,8 @@ impl Diverged {
         bail!(DIVERGED.corruption_error(data_dir, &text))
     }
 
-    /// Removes the file, once a different release has replayed the journal successfully.
+    /// Removes the divergence record from disk. Call this once a different release has replayed the
+    /// journal successfully.
     pub(crate) fn remove(self, data_dir: &Path) -> Result<()> {
         tracing::warn!(
             "release {} diverged on this node; retrying with this release",

@@ -17,7 +17,8 @@ use crate::log::skip;
 use crate::os::threads;
 use crate::wire::{self, JournalRecord};
 
-/// The log entries in the journal, minus the requests that an operator has skipped.
+/// The log entries in the journal, minus the requests that an operator has skipped with
+/// `paxosctl skip`.
 pub struct StoredLog {
     reader: Reader,
     skipped: Vec<Position>,
@@ -44,7 +45,8 @@ impl StoredLog {
         Ok(records)
     }
 
-    /// Returns the chosen values for a prefix of the slots in `read`.
+    /// Returns the chosen values for the slots in `read`, starting at the first. May stop early
+    /// once it has `read.enough_bytes`.
     pub(crate) fn values(&self, read: &JournalRead) -> Result<Vec<Value>> {
         let (mut values, mut bytes) = (Vec::new(), 0);
         let mut next = read.slots.start;
@@ -110,7 +112,8 @@ impl LogReader {
         let (replica, output) = consensus.replica_mut();
         for (read, result) in self.finished.try_iter() {
             self.waiting.remove(&read.node);
-            // The replica may have just repeated its request. The entries must not be sent twice.
+            // Drop any repeated request that the replica just made for the same node, so that the
+            // entries are not sent twice.
             output.journal_reads.retain(|again| again.node != read.node);
             match result {
                 Ok(values) => replica.finish_journal_read(now, &read, values, output),

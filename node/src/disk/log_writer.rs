@@ -32,17 +32,19 @@ pub struct SyncState {
     /// When the oldest unsynced record was submitted; 0 if all records are durable.
     unsynced_since_us: AtomicU64,
     unsynced_bytes: AtomicU64,
-    /// Size of the records that were pending at `unsynced_since_us`.
+    /// Size of the records that were pending at `unsynced_since_us`. The more bytes, the longer
+    /// their fsync may take before it times out.
     measured_bytes: AtomicU64,
     /// Limit for `unsynced_bytes`. Defaults to [`UNSYNCED_BYTES_MAX`].
     unsynced_bytes_max: OnceLock<u64>,
-    /// Whether the disk is full or nearly full. The node then rejects writes that add data.
+    /// Whether the disk is full or nearly full. The node then rejects writes that increase the data
+    /// size.
     full: AtomicBool,
-    /// While the disk is full: the remaining byte budget for `Accept` messages whose values add
-    /// data, and for `Promise` messages whose values do not.
+    /// While the disk is full: the remaining byte budget for `Accept` messages whose values
+    /// increase the data size, and for `Promise` messages whose values do not.
     accept_bytes: AtomicU64,
     /// While the disk is full: the remaining byte budget for `Chosen` and `Promise` messages whose
-    /// values add data.
+    /// values increase the data size.
     learn_bytes: AtomicU64,
     /// Bytes of values that [`SyncState::admits`] has admitted, but whose records have not been
     /// submitted yet. They will use up part of `accept_bytes` and `learn_bytes`.
@@ -82,7 +84,8 @@ impl SyncState {
         self.blocked.load(Relaxed)
     }
 
-    /// Returns false if the disk had no space for records, or if records have waited too long.
+    /// Returns false if the last write ran out of disk space, or if records have been waiting too
+    /// long for their fsync.
     pub fn can_write(&self, now_us: u64) -> bool {
         let write_us = self.measured_bytes.load(Relaxed) / DISK_BYTES_PER_US_MIN;
         !self.is_blocked() && self.unsynced_us(now_us) < UNSYNCED_US_MAX + write_us
@@ -107,9 +110,9 @@ impl SyncState {
 
     /// Whether the disk has space for the values in this message that this node does not have yet.
     ///
-    /// With a full disk, the node accepts values that add data only if it is needed for a quorum.
-    /// Such values were proposed before the disks filled up, and later commands, such as a `DEL`,
-    /// can only be chosen after them.
+    /// With a full disk, the node accepts values that increase the data size only if the cluster
+    /// has no quorum without this node. Such values were proposed before the disks filled up, and
+    /// later commands, such as a `DEL`, can only be chosen after them.
     ///
     /// A candidate receives its missing values in `Promise` messages. Without space for them it
     /// cannot become leader, and a node that is missing fewer values must take over instead.
@@ -123,8 +126,8 @@ impl SyncState {
             (_, true) if !participates_when_full => return false,
             (Message::Accept { .. }, true) | (Message::Promise { .. }, false) => &self.accept_bytes,
             (_, true) => &self.learn_bytes,
-            // Applying the value may free space, but not while an earlier slot is missing. In that
-            // case the node accepts the value only if it is needed for a quorum.
+            // Applying the value may free space, but it cannot be applied while an earlier slot is
+            // missing. In that case, accept the value only if this node is needed for a quorum.
             (Message::Accept { slot, .. }, false) => {
                 return participates_when_full || !replica.has_gap_below(*slot);
             }
@@ -191,14 +194,15 @@ impl SyncState {
         }
     }
 
-    /// Sets whether the disk is full, while no records are pending. Returns true if the value
-    /// changed.
+    /// Sets whether the disk is full. Call this only while no records are pending. Returns true if
+    /// the value changed.
     pub fn set_full(&self, full: bool) -> bool {
         self.full.swap(full, Relaxed) != full
     }
 
     /// Sets whether this node accepts proposals although its disk is full. Call this on every tick.
-    /// It also resets `admitted_bytes`, because those values are now counted in `unsynced_bytes`.
+    /// It also resets `admitted_bytes`, because the admitted values are counted in `unsynced_bytes`
+    /// by now.
     pub fn set_participates_when_full(&self, participates_when_full: bool) {
         self.participates_when_full.store(participates_when_full, Relaxed);
         self.admitted_bytes.store(0, Relaxed);
@@ -277,7 +281,7 @@ impl LogWriter {
     /// peer.
     pub fn finish(&mut self) {
         self.appends = None;
-        // A panic on that thread would already have aborted the process.
+        // Ignore the result: a panic on the sync thread would already have aborted the process.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
@@ -354,8 +358,8 @@ impl Writer {
     }
 }
 
-/// After this long without new records, the sync thread seals the last ones as durable in the
-/// journal, and creates spare segment files.
+/// After this long without new records, the sync thread writes a seal, which marks the last records
+/// as durable, and creates spare segment files.
 const IDLE: Duration = Duration::from_millis(100);
 /// Once an idle sync thread has created enough spare segment files, it checks again at this
 /// interval.
@@ -403,7 +407,8 @@ fn write_received(writer: &mut Writer, appends: &Receiver<Append>) -> Result<(),
         {
             writer.appender.take(append);
         }
-        // Time how long these records wait. An earlier fsync may have stopped the timer.
+        // Start the timer that measures how long these records wait for their fsync. The previous
+        // fsync may have stopped it.
         writer.state.begin(clock::mono_us());
         let was_blocked = writer.state.is_blocked();
         writer.write()?;

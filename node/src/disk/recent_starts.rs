@@ -1,6 +1,6 @@
-//! The file that holds this node's start times since its last graceful shutdown. Every start but
-//! the first follows a crash. Only the status needs this file, so it is not fsynced, and the node
-//! runs even if it cannot read or write it.
+//! The file that holds this node's start times since its last graceful shutdown. Every start listed
+//! except the first therefore follows a crash. The file is used only for status reporting, so it is
+//! not fsynced, and the node runs even if it cannot read or write it.
 
 use std::fs;
 use std::path::Path;
@@ -39,7 +39,8 @@ impl Restarts {
     }
 }
 
-/// Forgets all starts, so that the next one does not count as a restart.
+/// Deletes the recorded start times, so that the next start does not count as a restart after a
+/// crash.
 pub fn note_planned_stop(data_dir: &Path) {
     let _ = fs::remove_file(data_dir.join(NAME));
 }

@@ -1,5 +1,5 @@
-//! The file that lists the requests skipped with `paxosctl skip`. It complements the journal: a
-//! node removes these requests from the entries that it reads from there (`log/skip.rs`).
+//! The file that lists the requests skipped with `paxosctl skip`. A node removes these requests
+//! from the entries that it reads from its journal (`log/skip.rs`).
 //!
 //! The first item is `0.COUNT.CRC.0.0`, a checksum over the cluster id and the next COUNT requests.
 //! Release 0.2 reads it as a request in slot 0, which does not exist. That release preserves the

@@ -45,8 +45,8 @@ pub(crate) fn entry<A: AsRef<[u8]>>(
     Value::Batch { id, payload: Entry::encode(head, &[batch.finish(name)]) }
 }
 
-/// Returns a log entry with one command. It is executed if `start` is higher than in earlier slots,
-/// because it is the first batch of a new process.
+/// Returns a log entry with one command. The entry looks like the first batch after a node restart,
+/// so it is executed if `start` is higher than in earlier slots.
 pub(crate) fn write(start: u64, argv: &[impl AsRef<[u8]>]) -> Value {
     entry(Head { stamp_ms: 1, ..Head::default() }, (start, 0), [argv])
 }
@@ -141,7 +141,8 @@ impl TestNode {
             2,
             Message::Promise { ballot, from_slot, to_slot, entries, first_unchosen, wall_ms },
         );
-        // The leader's first entries are a no-op and a time mark.
+        // The leader's first entries are a no-op and a time mark (an entry that carries only a
+        // timestamp).
         for slot in [first, first.next()] {
             self.receive(2, Message::Accepted { ballot, slot, first_unchosen: slot });
         }
@@ -294,7 +295,7 @@ fn keys_sees_only_the_earlier_writes_of_its_connection() {
 }
 
 /// A key has expired by the clock but not yet by the log's timestamps. `KEYS` waits until the log
-/// contains a new timestamp.
+/// contains a newer timestamp.
 #[test]
 fn keys_command_waits_for_a_new_timestamp() {
     let (mut node, client) = TestNode::single();
@@ -395,7 +396,8 @@ fn full_disk_rejects_only_transactions_that_add_data() {
     }
 }
 
-/// Otherwise the node would trust a removed member's key again after a crash.
+/// A membership change stays in progress until it is on disk. Otherwise the node could trust a
+/// removed member's key again after a crash.
 #[test]
 fn change_is_in_progress_until_the_follower_has_it_on_disk() {
     let mut node = TestNode::new(3);

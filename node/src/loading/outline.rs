@@ -23,8 +23,8 @@ pub(super) struct Outline {
     configurations: Vec<Configuration>,
     chosen: SlotSet,
     tail: Tail,
-    /// The peers' reports about their disks, keyed by node id and incarnation (the data directory's
-    /// random id).
+    /// The durable voting state that each peer has reported, keyed by node id and incarnation (the
+    /// data directory's random id).
     pub(super) peer_disks: BTreeMap<(NodeId, u64), PeerDisk>,
     pub(super) replay: ReplayCheck,
     pub(super) repair: Repair,
@@ -64,7 +64,7 @@ impl Outline {
     /// Reads a journal entry, and returns its size in bytes.
     fn read(&mut self, entry: Entry<'_>) -> Result<usize, Rejection> {
         let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
-        // A record's label is its slot, or 0.
+        // The journal labels each record with its log slot, or 0 if it has none.
         if matches!(entry, Entry::Record { label, .. } if label >= self.snapshot_below.0) {
             self.uncovered_bytes += bytes.len() as u64;
         }
@@ -113,7 +113,8 @@ impl Outline {
     }
 
     /// Reads the entries that the replica needs in memory: the tail of the log, and everything from
-    /// the first slot not known to be chosen. Earlier chosen slots are treated as evicted.
+    /// the first slot not known to be chosen. Earlier chosen slots stay on disk, as if they had
+    /// been evicted from memory.
     pub(super) fn on_disk(
         &self,
         log: &StoredLog,
@@ -134,14 +135,15 @@ impl Outline {
     }
 }
 
-/// Finds the slot from which all remaining entries fit in `bytes_max`.
+/// Finds the start of the log's tail: the first slot from which all remaining entries fit in
+/// `bytes_max`.
 #[derive(Default)]
 struct Tail {
     bytes_max: u64,
     /// Slot and size of the newest records, and the sum of these sizes.
     newest: VecDeque<(Slot, u64)>,
     bytes: u64,
-    /// All earlier records are for slots below this one.
+    /// All records that came before those in `newest` are for slots below this one.
     first: Slot,
     earlier_bytes: u64,
 }

@@ -1,9 +1,10 @@
 //! Decides whether a node may start despite a corrupt journal (DESIGN §4, "Repair at startup").
 //!
-//! The first marker after the last corrupt region holds the promise, and a slot above all lost
-//! entries (`consensus/marker.rs`). If all lower slots are chosen, the node has not forgotten a
-//! vote on any undecided slot. It then treats those slots as trimmed: it never votes on them again,
-//! and fetches their values from a peer.
+//! A marker summarizes all earlier journal records (`consensus/marker.rs`). The first marker after
+//! the last corrupt region therefore holds the node's promise, and a slot above all lost entries.
+//! If all lower slots are chosen, the node has not forgotten a vote on any undecided slot. It then
+//! treats those slots as trimmed: it never votes on them again, and fetches their values from a
+//! peer.
 
 use std::collections::BTreeSet;
 
@@ -18,9 +19,9 @@ pub(super) struct Repair {
     /// The names of the corrupt files.
     pub(super) files: BTreeSet<String>,
     last_corruption: Option<Error>,
-    /// The first marker after the last corrupt region.
+    /// The first marker (a summary of all earlier records) after the last corrupt region.
     marker: Option<Marker>,
-    /// An intact record proves that all slots below this one are chosen.
+    /// All slots below this one are chosen, as proven by an intact record.
     chosen_below: Slot,
 }
 
@@ -35,7 +36,8 @@ impl Repair {
     }
 
     pub(super) fn on_record(&mut self, record: &Record) {
-        // Slots are chosen in order.
+        // Slots are marked as chosen in order, so such a record proves that all earlier slots are
+        // chosen too.
         if let Record::ChosenRange { below, .. } | Record::TrimmedBelow(below) = record {
             self.chosen_below = self.chosen_below.max(*below);
         }

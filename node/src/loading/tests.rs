@@ -128,8 +128,8 @@ fn node_that_falls_back_to_the_older_snapshot_is_not_stale() {
         write_snapshot(&snapshots, 20);
         let intact = start(&journal, &snapshots);
         assert_eq!(intact.snapshots.last().map(|(below, _)| *below), Some(Slot(20)));
-        // `memory` is what a peer remembers about this node's disk. The peer checks the first
-        // message from each new process of this node against it.
+        // `memory` is what a peer remembers about this node's disk. Whenever this node restarts,
+        // the peer checks its first message against that history.
         let memory = DiskHistory::default();
         let first = hello(1, VotingState::of(&intact.engine.replica));
         memory.check(&first, "here").expect("the peer has no history yet");
@@ -240,8 +240,8 @@ fn a_log(raises: bool) -> Vec<Record> {
         }
         let is_raised = raises && slot > RAISED;
         let ballot = Ballot { configuration: is_raised.into(), ..Ballot::ZERO };
-        // The batch numbers are consecutive, so after a restart the ordering state must come from
-        // the snapshot.
+        // The batch numbers are consecutive, so a node that restarts from a snapshot executes the
+        // later batches only if the snapshot preserved the batch ordering state.
         let number = slot - 1 - u64::from(is_raised);
         entry(
             Head { ballot, stamp_ms: 1_000 + slot, ..Head::default() },

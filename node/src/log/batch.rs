@@ -16,12 +16,14 @@ use store::{Sender, UserId};
 /// A batch is full at this size.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
 const HEADER_LEN: usize = 4 + 3 * 8 + 4;
-/// Flags a command that could add data. When a disk is full, the leader and the followers all
-/// decide based on this flag. Otherwise the leader could propose an entry that is never accepted.
+/// Flags a command that could grow the data set. When a disk is full, the leader and the followers
+/// all use this flag to decide which commands to reject. If they disagreed, the leader could
+/// propose an entry that is never accepted.
 const MAY_GROW: u32 = 1 << 31;
 
-/// A connection's state at the time it sent a request. A later `SELECT` or `AUTH` does not affect
-/// it. The protocol version is logged too, because every node computes the replies to a chunk.
+/// A connection's settings at the time it sent a request. A later `SELECT` or `AUTH` does not
+/// affect them. The RESP version is written to the log too, because every node computes the replies
+/// to a gateway's commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mode {
     pub db: u8,
@@ -118,8 +120,8 @@ impl Batch {
         Some(Batch { name, bytes })
     }
 
-    /// Returns each command's encoded arguments and whether it could add data. Stops at a truncated
-    /// command, so that all nodes handle even a malformed batch identically.
+    /// Returns each command's encoded arguments and whether it could grow the data set. Stops at a
+    /// truncated command, so that all nodes handle even a malformed batch identically.
     fn encoded_commands(&self) -> impl Iterator<Item = (Mode, &[u8], bool)> {
         let mut rest = &self.bytes[HEADER_LEN..];
         std::iter::from_fn(move || {
@@ -138,13 +140,14 @@ impl Batch {
         self.encoded_commands().any(|(.., may_grow)| may_grow)
     }
 
-    /// Returns a copy of this batch in which every command that could add data is rejected.
+    /// Returns a copy of this batch in which every command that could grow the data set is
+    /// rejected.
     pub fn without_growth(self) -> Batch {
         self.replacing(Command::default(), |_, may_grow| may_grow)
     }
 
     /// Returns a copy of this batch with some commands replaced by `substitute`. `is_replaced`
-    /// receives each command's index and whether it could add data.
+    /// receives each command's index and whether it could grow the data set.
     pub fn replacing(
         &self,
         substitute: Command<'_>,

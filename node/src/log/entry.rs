@@ -60,7 +60,7 @@ impl Entry {
     }
 }
 
-/// Whether applying this value could add data. Also true for an invalid payload.
+/// Whether applying this value could grow the data set. Also true for an invalid payload.
 pub fn may_grow(value: &Value) -> bool {
     let Value::Batch { payload, .. } = value else { return false };
     let Ok(entry) = Entry::read(payload) else { return true };

@@ -6,7 +6,8 @@
 //! duplicates. All nodes therefore apply these rules:
 //! 1. An entry is *void* if an earlier entry has a higher ballot. This prevents an old write from
 //!    taking effect after a new leader has started serving clients.
-//! 2. A batch is void unless it has the next sequence number for its node. A new process starts at 0.
+//! 2. A batch is void unless it has the next sequence number for its node. After a node restarts,
+//!    its numbers start again at 0.
 //!
 //! A void entry or batch has no effect.
 
@@ -37,8 +38,9 @@ pub struct BatchName {
     pub number: u64,
 }
 
-/// The replicated state for the rules above. It is excluded from the state hash, because a cluster
-/// restored from a backup has the same data but a new order.
+/// The replicated state that decides which entries and batches are executed. It is excluded from
+/// the state hash, because a cluster restored from a backup has the same data but starts with a new
+/// `Order`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Order {
@@ -46,7 +48,8 @@ pub struct Order {
     ballot: Ballot,
     /// For each node that has ever written, the name of its next expected batch.
     next: BTreeMap<NodeId, BatchName>,
-    /// The nodes whose sequence has resumed after a gap. See [`Order::skip_lost_slots`].
+    /// Set only after slots were lost: the nodes whose batch sequence has already resumed since
+    /// then. See [`Order::skip_lost_slots`].
     #[borsh(skip)]
     found_after_gap: Option<BTreeSet<NodeId>>,
 }
@@ -62,14 +65,15 @@ impl Order {
     }
 
     /// Starts applying an entry proposed by the leader of `ballot`. Returns false if the entry is
-    /// void.
+    /// void, that is, it must be skipped because an earlier entry had a higher ballot.
     pub fn enter(&mut self, ballot: Ballot) -> bool {
         let is_current = required!(OlderBallotIsVoid, ballot >= self.ballot);
         self.ballot = self.ballot.max(ballot);
         is_current
     }
 
-    /// Records a batch as executed. Returns false, without changing anything, if the batch is void.
+    /// Records a batch as executed. Returns false, without changing anything, if the batch is void,
+    /// that is, not the next one in its node's sequence.
     pub fn take(&mut self, name: BatchName) -> bool {
         if let Some(found) = &mut self.found_after_gap
             && self.next.get(&name.node).is_none_or(|next| name >= *next)
@@ -95,7 +99,7 @@ impl Order {
         is_next
     }
 
-    /// Whether applying more slots could turn this order into `later`. If not, the two belong to
+    /// Whether applying more slots could turn this state into `later`. If not, the two belong to
     /// different histories.
     pub fn can_precede(&self, later: &Order) -> bool {
         let is_continued = |own: &BatchName| {

@@ -20,8 +20,8 @@
 //! A new leader needs to know when the previous leader stopped. It cannot derive this from the wall
 //! clocks, because the log may have been started with a clock that was off by a year (PITFALLS
 //! 107). Instead, each node remembers when it last heard from a leader and the log time at that
-//! moment ([`LogTimeSample`]). A newly started process gets both from its peers. The wall clocks
-//! are used only if no node was running.
+//! moment ([`LogTimeSample`]). A node that has just started gets both from its peers. The wall
+//! clocks are used only if no node was running.
 //!
 //! In that case, a badly wrong wall clock is indistinguishable from a long outage. An outage of
 //! more than seven days therefore counts as zero ([`UncountedOutage`]), so keys live longer instead
@@ -37,13 +37,13 @@ pub struct LogTimeSample {
     pub log_ms: u64,
 }
 
-/// How long log time pauses at most while there is no leader. If the outage lasts longer, the next
-/// leader adds the remainder to the log time.
+/// The longest time for which log time pauses while there is no leader. If the outage lasts longer,
+/// the next leader adds the remainder to the log time.
 const GAP_MS_MAX: u64 = 60_000;
 
-/// The longest plausible period without a leader. The bound also applies to periods measured by a
-/// running node, so that all candidates reach the same result and a later leader does not add time
-/// that an earlier one omitted.
+/// The longest plausible period without a leader. A longer one does not advance the log time. This
+/// applies even if a running node measured the period, so that all candidates reach the same result
+/// and a later leader does not add time that an earlier one omitted.
 pub const OUTAGE_MS_MAX: u64 = 7 * 24 * 3_600_000;
 
 /// An implausible period without a leader. It does not advance the log time.
@@ -84,7 +84,8 @@ pub struct LogClock {
     start: LogTimeSample,
     /// Wall time minus log time.
     pub behind_ms: i64,
-    /// The outage that preceded this clock, if it was implausible and has not been reported yet.
+    /// The leaderless period before this clock started, if its length was implausible and that has
+    /// not been reported yet.
     pub uncounted: Option<UncountedOutage>,
 }
 
@@ -145,8 +146,9 @@ impl LogClock {
 
     /// Clamps the wall time to the range from `low_ms` to `high_ms`. Returns true if it changed.
     ///
-    /// The range comes from messages, so it lags by their delay. The wall time therefore jumps
-    /// forward immediately, but backward only if the difference exceeds any such delay.
+    /// The range comes from the peers' clock readings, so it lags by the network delay. The wall
+    /// time therefore jumps forward immediately, but backward only if the difference exceeds any
+    /// plausible delay.
     pub fn correct(&mut self, mono_us: u64, (low_ms, high_ms): (u64, u64)) -> bool {
         const DELAY_MS_MAX: u64 = 1_000;
         let wall_ms = self.wall_ms(mono_us);

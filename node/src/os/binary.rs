@@ -16,8 +16,8 @@ use serde::Deserialize;
 /// A release is named after this many leading hex digits of its digest.
 const NAME_DIGITS: usize = 12;
 
-/// Identifies this build: a prefix of the binary's digest if `paxosctl` installed it, otherwise the
-/// git commit.
+/// Identifies this build: a prefix of the binary's digest if `paxosctl` installed the binary,
+/// otherwise the git commit.
 pub static BUILD: LazyLock<String> = LazyLock::new(|| {
     if DEPLOY_DIR.get().is_some() { RELEASE.clone() } else { crate::GIT_SHA.to_owned() }
 });

@@ -1,6 +1,6 @@
-//! Records the request being applied in the `applying` file, so that after a crash the next process
-//! knows which request was in progress. A request that crashes one node would crash every node, on
-//! every restart.
+//! Records the request being applied in the `applying` file, so that when the node restarts after a
+//! crash, it knows which request was in progress. A request that crashes one node would crash every
+//! node, on every restart.
 //!
 //! The file is memory-mapped, so recording a request needs no system call and survives SIGKILL.
 //! `crash/record.rs` decides whether a request is to blame.
@@ -47,7 +47,7 @@ const _: () = assert!(cfg!(target_endian = "little"), "the record format is litt
 struct Recorder {
     page: &'static Page,
     file: File,
-    /// The slot of the request during which earlier processes crashed.
+    /// The slot of the request that the node was applying when it last crashed.
     crashed_slot: u64,
     /// The previous action for each of [`SIGNALS`]. Rust's own handler reports stack overflows.
     previous_actions: [libc::sigaction; SIGNALS.len()],
@@ -114,13 +114,13 @@ pub(crate) fn note_applied(slot: u64) {
     }
     if slot >= *crashed_slot && page.crash_count.load(Relaxed) > 0 {
         page.crash_count.store(0, Release);
-        // A crash still recorded after a power failure must imply that the node never got past that
-        // slot.
+        // Fsync the reset. If the file still shows a crash after a power failure, that must imply
+        // that the node never got past the crash's slot.
         file.sync_data().expect("cannot fsync the `applying` file: check the data disk");
     }
 }
 
-/// Determines how the previous process exited and starts recording for this one. The caller must
+/// Determines how the node's previous run ended, and starts recording for this run. The caller must
 /// hold the journal lock.
 pub(crate) fn start(data_dir: &Path, is_first_start: bool, skipped: &[Position]) -> Result<()> {
     let (path, machine) = (data_dir.join(FILE), machine());
@@ -141,7 +141,7 @@ pub(crate) fn start(data_dir: &Path, is_first_start: bool, skipped: &[Position])
             Ok(())
         }
         // The node must be able to start on a full disk. Remove the file, because an outdated one
-        // would hide applied slots.
+        // would understate which slots have been applied.
         Err(error) => {
             tracing::warn!(
                 "cannot write {}, so crashes cannot be attributed to a request: {error}",
@@ -168,7 +168,8 @@ fn read(path: &Path, is_first_start: bool, machine: Machine) -> Record {
 fn machine() -> Machine {
     let text = |path| fs::read_to_string(path).unwrap_or_default();
     let boot_id = text("/proc/sys/kernel/random/boot_id").trim().replace('-', "");
-    // The cgroup has an OOM kill counter too, but systemd creates a new cgroup after a kill.
+    // Use the machine-wide OOM kill counter. The cgroup has one too, but systemd creates a new
+    // cgroup after a kill.
     let counters = text("/proc/vmstat");
     let oom_kills = counters.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok());
     let now = clock::now();

@@ -12,7 +12,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 /// connections, 96 HTTP connections, 16 admin socket connections, up to 48 clients that are being
 /// rejected, plus files for the journal, snapshots, logging and name resolution.
 const RESERVED: u64 = 384;
-/// The reserve above is enough for this many peers.
+/// `RESERVED` is enough for this many peers.
 const PEERS_RESERVED: usize = 8;
 /// Each additional peer needs four peer connections, plus one to query its status.
 const FILES_PER_PEER: u64 = 5;

@@ -7,8 +7,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// An open directory. Without it, a fence marker or log file would be lost after a rename, or
-/// written to the empty mount point after an unmount.
+/// An open directory. Without this handle, a file such as the fence marker or a log file would be
+/// lost after a rename, or written to the empty mount point after an unmount.
 #[derive(Debug)]
 pub(crate) struct HeldDir {
     configured: PathBuf,

@@ -22,17 +22,18 @@ pub use self::guard::{CopyGuard, MemoryGuard};
 const CLIENTS_BYTES_MAX: u64 = 1 << 30;
 /// Baseline memory for the binary, its threads and the buffers that every node has.
 const BASELINE_BYTES: u64 = 32 << 20;
-// Script images use at most two thirds of it, across the data thread and four background threads.
+// Lua script images, on the data thread and four background threads together, must use at most two
+// thirds of `BASELINE_BYTES`.
 const _: () = assert!(5 * store::IMAGES_BYTES_MAX as u64 <= 2 * BASELINE_BYTES / 3);
 
 /// The computed `command_bytes_max` is a multiple of this.
 const COMMAND_STEP_BYTES: u64 = 8 << 20;
-/// Longer commands must be enabled in the settings, because all clients wait while the stores
-/// execute them.
+/// Upper bound for the computed `command_bytes_max`. Longer commands must be enabled in the
+/// settings, because all clients wait while such a command is executed.
 const COMMAND_BYTES_DEFAULT: u64 = 64 << 20;
 
 /// The node allows one client connection per this many bytes of memory. An idle connection uses
-/// about an eighth of that, of which `clients_bytes_max` covers only part.
+/// about an eighth of this amount, and only part of that counts toward `clients_bytes_max`.
 const BYTES_PER_CONNECTION: u64 = 32 << 10;
 
 /// Index of the allocator option `purge_delay`: how many milliseconds freed memory is retained.
@@ -62,9 +63,9 @@ pub fn assign_shares(behaviour: &mut Behaviour, available_bytes: Option<u64>) ->
         );
         return u64::MAX;
     };
-    // Long replies can free more memory per second than a small machine can spare. On such machines
-    // the allocator returns memory to the kernel immediately, although this slows down large
-    // values.
+    // Long replies allocate and free memory so fast that a small machine cannot afford to retain it
+    // for a second. On such machines the allocator returns memory to the kernel immediately,
+    // although this slows down large values.
     mi_option_set(PURGE_DELAY, if available < 1 << 30 { 0 } else { 1_000 });
     let log = available / 4;
     behaviour.window_bytes =
@@ -74,7 +75,8 @@ pub fn assign_shares(behaviour: &mut Behaviour, available_bytes: Option<u64>) ->
     }
     behaviour.connections_max = behaviour.connections_max.min(available / BYTES_PER_CONNECTION);
     let (clients, window) = (behaviour.clients_bytes_max, behaviour.window_bytes);
-    // While the stores assemble a large write, only a few of its parts are in flight.
+    // A large write is reassembled in the store. In the meantime, only a few of its parts are in
+    // flight.
     let in_transit = (4 * window).max(window + command_bytes);
     let others = BASELINE_BYTES + available / 8 + log + clients.min(clients_most) + in_transit;
     let rest = available.saturating_sub(others);
@@ -149,8 +151,8 @@ pub fn start_purging() -> std::io::Result<()> {
     /// may take ownership of when it frees a block in them.
     const PAGE_MAX_RECLAIM: c_int = 41;
     const PURGE_INTERVAL: Duration = Duration::from_secs(2);
-    // Only a page's owner can return it to the kernel. After many deletions, the data thread would
-    // own every page.
+    // Only the thread that owns a page can return it to the kernel. Without this limit, the data
+    // thread would own every page after many deletions.
     mi_option_set(PAGE_MAX_RECLAIM, 128);
     let purge = || {
         loop {

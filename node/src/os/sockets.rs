@@ -23,12 +23,13 @@ const NEW_CONNECTION_AGE_MAX: Duration = Duration::from_secs(1);
 /// A closing connection is dropped once the remote side has sent nothing for this long.
 const CLOSE_IDLE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Maximum kernel receive buffer for an unauthenticated client. This is the kernel's initial size;
-/// with less, the kernel would drop bytes that a client sends right after its credentials. Note
-/// that the kernel doubles the requested size.
+/// Maximum kernel receive buffer for an unauthenticated client. This is the kernel's initial buffer
+/// size; with a smaller one, the kernel would drop bytes that a client sends right after its
+/// credentials. Note that the kernel doubles the requested size.
 const UNAUTHENTICATED_RECEIVED_BYTES_MAX: usize = 128 << 10;
-/// An unauthenticated client is disconnected if it already uses more kernel memory than this when
-/// it is accepted. A client that sends normal packets stays far below it.
+/// An unauthenticated client is disconnected if its socket already uses more kernel memory than
+/// this when the connection is accepted. A client that sends normal packets stays far below this
+/// limit.
 const UNAUTHENTICATED_BACKLOG_BYTES_MAX: usize = 768 << 10;
 /// Maximum kernel send buffer for an unauthenticated client, including unacknowledged replies.
 const UNAUTHENTICATED_SENT_BYTES_MAX: usize = 64 << 10;
@@ -40,9 +41,9 @@ const UNAUTHENTICATED_SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
 
 /// Limits the kernel memory used for an unauthenticated client. Without a fixed size, both socket
-/// buffers can grow to many megabytes, including bytes that the node cannot read yet. Unread
-/// replies would linger for minutes after the node closes the connection, so closing it sends a
-/// reset. To close it without losing data, call [`close_gracefully`].
+/// buffers can grow to many megabytes, including bytes that the node cannot read yet. This also
+/// makes closing the socket send a reset, because unread replies would otherwise linger in the
+/// kernel for minutes. To close it without losing data, call [`close_gracefully`].
 ///
 /// The calls here and in [`lift_limits`] fail only if the connection is already closed.
 pub(crate) fn limit_unauthenticated(stream: &TcpStream) {
@@ -117,9 +118,9 @@ pub(crate) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Blocks the port of `address` for the other IP version until the result is dropped. A host name
-/// often resolves to both an IPv4 and an IPv6 address. Another user could listen on the unused one
-/// to capture client passwords and keep members from connecting.
+/// Occupies the port of `address` for the other IP version until the returned socket is dropped. A
+/// host name often resolves to both an IPv4 and an IPv6 address. Another user could listen on the
+/// unused one to capture client passwords and keep members from connecting.
 pub(crate) fn block_other_ip_version(address: SocketAddr) -> Option<socket2::Socket> {
     let includes_ipv4 =
         || std::fs::read("/proc/sys/net/ipv6/bindv6only").ok() != Some("1\n".into());
@@ -128,12 +129,13 @@ pub(crate) fn block_other_ip_version(address: SocketAddr) -> Option<socket2::Soc
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) if includes_ipv4() => return None,
         IpAddr::V6(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port())),
     };
-    // If the host does not support this IP version, no other user can bind the port either.
+    // If the host does not support this IP version, there is nothing to block, because no other
+    // user can bind the port either.
     let domain = socket2::Domain::for_address(twin);
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None).ok()?;
     let _ = socket.set_only_v6(true);
-    // Several nodes may use this port on different addresses. Only sockets of the same user can
-    // share it.
+    // Several nodes may use this port on different addresses, so set `SO_REUSEPORT`. It lets only
+    // sockets of the same Unix user share the port.
     let bound = socket.set_reuse_port(true).and_then(|()| socket.bind(&twin.into()));
     if bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
         tracing::warn!(

@@ -10,7 +10,7 @@ pub(crate) fn start(
     name: &str,
     work: impl FnOnce() + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
-    // Broken rules are thread-local, so propagate them to the new thread.
+    // The rules that tests break on purpose are thread-local, so propagate them to the new thread.
     #[cfg(debug_assertions)]
     let work = {
         let (of_paxos, of_node) = (paxos::broken_rules(), crate::broken_rules());
@@ -29,7 +29,7 @@ pub(crate) fn start_low_priority(
     work: impl FnOnce() + Send + 'static,
 ) -> io::Result<()> {
     let lowered = move || {
-        // Any user may lower the priority of their own threads.
+        // This needs no privileges: any user may lower the priority of their own threads.
         let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 10);
         work();
     };

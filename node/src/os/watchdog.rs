@@ -13,9 +13,9 @@ use std::time::Duration;
 use super::threads;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A thread counts as blocked after this many checks in which it neither iterated nor used CPU
-/// time. Counting checks is more robust than measuring time, because the whole process may be
-/// paused.
+/// A thread counts as blocked after this many checks in which it neither ran an event-loop
+/// iteration nor used CPU time. Counting checks is more robust than measuring time, because the
+/// whole process may be paused.
 const CHECKS_MAX: u32 = 10;
 /// An idle event loop iterates at least once within this many checks.
 const IDLE_CHECKS_MAX: u32 = 2;
@@ -79,7 +79,8 @@ fn cpu_ticks(thread_id: i32) -> Option<u64> {
     fields.map(|field| field.parse::<u64>().ok()).sum()
 }
 
-/// Bypasses logging and exit handlers, because the blocked thread may hold one of their locks.
+/// Exits without running the logger or exit handlers, because the blocked thread may hold one of
+/// their locks.
 #[expect(unsafe_code, reason = "only libc can exit without running exit handlers")]
 fn exit_process(name: &str) -> ! {
     let text = format!(

@@ -20,10 +20,10 @@ use crate::wire::{
 /// Size of the buffer for encrypted bytes. On its own, the TLS library would read only 4 KiB at a
 /// time.
 const READ_BYTES: usize = 64 << 10;
-/// Maximum number of bytes that an untrusted sender may send on a connection, so that it cannot
-/// delay heartbeats. Untrusted senders are unauthenticated clients and removed members, whose keys
-/// may have been stolen. The limit applies to encrypted bytes, because TLS records that carry no
-/// frame can still cause a lot of work. A handshake needs less than 1 KiB.
+/// Maximum number of bytes that an untrusted sender may send on a connection, so that processing
+/// them cannot delay heartbeats. Untrusted senders are unauthenticated clients and removed members,
+/// whose keys may have been stolen. The limit applies to encrypted bytes, because TLS records that
+/// carry no frame can still cause a lot of work. A handshake needs less than 1 KiB.
 const UNTRUSTED_BYTES_MAX: u64 = 4 << 10;
 /// How long a rejected peer has to receive the reason.
 const REJECTION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -84,15 +84,16 @@ impl Shared {
 }
 
 impl Channel {
-    /// Lifts the byte limit for a member. Only incoming connections need this: on outgoing ones,
-    /// the peer sends only its `Welcome`.
+    /// Lifts the limit on received bytes, because the sender is a member. Only incoming connections
+    /// need this: on outgoing ones, the peer sends only its `Welcome`.
     pub(super) fn trust(&mut self, idle: Duration) {
         let receiver = self.stream.receiver();
         receiver.set_limit(u64::MAX);
         crate::os::sockets::lift_limits(receiver.get_ref().as_ref(), Some(idle));
     }
 
-    /// Reimposes the byte limit, which closes the connection after a few more bytes.
+    /// Reimposes the limit for untrusted senders, so that the connection closes after a few more
+    /// received bytes.
     pub(super) fn distrust(&mut self) {
         let receiver = self.stream.receiver();
         receiver.set_limit(receiver.limit().min(UNTRUSTED_BYTES_MAX));

@@ -2,9 +2,9 @@
 //! acceptor has forgotten promises, so a chosen value could be lost.
 //!
 //! A copy has the same id, incarnation and key as the original (PITFALLS 9 and 10). Every node
-//! therefore records in its journal the last process that ran on each peer's disk, along with the
-//! highest promise and slot that the peer reported as durable. A new process must be a successor of
-//! the recorded one and must still have that promise and slot.
+//! therefore records in its journal each peer's last *process* (one run of that node), along with
+//! the highest promise and slot that the peer reported as durable. After the peer restarts, its
+//! disk must still know the recorded process, and must still have that promise and slot.
 
 use std::cell::Cell;
 
@@ -16,14 +16,15 @@ use crate::wire::{Hello, PeerDisk, PeerDisks, Rejection, RejectionCode};
 
 #[derive(Debug, Default)]
 pub struct DiskHistory {
-    /// The disk's node id and incarnation are filled in only when writing to the journal.
+    /// What is known about the peer's disk. The node id and incarnation are filled in only when
+    /// writing to the journal.
     known: Cell<PeerDisk>,
     /// Whether `known` has changed since it was last written to the journal.
     is_dirty: Cell<bool>,
 }
 
 impl DiskHistory {
-    /// Restores the state that an earlier process of this node recorded in the journal.
+    /// Restores the state that this node recorded in its journal before it restarted.
     pub fn restore(&self, disk: &PeerDisk) {
         rule!(KnownDisksSurviveRestart, self.known.set(*disk));
     }
@@ -38,10 +39,10 @@ impl DiskHistory {
         self.is_dirty.get()
     }
 
-    /// Records a promise or log entry that the peer must have fsynced before sending this message.
-    /// Other messages prove nothing, because the peer may have an entry only in a snapshot file.
-    /// Leaders and learners do not send such messages, so each node also reports its promise and
-    /// last slot periodically: see [`DiskHistory::record_durable`].
+    /// Records the promise or log entry that the peer must have fsynced before sending this
+    /// message. Only `Promise` and `Accepted` prove that: for other messages, the peer may have the
+    /// entry only in a snapshot file. Leaders and learners send neither, so each node also reports
+    /// its promise and last slot periodically: see [`DiskHistory::record_durable`].
     pub fn record_message(&self, message: &Message) {
         match message {
             Message::Promise { ballot, .. } => self.record_durable(*ballot, Slot::ZERO),
@@ -60,8 +61,8 @@ impl DiskHistory {
     /// Returns an error if the sender of `hello` is running on a stale copy of this disk.
     pub fn check(&self, hello: &Hello, at: &str) -> Result<(), Rejection> {
         let (id, known) = (hello.id, self.known.get());
-        // A process's `Hello` always carries the promise and slot from its startup, so do not
-        // recheck a known process.
+        // A `Hello` always carries the promise and slot from the peer's startup. If the peer has
+        // not restarted since it was accepted, these may be outdated, so do not check them again.
         if hello.process == known.process {
             return Ok(());
         }
@@ -79,9 +80,10 @@ impl DiskHistory {
         Ok(())
     }
 
-    /// Records the accepted sender of `hello` as the latest process on this disk. Call this only
-    /// once it sends more than handshakes. Until then, another witness may fence it and the
-    /// operator may restore the correct directory, which has no record of this process.
+    /// Records the sender of `hello` as the latest process that ran on the peer's disk. Call this
+    /// only once the sender has been accepted and sends more than handshakes. Until then, another
+    /// node may still reject its disk as stale. The operator may then restore the correct data
+    /// directory, which has no record of this process and would be rejected here.
     pub fn record_process(&self, hello: &Hello) {
         self.set_known(PeerDisk {
             starts: hello.starts,
@@ -91,8 +93,8 @@ impl DiskHistory {
     }
 }
 
-/// Returns the peer disk reports that the caller must write to the journal, and marks them as
-/// written.
+/// Returns the records of the peers' disks that the caller must write to the journal, and marks
+/// them as written.
 pub fn for_journal<'a>(disks: impl Iterator<Item = ((NodeId, u64), &'a DiskHistory)>) -> PeerDisks {
     let mut found = PeerDisks::default();
     for ((node, incarnation), disk) in disks {
@@ -103,7 +105,8 @@ pub fn for_journal<'a>(disks: impl Iterator<Item = ((NodeId, u64), &'a DiskHisto
     found
 }
 
-/// Verifies that `hello` comes from a later process than `seen`, on the same data directory.
+/// Verifies that `hello` comes from a later run of the node than `seen`, and from the same data
+/// directory.
 fn check_successor(hello: &Hello, seen: PeerDisk, at: &str) -> Result<(), Rejection> {
     let process =
         Process { starts: hello.starts, nonce: hello.process, previous: hello.previous_processes };

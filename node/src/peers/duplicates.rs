@@ -27,12 +27,14 @@ use super::error::ConnectionError;
 use crate::os::clock;
 use crate::wire::{Frame, Pulse, Rejection, RejectionCode};
 
-/// A process generates a new pulse every 2^16 microseconds. With the default timing this is longer
-/// than the heartbeat interval, so every pulse is sent.
+/// A process generates a new pulse (a token that identifies it in heartbeats) every 2^16
+/// microseconds. With the default timing this is longer than the heartbeat interval, so every pulse
+/// is sent.
 const NUMBER_SHIFT: u32 = 16;
 /// How many of its own pulses a process remembers: the last 33 seconds' worth.
 const OWN_PULSES_MAX: usize = 512;
-/// A member that has sent no heartbeat for this long is omitted from reports to other members.
+/// Once a member has sent no heartbeat for this long, its pulse is no longer relayed to other
+/// members.
 const SILENT_US: u64 = 300_000;
 /// A received pulse expires after this long.
 const PULSE_EXPIRY_US: u64 = 1_000_000;
@@ -40,8 +42,8 @@ const PULSE_EXPIRY_US: u64 = 1_000_000;
 pub(super) struct DuplicateCheck {
     /// This process's most recent pulses, oldest first. Never empty.
     own: VecDeque<Pulse>,
-    /// The latest pulse that each witness has received from each member. This node is a witness
-    /// too.
+    /// For each (member, witness) pair, the latest pulse that the witness has received from the
+    /// member. Any node can be a witness, including this one.
     observations: BTreeMap<(Member, Witness), Observation>,
     /// Whether this process has detected a duplicate of itself.
     is_duplicate: bool,
@@ -101,9 +103,9 @@ impl DuplicateCheck {
         }
     }
 
-    /// Returns true if this pulse, which carries this node's id, came from a later process or a
-    /// clone. A pulse from an earlier process proves nothing, because it may predate an ordinary
-    /// restart.
+    /// Returns true if this pulse, which carries this node's id, came from a process that started
+    /// later than this one, or from a clone. A pulse from an earlier process proves nothing,
+    /// because it may predate an ordinary restart.
     fn is_from_duplicate(&self, pulse: Pulse) -> bool {
         let oldest = self.own[0];
         if pulse.process != oldest.process {
@@ -146,7 +148,8 @@ impl DuplicateCheck {
 
 impl Shared {
     pub(super) fn pulse(&self, to: NodeId) -> Frame {
-        // Use the clock's nanoseconds as the random value, because they differ even between clones.
+        // Use the wall clock's nanoseconds as the random value, because they differ even between
+        // cloned virtual machines.
         let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let entropy = since_1970.unwrap_or_default().as_nanos() as u64;
         let (own, heard) = self.duplicates.borrow_mut().report(clock::mono_us(), to, entropy);
@@ -218,7 +221,7 @@ mod tests {
         }
     }
 
-    /// Both processes were accepted while n2 and n3 could not reach each other.
+    /// Both n1 processes were accepted while n2 and n3 could not reach each other.
     #[test]
     fn earlier_of_two_processes_stops_when_partition_heals() {
         for (first, second, stops) in [

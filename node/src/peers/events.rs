@@ -11,8 +11,8 @@ pub enum PeerEvent {
     Connected(NodeId),
     /// The connection to this peer was lost.
     Disconnected(NodeId),
-    /// A different process of this peer has connected. This event precedes that process's state
-    /// hashes.
+    /// This peer has reconnected after a restart. This event precedes any state hashes that the
+    /// peer sends after the restart.
     Restarted(NodeId),
     /// The messages, snapshot parts, state hashes and statistics received in one read, in order.
     Received { from: NodeId, frames: Vec<Frame> },

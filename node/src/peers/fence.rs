@@ -1,9 +1,9 @@
 //! Decides whether this process may vote (DESIGN §3, "Fencing"). No I/O.
 //!
 //! A node cannot detect that its own disk has lost its newest records. Only a *witness* can: a peer
-//! that remembers a newer state of that disk (`disk_history.rs`). A new process therefore contacts
-//! all members first, and a single rejection *fences* it. Acceptance by a quorum is not enough,
-//! because there may be only one witness.
+//! that remembers a newer state of that disk (`disk_history.rs`). A starting node therefore
+//! contacts all members first, and a single rejection *fences* it: it must never vote again.
+//! Acceptance by a quorum is not enough, because there may be only one witness.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use rules::{required, rule};
 
 use crate::wire::{Rejection, RejectionCode};
 
-/// How long a new process waits for a member that is down, since that member may also be about to
+/// How long a starting node waits for a member that is down, since that member may also be about to
 /// start.
 pub const WITNESS_WAIT_US: u64 = 2_000_000;
 
@@ -37,12 +37,13 @@ impl Fence {
 
     /// The caller must have verified that `rejection` came from a current member.
     pub fn on_rejection(&mut self, member: NodeId, rejection: &Rejection) {
-        // An ordinary restart causes other kinds of rejection, such as `SecondProcess`.
+        // Only a stale disk fences the node. Even an ordinary restart can cause other kinds of
+        // rejection, such as `SecondProcess`.
         let reports_stale_disk =
             required!(OnlyStaleDiskFences, rejection.code == RejectionCode::StaleDisk);
-        // A running process forgets nothing. If a member first accepts this process and later
-        // rejects it, that member's own records are wrong, and it must not be able to stop all
-        // other nodes.
+        // A node cannot lose votes while it is running. If a member first accepts this node and
+        // later rejects its disk, that member's own records are wrong, and it must not be able to
+        // stop all other nodes.
         let has_welcomed = rule!(WelcomeIsFinal, self.welcomed_by.contains(&member));
         if rule!(OneWitnessFences, reports_stale_disk && !has_welcomed) {
             self.reason.get_or_insert_with(|| format!("{member} reports: {rejection}"));
@@ -54,8 +55,8 @@ impl Fence {
         self.reason.as_deref()
     }
 
-    /// Returns how much longer this process may have to wait for replies. Until this returns
-    /// `None`, the process must exchange only handshakes.
+    /// Returns how much longer this node may have to wait for the other members to check its disk.
+    /// Until this returns `None`, the node must exchange only handshakes.
     pub fn wait_us(&self, now_us: u64) -> Option<u64> {
         let is_reply_missing = rule!(
             AllWitnessesAreConsulted,

@@ -27,8 +27,8 @@ use crate::wire::{FRAME_BYTES_MAX, Frame, Hello, Lane, LeaderActivity, Rejection
 
 /// Timeout for one TCP connection attempt. The kernel's own retries are slower.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for the short attempts that run in parallel with it. They quickly detect that a nearby
-/// peer is back up.
+/// Timeout for the short connection attempts that run in parallel with the main one. They quickly
+/// detect that a nearby peer is back up.
 const SHORT_CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
 impl Shared {
@@ -91,9 +91,9 @@ impl Shared {
         self.fence.send_modify(|fence| fence.on_welcome(peer.id));
     }
 
-    /// Handles a rejection received on a connection with `peer`. A process with a different key may
-    /// be listening at the peer's address, and a removed member's key may have been stolen. Neither
-    /// can fence this node.
+    /// Handles a rejection received on a connection with `peer`. The rejection can fence this node
+    /// only if it comes from a current member with the expected key: another process may be
+    /// listening at the peer's address, and a removed member's key may have been stolen.
     pub(super) fn rejected_by(
         &self,
         peer: &Peer,

@@ -19,9 +19,9 @@ use super::{PeerEvent, Shared};
 use crate::os::sockets::{self, ConnectionPermit, ConnectionPermits};
 use crate::wire::{Frame, Hello, Lane, kind_index};
 
-/// How many times per `idle` timeout a connection is checked for new bytes. It is closed after more
-/// than this many consecutive checks without any. A single check is not enough: after this process
-/// was paused, the peer's bytes may not have been read yet.
+/// How many times per `idle` timeout a connection is checked for new bytes. The connection is
+/// closed once more than this many consecutive checks find none. A single check is not enough,
+/// because this process may have been paused and may not have read the peer's bytes yet.
 const IDLE_CHECKS: u32 = 4;
 /// The task yields to other tasks after reading this many bytes.
 const BURST_BYTES_MAX: usize = 256 << 10;
@@ -41,8 +41,8 @@ struct HandshakeQueue {
 }
 
 pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
-    // Member addresses get their own queue, so that unauthenticated clients cannot lock members
-    // out.
+    // Connections from members' addresses get a separate queue, so that unauthenticated clients
+    // cannot lock members out.
     let (mut of_members, mut of_unauthenticated) = <(HandshakeQueue, HandshakeQueue)>::default();
     loop {
         let failure = "cannot accept a peer connection";
@@ -143,7 +143,8 @@ impl IncomingConnection {
         let mut silent_checks = 0;
         let mut read_bytes = 0;
         loop {
-            // Check on every wakeup, because TLS can consume many bytes before a read completes.
+            // Check for the peer's removal on every wakeup, because TLS can consume many bytes
+            // before a read completes.
             let read = poll_fn(|context| {
                 if self.peer.is_removed() {
                     self.channel.distrust();
@@ -191,7 +192,7 @@ impl IncomingConnection {
     }
 
     /// Decodes the received frames and appends those meant for the event loop to `frames`. The
-    /// caller must process them even if this returns an error.
+    /// caller must process the appended frames even if this returns an error.
     fn decode(&mut self, shared: &Shared, frames: &mut Vec<Frame>) -> Result<(), ConnectionError> {
         let peer = &self.peer;
         while let Some(frame) = self.channel.decoder.next_frame()? {

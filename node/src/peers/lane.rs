@@ -46,7 +46,7 @@ pub(super) struct Connection {
 pub struct HandshakeInfo {
     /// The newest store version that the peer's binary supports, if reported.
     pub store_version_newest: Option<u32>,
-    /// The log time (see `log/time.rs`) reported by the peer, if it knew it.
+    /// The log time (see `log/time.rs`) that the peer reported, if any.
     pub log_time: Option<LogTimeSample>,
 }
 
@@ -101,9 +101,9 @@ impl OutLane {
         self.get(|connection| connection.out.len_bytes).unwrap_or(0)
     }
 
-    /// Whether packets are being lost and reconnecting would help. On a lossy link, a large frame
-    /// would never arrive if it restarted each time, so the bulk lane keeps its connection while it
-    /// has data queued.
+    /// Whether packets are being lost and reconnecting would help. The bulk lane keeps its
+    /// connection while it has data queued: on a lossy link, a large frame would never arrive if it
+    /// had to be resent after every reconnect.
     pub(super) fn is_stalled(&self, lane: Lane) -> bool {
         self.connection.borrow_mut().as_mut().is_some_and(|connection| {
             (lane == Lane::Control || connection.out.len_bytes == 0)

@@ -19,8 +19,8 @@ use crate::wire::{Frame, Lane, Rejection};
 
 /// Frames larger than this are sent on the bulk lane.
 const CONTROL_FRAME_LEN_MAX: usize = 64 << 10;
-/// Maximum number of messages accepted from a removed member per `REMOVED_INTERVAL_US`. A small
-/// request can make this node send 256 KiB of the log.
+/// Maximum number of messages accepted from a removed member per `REMOVED_INTERVAL_US`. The limit
+/// is needed because a small request can make this node send 256 KiB of the log.
 const REMOVED_MESSAGES_MAX: u32 = 8;
 const REMOVED_INTERVAL_US: u64 = 200_000;
 
@@ -44,8 +44,8 @@ pub(super) struct Peer {
     pub(super) inbound: RefCell<[Option<Inbound>; 2]>,
     pub(super) counters: Rc<PeerCounters>,
     pub(super) disk: Rc<DiskHistory>,
-    /// Why this node rejected the peer's disk as stale. Cleared when an accepted process sends
-    /// frames.
+    /// Why this node rejected the peer's disk as stale. Cleared once the peer is accepted again and
+    /// sends frames.
     pub(super) stale_disk_rejection: RefCell<Option<Rejection>>,
     /// Set when all connections to the peer must be closed for good.
     pub(super) gone: watch::Sender<bool>,
@@ -53,8 +53,9 @@ pub(super) struct Peer {
     pub(super) alive: Notify,
     /// The IP address at which this node last reached the peer.
     pub(super) reached_at: Cell<Option<IpAddr>>,
-    /// The local IP address at which the peer last reached this node. If this node connects from a
-    /// different address, the peer limits it like an unknown host until the handshake completes.
+    /// The local IP address at which the peer last reached this node. This node connects from that
+    /// address, because the peer would otherwise rate-limit it like an unknown host until the
+    /// handshake completes.
     pub(super) local_address: Cell<Option<IpAddr>>,
     /// Whether the event loop has been notified that this peer is connected.
     announced: Cell<bool>,
@@ -64,7 +65,8 @@ pub(super) struct Peer {
     /// While set, the node reads nothing from the peer, as if the network dropped its packets. Set
     /// only by fault injection (`consensus_thread/fault_injection.rs`).
     pub(super) is_partitioned: Cell<bool>,
-    /// The nonce of the last process that connected on the control lane.
+    /// The nonce from the peer's last handshake on the control lane. It changes when the peer
+    /// restarts.
     pub(super) last_process: Cell<Option<u64>>,
 }
 

@@ -38,8 +38,8 @@ async fn keep_connected(shared: &Shared, peer: &Peer, lane: Lane) {
     let mut kernel_chooses = false;
     let mut replacement = None;
     loop {
-        // Connect from the address that the peer knows. It may be outdated, so let the kernel
-        // choose the address on every other attempt.
+        // Connect from the local address that the peer knows. That address may be outdated, so
+        // after a failure let the kernel choose one on every other attempt.
         let from = peer.local_address.get().filter(|_| !kernel_chooses);
         let began = Instant::now();
         let connected = async {

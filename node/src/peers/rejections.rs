@@ -11,8 +11,8 @@ use paxos::NodeId;
 use super::PeerConnections;
 use crate::disk::stale_peers;
 
-/// How long a rejection waits for its record to be written. A slow disk must not delay it beyond
-/// [`super::WITNESS_WAIT_US`], after which the stale peer would vote.
+/// How long the node delays a rejection while recording it on disk. A slow disk must not delay the
+/// rejection beyond [`super::WITNESS_WAIT_US`], after which the stale peer would start voting.
 const RECORD_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
@@ -23,7 +23,8 @@ pub(super) struct Rejections {
 }
 
 impl Rejections {
-    /// Call this before sending the rejection, because the peer then exits and never reconnects.
+    /// Records that `peer` has a stale disk. Call this before sending the rejection, because the
+    /// peer then exits and never reconnects.
     pub(super) async fn record(&self, peer: NodeId) {
         self.new.borrow_mut().insert(peer);
         let Some(disk) = self.disk.borrow().clone() else { return };
@@ -38,8 +39,8 @@ impl Rejections {
 }
 
 impl PeerConnections {
-    /// Sets the directory for `disk/stale_peers.rs`. Call this before the connection tasks first
-    /// run.
+    /// Sets the directory in which stale peers are recorded (`disk/stale_peers.rs`). Call this
+    /// before the connection tasks first run.
     pub fn record_stale_peers_in(&self, snapshots: Arc<dyn Disk>) {
         self.shared.rejections.disk.replace(Some(snapshots));
     }

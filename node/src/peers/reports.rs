@@ -46,7 +46,8 @@ pub(super) struct Reports {
     pub(super) log_time: Cell<Option<LogTimeSample>>,
     /// The newest applied slot and the state hash after it. Sent on every new connection.
     pub(super) state: Cell<Option<(Slot, u128)>>,
-    /// Until this time, changed peer disk reports are written only together with other records.
+    /// Until this time, changes to the peers' durable state are written to the journal only
+    /// together with other records.
     pub(super) disk_reports_due_us: Cell<u64>,
 }
 

@@ -42,10 +42,10 @@ pub(super) struct Files {
     pub(super) data_dir: HeldDir,
     pub(super) journal: Reader,
     snapshots: Arc<dyn Disk>,
-    /// The expected content of each small file.
+    /// The expected content of each small metadata file, such as the identity.
     small: Mutex<BTreeMap<&'static str, Vec<u8>>>,
     longest_lease_us: AtomicU64,
-    /// True while an operator is waiting. The scrub then runs unthrottled.
+    /// True while an operator is waiting for the result. The scrub then runs unthrottled.
     pub(super) is_awaited: AtomicBool,
 }
 
@@ -72,8 +72,8 @@ impl Files {
         self.small.lock().expect("a panic aborts the process")
     }
 
-    /// The file may have been corrupted since startup, so the previous duration is taken from
-    /// memory.
+    /// Persists `lease_us` if it is the longest lease so far. The previous maximum is taken from
+    /// memory, because the file may have been corrupted since startup.
     pub(super) fn store_lease(&self, lease_us: u64) -> Result<()> {
         let mut small = self.small();
         let previous_us = self.longest_lease_us.fetch_max(lease_us, Relaxed);
@@ -87,7 +87,8 @@ impl Files {
         Ok(())
     }
 
-    /// Returns the corrupt files, and rewrites the small ones among them.
+    /// Verifies all files and returns the corrupt ones. Corrupt small metadata files are rewritten
+    /// from memory.
     pub(super) fn scrub(&self, snapshot_names: Vec<String>) -> Vec<Corruption> {
         // The directory may merely have been moved or unmounted, so nothing must be written in its
         // place.
@@ -111,8 +112,9 @@ impl Files {
                 Ok(self.journal.verify(number, &mut pace)?)
             }));
         }
-        // The files may come from a stale copy. Peers detect that by the old `starts` file, so it
-        // must stay until the journal is intact.
+        // Rewrite the small files only if the journal is intact. The directory may have been
+        // overwritten with a stale copy, and peers can detect that only as long as the old `starts`
+        // file is in place.
         let may_rewrite = found.is_empty();
         let dir = self.data_dir.path().join(SNAPSHOT_DIR);
         if !dir.exists()
@@ -138,8 +140,8 @@ impl Files {
     }
 }
 
-/// Does not create missing parents: a new data directory would prevent a renamed one from being
-/// moved back.
+/// Creates a directory durably, but not its missing parents: if the data directory was renamed,
+/// recreating it would prevent the original from being moved back.
 fn create_durably(dir: &Path) -> std::io::Result<()> {
     DirBuilder::new().mode(0o700).create(dir)?;
     File::open(dir.join(".."))?.sync_all()

@@ -155,7 +155,7 @@ pub fn write(engine: &mut Engine, disk: &Arc<dyn Disk>) -> io::Result<Slot> {
     Ok(below)
 }
 
-/// Returns the length of the file.
+/// Writes `state` as a snapshot file, and returns the file's length.
 fn write_state(state: RestoredState, disk: &Arc<dyn Disk>) -> io::Result<u64> {
     let mut writer = Writer::create(disk, state.below, &state.head(), &state.configuration, None)?;
     state.store.snapshot_chunks(|chunk| writer.chunk(chunk))?;
@@ -166,14 +166,14 @@ fn write_state(state: RestoredState, disk: &Arc<dyn Disk>) -> io::Result<u64> {
 fn name_in(data_dir: &Path) -> Result<Option<String>> {
     let names = RealDisk::open_to_read(data_dir)?.list();
     let names = names.with_context(|| format!("cannot list {}", data_dir.display()))?;
-    // Ignore `.receive_part` files, which are left behind by an interrupted copy.
+    // Ignore `.part` files, which are left behind by an interrupted copy.
     Ok(names.into_iter().find(|name| name.starts_with(BACKUP_PREFIX) && !name.ends_with(".part")))
 }
 
 /// Returns the initial store version of a new cluster whose nodes support `newest` and the version
-/// before it. A restored cluster keeps its backup's version if possible, because a restore must not
-/// finish an upgrade. The oldest version that this node's release supports is ignored, because all
-/// nodes must get the same result.
+/// before it. A restored cluster keeps its backup's version if possible, because raising the
+/// version would finalize an upgrade as a side effect. The result does not depend on the oldest
+/// version that this node's release supports, because all nodes must compute the same value.
 pub(crate) fn first_store_version(data_dir: &Path, newest: u32) -> Result<u32> {
     let Some(name) = name_in(data_dir)? else { return Ok(newest) };
     let (_, _, configuration, _) = file::open(&RealDisk::open_to_read(data_dir)?, &name)?;
@@ -181,8 +181,8 @@ pub(crate) fn first_store_version(data_dir: &Path, newest: u32) -> Result<u32> {
 }
 
 /// Returns the checkpoint that starts a new node's journal. It marks the backup's slots as trimmed.
-/// No node has voted in them, so a majority that lost its data would otherwise fill them with
-/// no-ops.
+/// No node has voted on those slots, so if a majority lost its snapshots, it would otherwise fill
+/// them with no-ops.
 pub(crate) fn first_checkpoint(data_dir: &Path) -> Result<Bytes> {
     let Some(name) = rules::rule!(RestoredSlotsAreTrimmed, name_in(data_dir)?) else {
         return Ok(Bytes::new());
@@ -196,8 +196,8 @@ pub(crate) fn first_checkpoint(data_dir: &Path) -> Result<Bytes> {
 /// version is raised to that of `initial`.
 ///
 /// All nodes of the new cluster start from the same backup, so they continue the log at the same
-/// slot. If this is interrupted, the next startup repeats the work. Call this only on a node's
-/// first start.
+/// slot. If the installation is interrupted, the next startup repeats the work. Call this only on a
+/// node's first start.
 pub fn install(
     data_dir: &Path,
     (journal, options): (&Arc<dyn Disk>, Options),
@@ -212,13 +212,15 @@ pub fn install(
         .context("cannot initialize the journal for the restored backup")?;
     let (_, RestoredState { below, order: _order, mut store, .. }) =
         file::read(&source, name, store::Loader::new)?;
-    // This release may no longer support an old backup's store version.
+    // Raise the store version, because this release may no longer support the version of an old
+    // backup.
     store.set_version(store.version().max(initial.store_version));
     let configuration = Configuration { store_version: store.version(), ..initial.clone() };
-    // Remove the gateway sessions. The backup is missing their later chunks, so the store would
-    // wrongly report those as not executed.
+    // Remove the gateway sessions. The backup lacks the writes that those sessions made later, so
+    // the store would wrongly tell a gateway that they were never executed.
     store.clear_sessions();
-    // Ballots and node start counts restart from zero in the new cluster.
+    // Reset the batch ordering state, because ballots and node start counts restart from zero in
+    // the new cluster.
     let order = rules::rule!(RestoreClearsOrder, Order::default(), instead_of = _order);
     let keys = store.len();
     let bytes = write_state(RestoredState { below, configuration, order, store }, disk)

@@ -18,8 +18,8 @@ use journal::{Disk, DiskFile, is_full};
 const PIECE_BYTES_MIN: usize = 128 << 10;
 /// Maximum bytes written to a snapshot file between two fsyncs.
 const PIECE_BYTES_MAX: usize = 2 << 20;
-/// Below this throughput, the pieces between fsyncs grow. At twice this throughput or more, they
-/// shrink.
+/// Below this throughput, more bytes are written between fsyncs. At twice this throughput or more,
+/// fewer bytes are.
 const SLOW_BYTES_PER_S: f64 = (64 << 20) as f64;
 /// Maximum pause after an fsync, so that one slow fsync cannot cause a long pause.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
@@ -62,7 +62,7 @@ pub(super) struct SequentialFile {
 }
 
 impl SequentialFile {
-    /// Continues a file that already holds `length` valid bytes.
+    /// Resumes writing a file that already holds `length` valid bytes.
     pub(super) fn new(
         disk: &Arc<dyn Disk>,
         name: String,
@@ -88,7 +88,8 @@ impl SequentialFile {
         Ok(())
     }
 
-    /// Fsyncs the whole file. If it reuses an older file, first truncates the leftover content.
+    /// Fsyncs the whole file. If an older, longer file was overwritten, first truncates its
+    /// leftover content.
     pub(super) fn end(&mut self) -> io::Result<()> {
         if self.file.len()? > self.length {
             self.file.truncate(self.length)?;
@@ -122,10 +123,10 @@ impl SequentialFile {
     }
 }
 
-/// Throttles snapshot writes so that they do not delay journal fsyncs. Old values stay in memory
-/// until the file is complete, however, so writing must not take too long either. If every fsync is
-/// slow, the pieces between fsyncs grow. If even the largest pieces are written slowly, the pauses
-/// are dropped.
+/// Throttles snapshot writes so that they do not delay journal fsyncs. However, writing must not
+/// take too long either, because overwritten values stay in memory until the snapshot is complete.
+/// If every fsync is slow, more bytes are written between fsyncs. If throughput is low even with
+/// the largest pieces, the pauses are dropped.
 #[derive(Clone)]
 pub(super) struct DiskPacing {
     piece_bytes: usize,

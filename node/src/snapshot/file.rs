@@ -27,8 +27,8 @@ use crate::wire::{FileId, Versions, WireError};
 use store::{Loader, SnapshotHead};
 
 /// The version of the entire format, including the header and the chunks defined in the store's
-/// `snapshot.rs`. Backups use this format, so every later release must be able to read every
-/// released version.
+/// `snapshot.rs`. Backups use this format, so once a version has been released, all later releases
+/// must be able to read it.
 const VERSION: u8 = 8;
 const HEAD: u8 = b'H';
 const CHUNK: u8 = b'C';
@@ -60,7 +60,8 @@ pub struct Found {
     /// The newest readable file and all older ones, each as the first slot that it does not cover
     /// and its size in bytes.
     pub files: Vec<(Slot, u64)>,
-    /// The newer files, newest first, each with the reason why it cannot be read.
+    /// The files newer than the loaded snapshot, newest first, each with the reason why it cannot
+    /// be read.
     pub unreadable: Vec<(Slot, SnapshotError)>,
 }
 
@@ -125,7 +126,7 @@ pub fn store_versions_on(disk: &dyn Disk) -> io::Result<Vec<u32>> {
     Ok(slots.iter().rev().take(2).filter_map(|below| store_version_of(disk, *below)).collect())
 }
 
-/// Returns `None` if the file's header cannot be read.
+/// Returns the store version in a snapshot's header, or `None` if the header cannot be read.
 pub(super) fn store_version_of(disk: &dyn Disk, below: Slot) -> Option<u32> {
     let (_, _, configuration, _) = open(disk, &name_of(below)).ok()?;
     Some(configuration.store_version)
@@ -154,8 +155,8 @@ fn list(disk: &dyn Disk) -> Result<Vec<(Slot, u64)>, SnapshotError> {
     Ok(found)
 }
 
-/// Loads the newest readable snapshot. The journal records which slots are trimmed, so a node
-/// without a snapshot knows that it must fetch them.
+/// Loads the newest readable snapshot. The journal records which slots are trimmed, so a node with
+/// no readable snapshot knows that it must fetch those slots from a peer.
 pub fn load_newest(disk: &dyn Disk) -> Result<Found, SnapshotError> {
     let mut found = Found { newest: None, files: list(disk)?, unreadable: Vec::new() };
     while let (None, Some(&(below, _))) = (&found.newest, found.files.last()) {
@@ -163,7 +164,8 @@ pub fn load_newest(disk: &dyn Disk) -> Result<Found, SnapshotError> {
             Ok(loaded) => found.newest = Some(loaded),
             // Only a different release can read this file. Do not fall back to an older snapshot.
             Err(error @ SnapshotError::OtherVersion { .. }) => return Err(error),
-            // The file may be intact, and may be the only copy of its slots.
+            // Do not treat a permission error as corruption: the file may be intact, and may be the
+            // only copy of its slots.
             Err(SnapshotError::Io { doing, path, source })
                 if source.kind() == io::ErrorKind::PermissionDenied =>
             {
@@ -195,7 +197,7 @@ pub(super) fn check_name(disk: &dyn Disk, name: &str, below: Slot) -> Result<(),
 }
 
 /// Verifies an entire snapshot file as a restart would, but without building a store. Returns the
-/// file's identity, and the configuration in effect after the snapshot.
+/// file's [`FileId`], and the configuration in effect after the snapshot.
 ///
 /// A new file is verified before it gets its final name, because the log is trimmed afterwards
 /// (PITFALLS 7). A file is also verified before it is sent to a peer.
@@ -254,7 +256,8 @@ pub(super) fn valid_prefix_len(disk: &dyn Disk, name: &str) -> io::Result<u64> {
 /// Lists the corrupt snapshot files that [`load_newest`] skipped. They are newer than `newest`, the
 /// file that it loaded.
 pub(super) fn skipped(disk: &dyn Disk, newest: Slot) -> Vec<Slot> {
-    // On error, the files stay on disk, and the next startup finds them again.
+    // Ignore a listing error: the corrupt files then stay on disk, and the next startup finds them
+    // again.
     let names = disk.list().unwrap_or_default();
     names.iter().filter_map(|name| slot_of(name)).filter(|below| *below > newest).collect()
 }

@@ -1,12 +1,12 @@
 //! Retains the log for a peer that is fetching a snapshot, because it also needs the entries after
 //! that snapshot. Otherwise it would need one snapshot after another (PITFALLS 68). The peer
-//! reports its progress to all members, so all of them retain the log and the leader may change in
-//! the meantime.
+//! reports its progress to all members, so all of them retain the log and the transfer survives a
+//! leader change.
 //!
-//! The peer's *lag* is the size of those entries. It has a limit, near which the leader throttles
-//! writers (`log_share.rs`). The limit rises while the file is being transferred, and afterwards
-//! falls by half of what the peer receives. Writers thus get half of the bandwidth, and the peer
-//! catches up.
+//! The peer's *lag* is the size of the entries that it still needs. When the lag nears its limit,
+//! the leader throttles writing clients (`log_share.rs`). The limit rises while the file is being
+//! transferred, and afterwards drops by half a byte for each byte of log that the peer receives.
+//! Writers thus get half of the bandwidth, and the peer catches up.
 //!
 //! The log is not retained for a peer that makes no progress, or whose lag has grown by the log's
 //! whole memory budget, because the peer must buffer new entries in memory until it has the older
@@ -19,19 +19,21 @@ use super::log_share::LogShare;
 use super::{PartSender, Snapshots};
 use crate::wire::FileId;
 
-/// Initially, writers may add this many steps (see [`LogShare::step_bytes`]) to the lag.
+/// When a transfer starts, the peer's lag may grow by this many times [`LogShare::step_bytes`]
+/// before it reaches its limit.
 const STEPS_AHEAD: u64 = 5;
 /// The log is no longer retained for a peer that has made no progress for this long.
 const STALLED_US: u64 = 10_000_000;
-/// Writers are not throttled for a peer that has been silent for this long.
+/// A peer that has been silent for this long no longer causes writes to be throttled.
 const SILENT_US: u64 = 2_000_000;
-/// With this many bytes queued for the peer, a part or an entry may be stuck behind them.
+/// If this many bytes are queued for the peer, a snapshot part or a log entry may be stuck behind
+/// them.
 const QUEUED_BYTES_LONG: usize = 64 << 10;
 
 pub(super) struct LaggingPeer {
     pub(super) file: FileId,
     pub(super) started_us: u64,
-    /// How many bytes of the file the peer has.
+    /// How many bytes of the snapshot file the peer has received.
     have: u64,
     /// The first slot that the peer needs from the log. It advances once the file is installed.
     needs: Slot,
@@ -46,7 +48,7 @@ pub(super) struct LaggingPeer {
     is_installed: bool,
     /// Whether this node retains the log and the file for the peer.
     is_served: bool,
-    /// While writers are throttled for this peer: how many bytes they may still add.
+    /// While this peer causes writes to be throttled: how many more bytes clients may write.
     room_bytes: Option<u64>,
 }
 
@@ -58,8 +60,8 @@ impl LaggingPeer {
         share: &LogShare,
         lag_bytes: u64,
     ) -> LaggingPeer {
-        // Writers get a third of the log's memory budget now, and another third during the
-        // transfer.
+        // Let the lag grow by up to a third of the log's memory budget right away, and by another
+        // third as the transfer progresses.
         let third = share.share_bytes() / 3;
         LaggingPeer {
             file,
@@ -77,7 +79,8 @@ impl LaggingPeer {
         }
     }
 
-    /// Returns the slot in the file's name, until the peer has installed it.
+    /// Returns the slot that identifies the snapshot being fetched, or `None` once the peer has
+    /// installed it.
     pub(super) fn fetched_below(&self) -> Option<Slot> {
         (!self.is_installed).then_some(self.file.below)
     }
@@ -115,8 +118,8 @@ impl LaggingPeer {
             self.lag_bytes_max = self.lag_bytes_max.saturating_sub((before - lag_bytes) / 2);
             (self.progress_us, self.heard_us) = (now_us, now_us);
         }
-        // Client values may be saturating the link. The peer will make progress again once writers
-        // are throttled.
+        // Do not count this as a stall: client writes may be saturating the link. The peer will
+        // make progress again once they are throttled.
         if self.is_served && is_queued {
             (self.progress_us, self.heard_us) = (now_us, now_us);
         }
@@ -129,12 +132,13 @@ impl LaggingPeer {
         let receives = view.connected || now_us < self.heard_us + SILENT_US;
         let may_slow = is_served && receives && !self.is_loading() && leads;
         if !may_slow {
-            // Writers are not penalized later for what they add now.
+            // Raise the limit to the current lag, so that clients are not throttled later for what
+            // they write now.
             self.lag_bytes_max = self.lag_bytes_max.max(lag_bytes);
         }
         let room_bytes = self.lag_bytes_max.saturating_sub(lag_bytes);
-        // Use a higher threshold to stop throttling than to start it, because each part of the file
-        // adds some room.
+        // Use a higher threshold to stop throttling than to start it. Each received part of the
+        // file raises the limit a little, which would otherwise toggle the throttle.
         let was_slowed = self.room_bytes.is_some();
         let plenty = share.step_bytes() * (1 + u64::from(was_slowed));
         let slows = rule!(WritersAreThrottledForPeer, may_slow && room_bytes < plenty);
@@ -147,12 +151,12 @@ impl LaggingPeer {
 }
 
 impl Snapshots {
-    /// Returns the lagging peers for which writers are currently throttled.
+    /// Returns the lagging peers, if any, that currently cause this node to throttle writes.
     pub fn throttled_for(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.lagging.iter().filter_map(|(peer, lagging)| lagging.room_bytes.map(|_| *peer))
     }
 
-    /// Returns the peers for which this node retains its log and a file.
+    /// Returns the lagging peers for which this node retains log entries and a snapshot file.
     pub(super) fn served(&self) -> impl Iterator<Item = &LaggingPeer> {
         self.lagging.values().filter(|lagging| lagging.is_served)
     }
@@ -162,7 +166,8 @@ impl Snapshots {
         self.served().map(|lagging| lagging.needs).min()
     }
 
-    /// Tracks all lagging peers. If writers must be throttled, returns how many bytes they may add.
+    /// Updates the progress of all lagging peers. If writes must be throttled, returns how many
+    /// more bytes clients may write.
     pub(super) fn tick_lagging(
         &mut self,
         now: Now,
@@ -181,7 +186,7 @@ impl Snapshots {
                 lagging.tick(now.mono_us, view, is_queued, leads, &self.log_share, log_bytes)
             })
         });
-        // An old file may have been kept only for a transfer.
+        // Remove any old snapshot file that was kept only for a transfer that has now ended.
         self.forget_old();
         self.lagging.values().filter_map(|lagging| lagging.room_bytes).min()
     }

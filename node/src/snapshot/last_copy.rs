@@ -1,13 +1,13 @@
-//! Saves this node's state before a peer's snapshot replaces it, if it may be the last copy of
-//! acknowledged writes. That can happen after a *fork*: a node with a stale disk formed a quorum
-//! while this node was down, and different values were chosen for the same slots
+//! Saves this node's state to a file before a peer's snapshot replaces it, if that state may be the
+//! last copy of acknowledged writes. That can happen after a *fork*: a node with a stale disk
+//! formed a quorum while this node was down, and different values were chosen for the same slots
 //! (`design/fencing.md`).
 //!
 //! - With **evidence** of a fork, the state is written to a backup file, which the status reports
 //!   until the operator removes it. If it cannot be saved, the snapshot is not installed.
 //! - While a voter is **unreachable**, evidence may still turn up. The state is then written to a
-//!   provisional file, space permitting. That file is reported if the voter is rejected or removed,
-//!   and deleted when the voter connects.
+//!   provisional file, space permitting. That file is shown in the status if the voter is later
+//!   rejected as stale or removed, and is deleted when the voter connects.
 //!
 //! A restart loads the newest snapshot file, so all of this happens before the received file gets
 //! its final name.
@@ -29,26 +29,31 @@ use crate::consensus::{AcceptedTail, Consensus};
 use crate::disk::stale_peers;
 use crate::wire::FileId;
 
-/// Interval at which the node checks whether the operator has removed a saved state.
+/// Interval at which the node checks whether the operator has deleted the backup file that holds
+/// its previous state.
 const LIST_INTERVAL_US: u64 = 1_000_000;
 
 #[derive(Default)]
 pub(super) struct LastCopy {
-    /// The directory listing after the last task.
+    /// This module's files in the snapshot directory, as listed after the last task.
     files: Listing,
-    /// Peers that were rejected as stale, each with this node's last slot at the time (`None` until
-    /// the next tick). Each counts as evidence until a majority confirms a state after that slot.
+    /// Peers that were rejected for having a stale disk, each with this node's last slot at the
+    /// time (`None` until the next tick). Each rejection counts as evidence of a fork until a
+    /// majority confirms a state hash after that slot.
     stale_peers: BTreeMap<NodeId, Option<Slot>>,
     /// The members that this node is not connected to.
     unreachable: BTreeSet<NodeId>,
-    /// A fully received snapshot and its sender, held until the state is saved.
+    /// A fully received snapshot and its sender. Its installation waits until this node's current
+    /// state is backed up, if necessary.
     received: Option<(FileId, NodeId)>,
-    /// The last received snapshot for which a provisional copy was attempted.
+    /// The last received snapshot for which this node tried to write a provisional backup of its
+    /// own state.
     provisional_for: Option<FileId>,
     work: Work,
     /// Why snapshot installation is blocked, and the first unapplied slot at that time.
     blocked: Option<(InstallBlocker, Slot)>,
-    /// When to list the directory next. `None` until this process has seen a saved state.
+    /// When to list the snapshot directory next. `None` as long as no `last-copy-` backup file has
+    /// been seen since startup.
     list_us: Option<u64>,
     /// After a failed task, renames and removals are not retried before this time.
     retry_us: u64,
@@ -61,7 +66,8 @@ enum Work {
     Idle,
     /// The data thread is copying the store.
     Copying(Target, Box<AcceptedTail>),
-    /// The snapshot thread is writing a file that the installation is waiting for.
+    /// The snapshot thread is writing a backup of this node's state, and the installation of the
+    /// received snapshot is waiting for it.
     Saving,
     /// The snapshot thread is running any other task.
     Running,
@@ -69,7 +75,7 @@ enum Work {
 
 impl LastCopy {
     pub(super) fn found_on(disk: &dyn Disk) -> LastCopy {
-        // Startup just listed this directory, and would have failed on an error.
+        // An error is unlikely here: startup just listed this directory successfully.
         let files = Listing::read(disk).unwrap_or_default();
         let recorded = files.stale_peers.iter().map(|peer| (*peer, None));
         LastCopy {
@@ -80,7 +86,8 @@ impl LastCopy {
         }
     }
 
-    /// Whether the next copy of the store is for this module rather than for a snapshot.
+    /// Whether the next copy of the store from the data thread is for a backup of this node's state
+    /// rather than for a regular snapshot.
     pub(super) fn awaits_store(&self) -> bool {
         matches!(self.work, Work::Copying(..))
     }
@@ -89,10 +96,11 @@ impl LastCopy {
         self.received = Some((file, from));
     }
 
-    /// Returns the task that resolves the provisional copy, once the status of its voters is known.
+    /// Returns the task that either promotes the provisional backup to a reported one or deletes
+    /// it, once it is known whether the unreachable voters have stale disks.
     fn resolve_provisional(&self, consensus: &Consensus) -> Option<Action> {
         let provisional = self.files.provisional.as_ref()?;
-        // The disk of a removed member can never be checked.
+        // A removed member counts as suspect too, because its disk can never be checked.
         let is_suspect = |peer: &NodeId| {
             self.stale_peers.contains_key(peer)
                 || !consensus.configuration_in_effect().contains(*peer)
@@ -104,8 +112,8 @@ impl LastCopy {
         (is_obsolete || consensus.is_full()).then(|| Action::Remove(vec![provisional.name()]))
     }
 
-    /// Forgets the rejections whose slot satisfies `is_over`. Returns the task that removes their
-    /// records.
+    /// Forgets the stale peers whose recorded slot satisfies `is_over`. Returns the task that
+    /// removes their records from disk.
     fn forget_stale_peers(&mut self, is_over: impl Fn(Option<Slot>) -> bool) -> Option<Action> {
         let over = self.stale_peers.iter().filter(|(_, slot)| is_over(**slot));
         let names = Vec::from_iter(over.map(|(peer, _)| stale_peers::name_of(*peer)));
@@ -113,7 +121,8 @@ impl LastCopy {
         (!names.is_empty()).then_some(Action::Remove(names))
     }
 
-    /// Returns the next task that does not depend on a received snapshot.
+    /// Returns the next housekeeping task, that is, one that does not depend on a received
+    /// snapshot.
     fn upkeep(&mut self, now: Now, consensus: &Consensus) -> Option<Action> {
         if now.mono_us < self.retry_us {
             return None;
@@ -121,7 +130,8 @@ impl LastCopy {
         if let Some(action) = self.resolve_provisional(consensus) {
             return Some(action);
         }
-        // Hashes from the journal do not count, because they may have been confirmed before the fork.
+        // Use only hashes confirmed since startup. Those from the journal may have been confirmed
+        // before the fork.
         let confirmed = consensus.divergence.confirmed().map(|(slot, _)| slot);
         if let Some(action) = self.forget_stale_peers(|slot| slot.is_some() && confirmed > slot) {
             return Some(action);
@@ -131,7 +141,8 @@ impl LastCopy {
         Some(Action::List)
     }
 
-    /// Returns the provisional copy that is needed before a snapshot from `sender` is installed.
+    /// Returns the provisional backup to write before a snapshot from `sender` is installed, if one
+    /// is needed and possible.
     fn provisional(&self, sender: NodeId, consensus: &Consensus) -> Option<Provisional> {
         let (configuration, below) =
             (consensus.configuration_in_effect(), consensus.first_undelivered());
@@ -164,7 +175,8 @@ impl Snapshots {
         self.last_copy.unreachable = peers.filter(|peer| !is_connected(*peer)).collect();
     }
 
-    /// Returns the path of a saved state that the operator has not removed yet.
+    /// Returns the path of the backup file with this node's previous state, if the operator has not
+    /// deleted it yet.
     pub fn last_copy_file(&self) -> Option<PathBuf> {
         self.last_copy.files.saved.first().map(|name| self.disk.path(name))
     }
@@ -184,7 +196,7 @@ impl Snapshots {
         self.last_copy.blocked.take_if(|(_, blocked_below)| *blocked_below != below);
         for slot in self.last_copy.stale_peers.values_mut().filter(|slot| slot.is_none()) {
             *slot = Some(consensus.replica.last_slot().unwrap_or_default().max(below.previous()));
-            // An idle cluster would never confirm a later slot.
+            // Request a new log entry, because an idle cluster would never confirm a later slot.
             consensus.want_entry();
         }
         match std::mem::take(&mut self.last_copy.work) {
@@ -211,7 +223,8 @@ impl Snapshots {
         self.submit(SnapshotTask::LastCopy(Task(action)));
     }
 
-    /// Lets the installation of a received snapshot proceed, or starts saving the state first.
+    /// Lets the installation of a received snapshot proceed, or first starts a backup of this
+    /// node's current state.
     fn process_received(
         &mut self,
         now: Now,
@@ -226,8 +239,8 @@ impl Snapshots {
         let below = consensus.first_undelivered();
         let saved = &self.last_copy.files.saved;
         let target = if saved.contains(&saved_name(below)) {
-            // The evidence applies to the state that is already saved. It must not block the next
-            // installation.
+            // The current state is already backed up. Forget the stale peers, so that the same
+            // evidence of a fork does not block the next installation.
             if let Some(action) = self.last_copy.forget_stale_peers(|_| true) {
                 self.start_task(action);
             }
@@ -252,17 +265,18 @@ impl Snapshots {
                 self.last_copy.work = Work::Copying(target, Box::new(consensus.accepted_tail()));
                 consensus.begin_snapshot();
             }
-            // A local snapshot is still waiting for its copy of the store.
+            // Try again later: a regular snapshot is still waiting for its copy of the store.
             Some(_) => {}
         }
     }
 
-    /// Whether this node has data, and has either rejected a stale peer or applied batches that are
-    /// missing from the received snapshot.
+    /// Whether there is evidence of a fork: this node has data, and has either rejected a peer for
+    /// having a stale disk or applied batches that are missing from the received snapshot.
     fn has_evidence_of_fork(&self, file: FileId, consensus: &Consensus) -> bool {
         let has_data = consensus.first_undelivered() > Slot::FIRST
             || consensus.replica.value_at(Slot::FIRST).is_some();
-        // If the header cannot be read, verification of the whole file will reject it.
+        // An unreadable header is no evidence of a fork; verification will reject such a file
+        // later.
         let contradicts = || {
             partial_file::order_in(&*self.disk, file)
                 .is_some_and(|order| !consensus.order().can_precede(&order))

@@ -10,11 +10,11 @@
 //! A lagging peer may impose a tighter limit than memory does (`lagging.rs`). The lower limit
 //! applies.
 
-/// Writers are throttled once less than 1 / `THROTTLE_DIVISOR` of the log's memory limit is left
-/// for them.
+/// Writes are throttled once less than 1 / `THROTTLE_DIVISOR` of the log's memory limit remains
+/// available.
 const THROTTLE_DIVISOR: u64 = 8;
-/// Throttled writers may always add [`LogShare::step_bytes`] in this time, so that clients can
-/// still delete data when the disk is full and no snapshot can be written.
+/// Even when throttled, clients may write [`LogShare::step_bytes`] per this interval, so that they
+/// can still delete data when the disk is full and no snapshot can be written.
 const FLOOR_US: u64 = 256_000_000;
 
 /// How many bytes throttled writers may propose until the next tick, and their maximum batch size.
@@ -48,12 +48,14 @@ impl LogShare {
         self.share_bytes
     }
 
-    /// Returns `snapshot_every_bytes`, or less if the machine has little memory.
+    /// Returns the unit in which throttling thresholds are expressed: `snapshot_every_bytes`, or
+    /// less if the machine has little memory.
     pub(super) fn step_bytes(&self) -> u64 {
         self.step_bytes
     }
 
-    /// While the node is low on memory (`is_short`), the log may use only half of its share.
+    /// Records the current memory usage. While the node is low on memory (`is_short`), the log may
+    /// use only half of its memory budget.
     pub fn note_memory(&mut self, is_short: bool, unsynced_bytes: u64, client_bytes: u64) {
         self.bytes_max = if is_short { self.share_bytes / 2 } else { self.share_bytes };
         (self.unsynced_bytes, self.client_bytes) = (unsynced_bytes, client_bytes);
@@ -67,10 +69,10 @@ impl LogShare {
         self.bytes > self.share_bytes / 2
     }
 
-    /// Returns true if a follower must not accept more log entries. Its log may borrow the unused
-    /// part of the clients' share, which is half the size of the log's share. The leader usually
-    /// throttles its clients before this point, unless it has more memory or a faster disk than
-    /// this follower.
+    /// Returns true if a follower's log uses so much memory that it must not accept more entries.
+    /// The log may borrow the unused part of the clients' memory budget, which is half as large as
+    /// its own. The leader usually throttles its clients before this point, unless it has more
+    /// memory or a faster disk than this follower.
     pub(super) fn is_exceeded(&self, ignored_bytes: u64) -> bool {
         let borrowed_bytes = (self.share_bytes / 2).saturating_sub(self.client_bytes);
         self.bytes.saturating_sub(ignored_bytes) > self.share_bytes.saturating_add(borrowed_bytes)
@@ -80,7 +82,7 @@ impl LogShare {
     ///
     /// `bytes` is the size of the log plus the overwritten values that the store retains for the
     /// snapshot. `written` is the completed fraction of the snapshot in progress. `peers_room` is
-    /// how much clients may add if they are throttled for a lagging peer.
+    /// how much more clients may write if a lagging peer causes them to be throttled.
     pub(super) fn pace(
         &mut self,
         now_us: u64,
@@ -202,8 +204,8 @@ mod tests {
     }
 
     /// A follower is writing a snapshot, and its copy of the store retains all the data that
-    /// `FLUSHALL` removed. The leader needs this follower, so it must keep accepting entries and
-    /// ask for a pause.
+    /// `FLUSHALL` removed. The follower is needed for a quorum, so it must keep accepting entries
+    /// and ask the leader to pause writes.
     #[test]
     fn needed_follower_with_a_large_copy_accepts_and_asks_for_a_pause() {
         let (ballot, slot) = (Ballot { configuration: 0, round: 1, node: NodeId(1) }, Slot(20));

@@ -72,7 +72,7 @@ impl PartialFile {
     }
 }
 
-/// Reads the batch order from a received file's header. `None` if the header is invalid.
+/// Reads the batch ordering state from a received file's header. `None` if the header is invalid.
 pub(super) fn order_in(disk: &dyn Disk, file: FileId) -> Option<Order> {
     let (_, below, _, (_, order)) = file::open(disk, &name_of_incoming(&file)).ok()?;
     (below == file.below).then_some(order)

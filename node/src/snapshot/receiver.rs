@@ -16,15 +16,16 @@ use super::{PART_BYTES_MAX, PartSender, SnapshotTask, Snapshots};
 use crate::status::metrics::SnapshotKind;
 use crate::wire::{FileId, TransferMessage};
 
-/// Size of the first part. The size then adapts so that a part takes about a second at most. A
-/// larger part would delay other messages too much.
+/// Size of the first part of a snapshot transfer. The size then adapts so that a part takes about a
+/// second at most. A larger part would delay other messages too much.
 const PART_BYTES_MIN: u64 = 8 << 10;
 const REPORT_US: u64 = 250_000;
-/// A part is overdue after this time, or later on a slow link.
+/// A requested part is considered overdue after this time. The timeout grows on a slow link.
 const TIMEOUT_US_MIN: u64 = 1_000_000;
 const TIMEOUT_US_MAX: u64 = 4_000_000;
-/// How long offers of other files are ignored. After a partition, another peer may reconnect before
-/// the sender does. This is long enough for two connection attempts over a slow link.
+/// During a transfer, offers of a different snapshot file are ignored for this long, because after
+/// a partition another peer may reconnect before the original sender does. This is long enough for
+/// two connection attempts over a slow link.
 const OTHER_FILE_US: u64 = 4_000_000;
 /// After a failed transfer, the sender's offers are ignored for this long.
 const BACKOFF_US: u64 = 5_000_000;
@@ -52,8 +53,8 @@ enum Stage {
     Requested { first_us: u64, last_us: u64 },
     /// The snapshot thread is writing a part.
     Writing,
-    /// The whole file has arrived. The node saves its state if necessary, then verifies and loads
-    /// the file.
+    /// The whole file has arrived. The node backs up its current state if necessary
+    /// (`last_copy.rs`), then verifies and loads the file.
     Loading,
 }
 
@@ -116,7 +117,8 @@ impl Snapshots {
         if let Some(incoming) = self.incoming_of(file) {
             return incoming.on_same_offer(now_us, from, connections);
         }
-        // The offer may be outdated: this node may have installed an older file in the meantime.
+        // Check that the snapshot is still needed: since the offer was sent, this node may have
+        // installed an older snapshot from which it can catch up through the log.
         let is_needed = replica.first_unchosen() < first_kept.min(file.below);
         if !is_needed
             || self.paused_until_us.get(&from).is_some_and(|until_us| now_us < *until_us)
@@ -205,7 +207,8 @@ impl Snapshots {
             self.incoming = None;
         } else if now.mono_us >= incoming.reported_us + REPORT_US {
             incoming.reported_us = now.mono_us;
-            // A node that was down for a long time may not know yet that the sender is a member.
+            // Always include the sender, because a node that was down for a long time may not know
+            // yet that the sender is a member.
             let members = replica.peer_views(now).into_iter().map(|view| view.node);
             for peer in members.filter(|peer| *peer != incoming.from).chain([incoming.from]) {
                 incoming.fetch(peer, 0, connections);

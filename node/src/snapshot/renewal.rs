@@ -7,7 +7,7 @@ use super::Snapshots;
 use super::file::name_of;
 
 impl Snapshots {
-    /// Returns the names of the files that the node would try to load at startup.
+    /// Returns the names of the snapshot files that the node would try to load at startup.
     pub fn needed_files(&self) -> Vec<String> {
         let newest = self.kept.keys().rev().take(2);
         newest.chain(&self.unreadable).map(|below| name_of(*below)).collect()

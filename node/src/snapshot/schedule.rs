@@ -18,7 +18,7 @@ pub(super) struct Sizes {
 pub(super) struct Schedule {
     /// Minimum journal growth between two snapshots.
     pub(super) every_bytes: u64,
-    /// Bytes that this process has written to the journal.
+    /// Bytes written to the journal since the node started.
     journal_bytes: u64,
     /// Journal growth since the last snapshot started.
     pub(super) grown_bytes: u64,
@@ -42,14 +42,17 @@ impl Schedule {
     }
 
     pub(super) fn has_grown_enough(&mut self, sizes: Sizes, disk: &dyn Disk) -> bool {
-        // If clients only add keys, the journal's growth may never reach the size of the data.
+        // Cap the threshold at twice the last snapshot's size. If clients only add keys, the data
+        // grows along with the journal, so the journal's growth may never reach the size of the
+        // data.
         let due_bytes = sizes.data.min(2 * sizes.newest_file);
         self.grown_bytes >= self.every_bytes
             && (self.grown_bytes >= due_bytes || self.is_space_short(sizes, disk))
     }
 
-    /// Returns true if a longer journal would use space that snapshots need. The current journal is
-    /// freed only by the second snapshot from now, and a node keeps up to three snapshot files.
+    /// Returns true if letting the journal grow further would use disk space that snapshots need.
+    /// The current journal segments are freed only after two more snapshots, and a node keeps up to
+    /// three snapshot files.
     fn is_space_short(&mut self, sizes: Sizes, disk: &dyn Disk) -> bool {
         if self.grown_bytes < self.next_check_bytes {
             return false;

@@ -134,8 +134,8 @@ fn node_writes_snapshots_after_an_install_interrupted_one() {
     );
 }
 
-/// While the node is writing its own snapshot, one arrives from a peer that covers no new slots.
-/// The node must still finish its own.
+/// While the node is writing a snapshot, it receives a peer's snapshot that covers no new slots.
+/// The node must still finish writing its own.
 #[test]
 fn useless_install_does_not_cancel_the_local_snapshot() {
     let mut engine = new_node();

@@ -22,7 +22,8 @@ impl Snapshots {
         replica: &Replica,
         connections: &dyn PartSender,
     ) {
-        // After journal corruption, the log may no longer reach back to the newest snapshot.
+        // After journal corruption, there may be a gap between the newest snapshot and the start of
+        // the log. The peer then needs a new snapshot.
         let first = replica.first_available();
         if self.writing.is_none()
             && self.newest_below() < first

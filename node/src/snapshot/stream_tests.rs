@@ -346,9 +346,9 @@ fn partial_file_is_replaced_if_its_sender_stays_down() {
     assert!(seconds < 25, "took {seconds} s, but sending the file takes only 15 s");
 }
 
-/// Node A writes two more snapshots while B is fetching its file. It retains that file and the log
-/// after it, and removes the file when the transfer ends, because the next snapshot may need the
-/// space.
+/// Node A writes two more snapshots while B is fetching an older one from it. Node A retains that
+/// file and the log after it, and removes the file when the transfer ends, because the next
+/// snapshot may need the space.
 #[test]
 fn oldest_snapshot_is_removed_when_a_transfer_ends() {
     let mut world = World::new(100_000, 1_000_000);
@@ -464,7 +464,8 @@ fn checked_file_is_offered_although_a_newer_one_is_complete() {
     let written = Done::Written { below: Slot(60), bytes: 100_000, started_us: 0 };
     tasks.results.send(written).expect("the event loop is running");
     snapshots.tick(now, engine, outbox, 0);
-    // A's replica does not request a snapshot again.
+    // Run without calling `want` again, so that the offer can only come from the finished
+    // verification.
     (0..40).for_each(|_| world.step());
     assert_eq!(world.below(B), 50);
 }

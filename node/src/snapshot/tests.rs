@@ -195,7 +195,7 @@ fn next_snapshot_reuses_the_space_of_an_old_one() {
     assert_eq!(names(&disk), [name(20), name(30)]);
 
     // The next snapshot is smaller than the spare file whose space it reuses, so the file must be
-    // truncated. The next spare file must be as small as the newest snapshot.
+    // truncated. The next spare file must be truncated to the size of the newest snapshot.
     files.work(recycle(20, 30));
     assert!(matches!(written(&mut files, tasks(Slot(40), 300_000)), Done::Written { .. }));
     assert!(disk.contents(&name(40)).len() < 301_000);
@@ -309,7 +309,7 @@ fn configuration() -> Configuration {
     Configuration { members, ..Configuration::default() }
 }
 
-/// Node 2 of three, with an empty disk.
+/// Returns node 2 of a three-node cluster, with an empty disk.
 pub(super) fn new_node() -> Engine {
     new_node_of(NodeId(2))
 }

@@ -49,7 +49,8 @@ pub enum SnapshotTask {
     Load(FileId),
     /// Remove partially received files that cover only slots below `below`.
     Forget { below: Slot },
-    /// Operate on a saved copy of the state that a received snapshot replaces.
+    /// Write, rename, list or remove backups of the state that a received snapshot replaces
+    /// (`last_copy.rs`).
     LastCopy(LastCopyTask),
 }
 
@@ -66,12 +67,13 @@ pub enum Done {
     Written { below: Slot, bytes: u64, started_us: u64 },
     /// A snapshot could not be written. Its unfinished file was removed.
     WriteFailed { below: Slot, error: String },
-    /// A snapshot file that a peer needs was verified. The result is its identity, or an error.
+    /// Verification of a snapshot file that a peer needs has finished. The result is the file's
+    /// [`FileId`], or an error.
     Checked { below: Slot, result: Result<FileId, String> },
     /// `have` bytes of the received file are now on disk.
     Received { file: FileId, have: u64 },
-    /// `bad` is true if the whole file arrived but its content is corrupt. The sender's file may be
-    /// corrupt too.
+    /// A snapshot could not be received. `bad` is true if the whole file arrived but its content is
+    /// corrupt, in which case the sender's file may be corrupt too.
     ReceiveFailed { file: FileId, error: String, bad: bool },
     /// The received file is valid. `configuration` is in effect after the snapshot.
     Verified { file: FileId, configuration: Box<Configuration> },
@@ -144,8 +146,8 @@ impl Files {
             true
         });
         load.map_or(done, |task| self.work(task)).into_iter().for_each(report);
-        // If this thread loaded the store, only this thread can return the store's freed memory to
-        // the kernel.
+        // Return freed memory to the kernel. If this thread loaded the store, no other thread can
+        // do that for the store's memory.
         memory::reclaim_freed();
     }
 

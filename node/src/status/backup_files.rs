@@ -12,8 +12,8 @@ use api::backup_job::{Report, Settings};
 /// `paxos-host` writes these two files next to the node's settings.
 const SETTINGS: &str = "backup.json";
 const ENVIRONMENT: &str = "backup-environment.json";
-/// These two live in the data directory. Their names must not start with `backup-`, which marks
-/// data to load.
+/// These two live in the data directory. Their names must not start with `backup-`, because the
+/// node treats files with that prefix as backups to load.
 const REPORT: &str = "last_backup.json";
 const HOME: &str = "backup_home";
 

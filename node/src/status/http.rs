@@ -33,8 +33,8 @@ use store::commands::split_address;
 pub const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of connections from known addresses. Beyond that, a new one evicts an older one.
 const CONNECTIONS_MAX: usize = 64;
-/// Like `CONNECTIONS_MAX`, for unknown addresses. The limit is separate so that they cannot evict
-/// Prometheus.
+/// Like `CONNECTIONS_MAX`, for unknown addresses. The limit is separate so that their connections
+/// cannot evict Prometheus's.
 const UNAUTHENTICATED_MAX: usize = 32;
 
 /// The networks in the `scrape_from` setting. Clones share the list, so a settings reload reaches
@@ -168,8 +168,8 @@ impl Endpoints {
         let name = split_address(host).0;
         let status = self.latest_status.newest();
         let members = status.map(|status| status.configuration.members).unwrap_or_default();
-        // Operators can choose any member name. One that contains a dot may be someone else's
-        // domain.
+        // Ignore member names that contain a dot. Operators can choose any name, so such a name may
+        // be someone else's domain.
         let names = members.iter().map(|it| it.name.clone()).filter(|name| !name.contains('.'));
         let mut known = names.chain(member_hosts(&members)).chain(self.own_names.clone());
         is_address || name == "localhost" || known.any(|known| known.eq_ignore_ascii_case(name))
@@ -183,8 +183,8 @@ impl Endpoints {
         if ["/metrics", "/status", "/cluster", "/history"].contains(&path)
             && let Some(access_error) = self.access_error(from, &request)
         {
-            // Prometheus would treat a node that responds with an error as down, whereas it ignores
-            // a comment.
+            // If requested, report the denial as a comment with status 200. Prometheus ignores
+            // comments, but would treat the node as down after an HTTP error.
             if path == "/metrics" && request.query == "refusal=comment" {
                 return HttpResponse::plain(200, format!("# {access_error}"));
             }

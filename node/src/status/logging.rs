@@ -109,8 +109,8 @@ mod tests {
             tracing::info!(line);
         }
         drop(hanging);
-        // Poll with pauses, because otherwise this thread would starve the writer thread of the
-        // lock.
+        // Pause between polls, because otherwise this thread would hold the lock so often that the
+        // writer thread would starve.
         test_support::wait::blocking::until("the warning about dropped lines", || {
             report_lost_lines();
             String::from_utf8_lossy(&disk.0.lock().unwrap()).contains("is missing some lines lost=")

@@ -19,8 +19,8 @@ mod gauges;
 mod recent_latency;
 
 pub struct Metrics {
-    /// All of this node's metrics. Frequently updated ones also have their own field, because a
-    /// lookup here takes a lock.
+    /// All of this node's metrics. Frequently updated ones also have their own field below, because
+    /// a lookup in `exposition` takes a lock.
     pub exposition: Exposition,
     requests: Vec<IntCounter>,
     request_seconds: Vec<Histogram>,

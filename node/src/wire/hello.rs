@@ -46,14 +46,13 @@ pub struct Hello {
     /// sender may have used an outdated address (PITFALLS 76).
     pub to: NodeId,
     pub lane: Lane,
-    /// How many processes have been started on the sender's data directory. A stale copy of the
+    /// How many times a node has been started on the sender's data directory. A stale copy of the
     /// directory has a lower count (PITFALLS 10).
     pub starts: u64,
-    /// The random nonce of the sender's process. Two processes on copies of the same data directory
-    /// have different nonces (PITFALLS 9).
+    /// A random nonce that identifies this run of the sender. Two processes on copies of the same
+    /// data directory have different nonces (PITFALLS 9).
     pub process: u64,
-    /// The nonces of the previous processes on this data directory, newest first. Unused elements
-    /// are 0.
+    /// The nonces of the previous runs on this data directory, newest first. Unused elements are 0.
     pub previous_processes: [u64; 8],
     /// The sender's highest promise at process startup.
     pub promised: Ballot,

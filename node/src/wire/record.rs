@@ -18,8 +18,8 @@ pub struct PeerDisk {
     pub node: NodeId,
     /// The random number that identifies the peer's data directory.
     pub incarnation: u64,
-    /// The start count and nonce of the last process on this disk that this node accepted. Both are
-    /// 0 if there was none.
+    /// The start count and nonce of the peer's last run that this node accepted. Both are 0 if
+    /// there was none.
     pub starts: u64,
     pub process: u64,
     /// The highest promise and slot that the peer has reported as durable.
@@ -27,7 +27,8 @@ pub struct PeerDisk {
     pub last_slot: Slot,
 }
 
-/// The peers' reports about their disks, which this node writes to its journal.
+/// What the peers have reported as durable on their disks. This node writes these reports to its
+/// journal.
 #[derive(Debug, Default)]
 pub struct PeerDisks {
     /// Reports that are not in the journal yet.

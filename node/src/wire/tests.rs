@@ -427,8 +427,8 @@ fn newest_common_version_is_negotiated() {
     assert_eq!(agree(7, 7), None);
 }
 
-/// The decoder does not copy a long payload, but returns a slice of the receive buffer. A slice
-/// keeps the whole buffer in memory. So a payload that is much shorter than the buffer is copied.
+/// The decoder does not copy a long payload, but returns a slice of the receive buffer. However, a
+/// slice pins the whole buffer, so a payload that is much shorter than the buffer is copied.
 #[test]
 fn only_large_payloads_are_slices_of_the_receive_buffer() {
     for (len, is_slice) in [(100, false), (16 << 10, false), (40 << 10, false), (60 << 10, true)] {

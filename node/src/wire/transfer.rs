@@ -21,12 +21,13 @@ pub struct FileId {
 pub enum TransferMessage {
     /// The sender has `file` and has trimmed its log below `first_kept`.
     Offer { file: FileId, first_kept: Slot },
-    /// The sender has the first `offset` bytes of `file` and requests `length` more. A length of 0
-    /// only reports progress, to which every node that has the file replies with an offer.
+    /// The sender has the first `offset` bytes of `file` and requests `length` more. A request with
+    /// length 0 only reports progress, and every node that has the file replies to it with an
+    /// `Offer`.
     Fetch { file: FileId, offset: u64, length: u64 },
     /// The reply to a `Fetch`.
     Part { file: FileId, offset: u64, bytes: Bytes },
-    /// From the node serving the file: it no longer has the file. From the node fetching it: the
-    /// file arrived corrupt.
+    /// If the node serving the file sends this, it no longer has the file. If the node fetching the
+    /// file sends this, the file arrived corrupt.
     Unusable(FileId),
 }

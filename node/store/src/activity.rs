@@ -33,8 +33,8 @@ pub struct Activity {
     clock_us: fn() -> u64,
     /// The timestamp for new `SLOWLOG` entries and `MONITOR` lines.
     unix_ms: u64,
-    /// The start of the current `calls_per_second` window (Unix ms), and the call count at that
-    /// time.
+    /// The Unix time in ms at which the current `calls_per_second` window started, and the total
+    /// call count at the window's start.
     rate_window_start: (u64, u64),
     pub(crate) calls_per_second: u64,
 }
@@ -70,13 +70,14 @@ pub enum Caller<'a> {
         address: &'a str,
         user: &'a str,
     },
-    /// A client of the node with this id. The log does not contain the client's address.
+    /// A client connected to another node, identified by that node's id. The replicated log does
+    /// not record client addresses.
     Node(u32),
 }
 
 impl Caller<'_> {
-    /// Client libraries split an address into host and port, so a node's pseudo-address includes a
-    /// port too.
+    /// Returns the caller's address and name. A node gets the pseudo-address `n<id>:0`, because
+    /// client libraries expect `host:port`.
     fn address_and_name(self) -> (String, String) {
         match self {
             Caller::Client { address, name } => (address.to_owned(), name.to_owned()),
@@ -122,7 +123,7 @@ impl Activity {
         }
     }
 
-    /// Returns an empty log for the next request.
+    /// Returns an empty call log for the next request.
     pub fn call_log(&self) -> CallLog {
         let keep_threshold_us = if self.is_monitored { 0 } else { self.slow_log.threshold_us() };
         CallLog::new(self.clock_us, keep_threshold_us)
@@ -134,7 +135,8 @@ impl Activity {
         log.took_us() >= self.slow_log.threshold_us()
     }
 
-    /// Adds the commands of an executed request.
+    /// Adds an executed request's commands to the statistics, the slow log and the `MONITOR`
+    /// output.
     pub fn add(&mut self, log: CallLog, caller: Caller<'_>) {
         let calls = log.into_calls();
         self.totals.hits += calls.hits;

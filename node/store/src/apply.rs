@@ -25,14 +25,15 @@ use crate::state::{
 
 /// The store prefetches the keys of this many commands at a time.
 pub const PREFETCH_BATCH_SIZE: usize = 32;
-/// The length of the longest null reply. Any other reply to a pop is longer.
+/// The length of the longest null reply. Every non-null reply to a pop command is longer.
 pub const NULL_BYTES_MAX: usize = b"*-1\r\n".len();
 
 /// The metadata that the leader writes into a log entry alongside its commands.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryMetadata {
     pub slot: u64,
-    /// The entry's timestamp. It becomes the log time, unless an earlier entry had a later one.
+    /// The entry's timestamp. It becomes the log time (the store's deterministic clock), unless an
+    /// earlier entry had a later timestamp.
     pub stamp_ms: u64,
     /// Wall time minus log time.
     pub behind_ms: i64,
@@ -44,7 +45,7 @@ pub struct EntryMetadata {
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
     pub applying: Applying,
-    /// The node that forwarded it to the leader.
+    /// The node that forwarded the command to the leader.
     pub node: u32,
     pub sender: Sender,
     pub protocol: Protocol,
@@ -54,10 +55,10 @@ pub struct Origin {
 /// state.
 pub struct Output<'a> {
     pub reply: &'a mut ReplyWriter,
-    /// How many bytes of a write's reply the node has memory for.
+    /// The maximum number of bytes of a write's reply that this node has memory to buffer.
     pub reply_bytes_max: usize,
-    /// For a direct client's transaction: the replies that were computed without the store, as for
-    /// `PING`.
+    /// For a transaction from a client that does not use a gateway: the replies that the node
+    /// computed without the store, such as the reply to `PING`.
     pub local_replies: &'a [LocalReply],
     pub log: &'a CallLog,
 }
@@ -69,35 +70,40 @@ pub enum Applied<'a> {
     Write(Command<'a>, Cost),
     /// A read in a chunk was executed. Send its reply.
     Read,
-    /// Like `Write`, for a subsequent transaction in a chunk. Send [`queueing_replies`] first.
+    /// Like `Write`, for a transaction that follows the first command of a chunk. Send
+    /// [`queueing_replies`] before its reply.
     Transaction {
         command: Command<'a>,
         cost: Cost,
         queued_count: usize,
     },
-    /// A chunk selected this database. Send the reply, and select the database on the connection
-    /// too.
+    /// A `SELECT` in a chunk switched to this database. Send the reply, and switch the connection
+    /// to the same database.
     Selected(u8),
-    /// A chunk's blocking command found no data. Block the client. The chunk's number remains
-    /// unused.
+    /// The blocking command at the start of a chunk found no data. Block the client. The chunk's
+    /// sequence number is not consumed, so a retry can reuse it.
     EmptyAttempt(Command<'a>),
-    /// The write needs too many steps and was rolled back. Dry-run it with this seed, and propose
-    /// it again if it completes. The chunk's number remains unused.
+    /// The write exceeded its step budget and was rolled back. Dry-run it with this random seed,
+    /// and propose it again if the dry run completes. If it came in a chunk, the chunk's sequence
+    /// number is not consumed.
     Postponed(Command<'a>, u64),
     /// The chunk is finished. Retain its replies, because its gateway may request them.
     ChunkEnded,
-    /// The chunk ended before its first command. Its number remains unused.
+    /// The chunk ended without executing any command. Its sequence number is not consumed.
     DeclinedChunk,
-    /// The chunk that starts with this command was not executed, because its number is already used
-    /// or void.
+    /// The chunk that starts with this command was not executed, because its sequence number was
+    /// already used or has been invalidated.
     VoidChunk(Command<'a>),
     /// The leader rejected the command. Tell the client that the disks are full.
     Rejected,
-    /// A part of a long write. If the write is now complete, apply it as the next log command.
+    /// One part of a large write that was split across log commands. If this part completes the
+    /// write, apply the write next.
     Part(PartOutcome),
-    /// Reply to the operator, and close the connections whose credentials were revoked.
+    /// A change to the users was applied or rejected. Reply to the operator, and close the
+    /// connections whose credentials were revoked.
     Users(Result<(), UsersError>),
-    /// A subscriber update. It has no effect if its node's lease had expired.
+    /// A node's update to its Pub/Sub subscriptions. It has no effect if that node's lease had
+    /// expired.
     Subscribers {
         has_effect: bool,
     },
@@ -122,7 +128,7 @@ enum Next<'a> {
 /// The remainder of a chunk whose first command has been executed.
 struct RestOfChunk<'a> {
     subsequent: Args<'a>,
-    /// The number of subsequent commands executed so far.
+    /// The number of commands executed so far, not counting the chunk's first command.
     executed_count: usize,
     /// Running totals, checked against [`CHUNK_LIMITS`].
     reply_bytes: usize,
@@ -174,8 +180,8 @@ impl<'a> Run<'a> {
         Run { origin, next: Next::Begin(command), postponed_seed: None }
     }
 
-    /// Returns the seed of the subsequent command that was postponed, and thereby ended its chunk,
-    /// because it needs too many steps.
+    /// If the chunk ended early because a command after its first was postponed for needing too
+    /// many steps, returns that command's random seed.
     pub fn postponed_seed(&self) -> Option<u64> {
         self.postponed_seed
     }
@@ -271,8 +277,8 @@ impl<'a> Run<'a> {
         )
     }
 
-    /// Returns `None` if the write is postponed. The log must not contain a later write from the
-    /// same client.
+    /// Executes a write, or returns `None` if it needs too many steps and is postponed. Postponing
+    /// is only safe if the log contains no later write from the same client.
     #[inline]
     fn write_or_postpone(
         &mut self,
@@ -309,7 +315,8 @@ impl<'a> Run<'a> {
         Applied::Postponed(write, self.postponed_seed.take().expect("the write was postponed"))
     }
 
-    /// Executes the first command of a chunk, if the chunk's number is unused.
+    /// Executes the first command of a chunk, unless the chunk's sequence number has already been
+    /// used.
     fn begin_chunk(
         &mut self,
         store: &mut Store,
@@ -319,7 +326,8 @@ impl<'a> Run<'a> {
         if !store.accepts_chunk(head.id) {
             return Applied::VoidChunk(first);
         }
-        // Every node must be able to recognize a null reply, however little memory it has.
+        // Even a node that is short of memory must buffer a complete null reply, because the check
+        // below depends on it and must agree on all nodes.
         let reply_bytes_max = output.reply_bytes_max.max(NULL_BYTES_MAX);
         let mut output = Output { reply_bytes_max, local_replies: &local_replies, ..output };
         let mut rest = RestOfChunk::new(subsequent);
@@ -356,7 +364,8 @@ impl<'a> Run<'a> {
         Applied::Write(first, cost)
     }
 
-    /// Executes the next command of a chunk. Returns `None` if the chunk ends before it.
+    /// Executes the next command of a chunk. Returns `None`, without executing anything, if the
+    /// chunk ends here.
     fn continue_chunk(
         &mut self,
         store: &mut Store,
@@ -378,7 +387,8 @@ impl<'a> Run<'a> {
         self.execute_block(store, command, rest, output)
     }
 
-    /// Returns `None` if the chunk ends before this [`Block`](commands::Block).
+    /// Executes one [`Block`](commands::Block) of a chunk (a single command or a transaction).
+    /// Returns `None` if the chunk must end instead.
     #[inline]
     fn execute_block(
         &mut self,
@@ -389,7 +399,8 @@ impl<'a> Run<'a> {
     ) -> Option<Applied<'a>> {
         let spec = commands::check(command).ok().filter(|spec| spec.since <= store.version());
         let has_blocks = store.version() >= 3;
-        // Another client may have popped the element since the chunk was built.
+        // End the chunk at a blocking pop that would have to wait: another client may have popped
+        // the element since the chunk was built.
         if has_blocks && let Some(spec) = spec.filter(|spec| spec.is_blocking_pop()) {
             let pop = BlockingCall { spec, db: self.origin.sender.db, command };
             if rule!(ChunkEndsBeforeEmptyPop, store.would_wait(pop, store.time_ms())) {
@@ -415,7 +426,7 @@ impl<'a> Run<'a> {
         } else if has_blocks
             && let Some(spec) = spec.filter(|it| it.connection_effect == ConnectionEffect::Selects)
         {
-            // The user may have lost this permission since the chunk was built.
+            // The user may have lost permission to run `SELECT` since the chunk was built.
             commands::check_permissions(store.users(), self.origin.sender.user_id, spec, command)
                 .ok()?;
             let previous_db = self.origin.sender.db;

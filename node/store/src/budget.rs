@@ -11,7 +11,8 @@ use lua::Cancel;
 
 /// A *step* is roughly the work of visiting one element, or of reading this many bytes.
 pub const STEP_BYTES: usize = 256;
-/// One step covers this many bytes of new data, which must be allocated, copied and hashed.
+/// Writing this many bytes of new data costs one step, because they must be allocated, copied and
+/// hashed.
 const WRITTEN_BYTES_PER_STEP: usize = 32;
 /// The cost in steps of looking up or modifying an entry in a large tree.
 pub(crate) const TREE_STEPS: usize = 16;
@@ -79,7 +80,7 @@ impl<A: Counted, B: Counted> Counted for (A, B) {
 
 pub(crate) struct Budget {
     steps_left: Cell<usize>,
-    /// The part of the step limit that the request gets only through [`Budget::refill`].
+    /// The part of the step limit that is held in reserve until [`Budget::refill`] releases it.
     withheld_steps: Cell<usize>,
     cancel: Option<Cancel>,
     bytes_max: usize,
@@ -118,7 +119,7 @@ impl Budget {
         self.cancel.clone()
     }
 
-    /// Leaves at most `steps` available, and withholds the rest.
+    /// Caps the available steps at `steps`, and holds the rest in reserve for [`Budget::refill`].
     pub(crate) fn withhold_above(&self, steps: usize) {
         let withheld = self.steps_left().saturating_sub(steps);
         self.steps_left.update(|left| left - withheld);
@@ -181,7 +182,8 @@ impl Budget {
 
     /// Like `Vec::push`, but charges for the memory. `list` must grow only through this function.
     pub(crate) fn push<T: Counted>(&self, list: &mut Vec<T>, item: T) -> Result<(), Limit> {
-        // The charge must not depend on the capacity, which the standard library chooses.
+        // Grow at fixed lengths (powers of two), so that the charge does not depend on the capacity
+        // that the standard library chooses.
         if list.is_empty() || list.len().is_power_of_two() {
             let count = list.len().max(1);
             self.hold_items::<T>(count)?;
@@ -206,8 +208,8 @@ impl Budget {
         self.reconcile(self.changed_bytes.get().saturating_add(bytes))
     }
 
-    /// Replaces the estimates from [`Budget::change`] with the memory that the keyspace has
-    /// accounted for.
+    /// Replaces the estimates charged by [`Budget::change`] with the actual amount reported by the
+    /// keyspace's memory accounting.
     pub(crate) fn reconcile(&self, changed_bytes: usize) -> Result<(), Limit> {
         self.changed_bytes.set(changed_bytes);
         self.check_memory()

@@ -116,8 +116,8 @@ pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
 
 /// Maximum number of arguments for a local command (one that does not access the store).
 const LOCAL_ARGUMENTS_MAX: usize = 1_024;
-/// Maximum number of pattern-matching comparisons for a local command: about one millisecond of
-/// work.
+/// The maximum number of comparisons that a local command (one that does not access the store) may
+/// spend on pattern matching: about one millisecond of work.
 const PATTERN_STEPS: usize = 1 << 19;
 const LOOKUP_BUCKETS: usize = 2_048;
 
@@ -136,18 +136,21 @@ pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
     candidates.find(|spec| name.eq_ignore_ascii_case(spec.name.as_bytes()))
 }
 
-/// See [`Status::repeatable`](crate::resp::gateway::Status::repeatable).
+/// Returns the commands that a gateway can safely retry. See
+/// [`Status::repeatable`](crate::resp::gateway::Status::repeatable).
 pub fn repeatable_names() -> Vec<String> {
     let all = COMMANDS.iter().chain(COMMANDS.iter().flat_map(|spec| spec.subcommands));
     all.filter(|spec| spec.is_repeatable()).map(|spec| spec.name.to_owned()).collect()
 }
 
-/// See [`Status::shareable`](crate::resp::gateway::Status::shareable).
+/// Returns the commands that a gateway may send on a shared connection. See
+/// [`Status::shareable`](crate::resp::gateway::Status::shareable).
 pub fn shareable_names() -> Vec<String> {
     COMMANDS.iter().filter(|spec| spec.is_shareable()).map(|spec| spec.name.to_owned()).collect()
 }
 
-/// See [`Status::pops`](crate::resp::gateway::Status::pops).
+/// Returns the blocking pop commands, such as `BLPOP`. See
+/// [`Status::pops`](crate::resp::gateway::Status::pops).
 pub fn pop_names() -> Vec<String> {
     COMMANDS.iter().filter(|spec| spec.is_blocking_pop()).map(|spec| spec.name.to_owned()).collect()
 }

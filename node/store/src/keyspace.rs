@@ -60,15 +60,16 @@ pub(crate) const USERS: u8 = DATABASES + 4;
 pub(crate) struct Keyspace {
     pub(crate) secret: Secret,
     databases: Box<[Database; USERS as usize + 1]>,
-    /// One bit for each database that was ever modified. Every command iterates over these
-    /// databases, and most clusters use only one.
+    /// A bitmask of the databases that were ever modified. Per-command loops visit only these,
+    /// which is faster because most clusters use a single database.
     used: u32,
     pub(crate) key_versions: KeyVersions,
     undo: Undo,
     pub(crate) effects: Effects,
     /// The number of changes to records and elements since this store was created or loaded.
     pub(crate) change_count: u64,
-    /// The memory of the old values from those changes that a copy of the store may still retain.
+    /// The memory of overwritten or deleted values that may still be allocated because a copy of
+    /// the store (such as a snapshot) references them.
     pub(crate) retained_by_copies_bytes: u64,
 }
 
@@ -102,8 +103,9 @@ impl Keyspace {
         &self.databases[..DATABASES.into()]
     }
 
-    /// The accounted memory of the records and indexes. It determines which commands are rejected,
-    /// so it must depend only on the state, not on the build or the order of earlier changes.
+    /// The memory of the records and indexes, as computed by the store's own accounting. Commands
+    /// are rejected based on this number, so it must depend only on the state, not on the build or
+    /// on the order of earlier changes.
     pub(crate) fn memory_bytes(&self) -> usize {
         /// The `WATCH` table of one database, plus its copy for a snapshot.
         const KEY_VERSIONS: usize = 1 << 20;
@@ -118,8 +120,8 @@ impl Keyspace {
 
     /// See [`crate::Store::prefetch`].
     pub(crate) fn prefetch<'k>(&self, db: u8, keys: impl Iterator<Item = &'k [u8]>) {
-        /// A longer argument is probably a script, and hashing it would cost more time than the
-        /// prefetch saves.
+        /// Longer arguments are skipped: they are probably scripts rather than keys, and hashing
+        /// them would cost more time than the prefetch saves.
         const KEY_BYTES_MAX: usize = 128;
         let keys = keys.filter(|key| key.len() <= KEY_BYTES_MAX);
         self.database(db).table.tree().prefetch(keys.map(|key| self.secret.position_of_key(key)));
@@ -129,12 +131,14 @@ impl Keyspace {
         KeyId { db, position: self.secret.position_of_key(key) }
     }
 
-    /// Returns the last log slot that modified this key, or another key in the same bucket.
+    /// Returns the last log slot that modified this key, or any other key that shares its bucket in
+    /// the `WATCH` table.
     pub(crate) fn last_change(&self, key: KeyId) -> u64 {
         self.key_versions.last(key.db, key.position)
     }
 
-    /// Adds the message to the [`Effects`], unless its command is undone.
+    /// Queues a Pub/Sub message. It is added to the [`Effects`] when the command commits, and
+    /// discarded if the command is rolled back.
     pub(crate) fn publish(&mut self, message: Publication) {
         self.changed(SUBSCRIBERS, Position(0), Change::Published(Box::new(message)));
     }
@@ -160,7 +164,7 @@ impl Keyspace {
         self.changed(db, position, change);
     }
 
-    /// Returns false if the key was not in memory.
+    /// Removes a record. Returns false if the key has no record, not even an expired one.
     pub(crate) fn remove(&mut self, db: u8, key: &[u8]) -> bool {
         let position = self.secret.position_of_key(key);
         let Some(old) = self.database_mut(db).remove(position, key) else { return false };
@@ -168,7 +172,8 @@ impl Keyspace {
         true
     }
 
-    /// Moves an existing record to another key. A long value is neither copied nor kept for the undo.
+    /// Moves an existing record to another key. A long value is moved without being copied, and the
+    /// undo log does not retain it.
     pub(crate) fn rename(&mut self, from: (u8, &[u8]), (db, key): (u8, &[u8])) {
         self.remove(db, key);
         self.move_record(from, (db, key));
@@ -264,7 +269,8 @@ impl Keyspace {
         Ok(result)
     }
 
-    /// Also returns whether the collection is now empty.
+    /// Applies `change` to a large collection in place. Returns its result, and whether the
+    /// collection is now empty.
     fn edit_trees<T>(
         &mut self,
         (db, key): (u8, &[u8]),
@@ -292,8 +298,9 @@ impl Keyspace {
         behind_ms: i64,
     ) -> Option<Vec<u8>> {
         let due = self.database(db).first_expired_key(time_ms, behind_ms)?.to_vec();
-        // Removing an expired key must abort transactions that watch it. When a test breaks this
-        // rule, the log slot is 0, so the removal does not count as a change.
+        // Removing an expired key must abort transactions that watch it. When a test disables this
+        // rule, `rule!` returns log slot 0, which keeps the removal from being recorded as a
+        // change.
         let slot = self.key_versions.slot;
         self.key_versions.slot = rule!(ExpiryTouchesKey, slot);
         self.remove(db, &due);

@@ -11,7 +11,7 @@ use crate::budget::{Budget, Limit};
 use crate::resp::glob;
 
 const RULES_BYTES_MAX: usize = 4 << 10;
-/// This many byte or rule comparisons cost the request one step.
+/// The request is charged one step per this many comparisons (of bytes or of rules).
 const COMPARISONS_PER_STEP: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

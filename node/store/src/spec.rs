@@ -24,10 +24,11 @@ use crate::permissions::Categories;
 use crate::resp::{Args, Command, Reply, ReplyWriter};
 use crate::state::{Consumption, Db, Outcome, View};
 
-/// The argument cursor starts after the command name.
+/// The handler of a write command. Its argument cursor starts after the command name.
 type Write = fn(Args<'_>, Access<Db<'_>>, &mut ReplyWriter) -> Outcome;
 type Read = fn(Args<'_>, Access<View<'_>>, &mut ReplyWriter) -> Outcome;
-/// The second parameter holds the command name and its arguments.
+/// The handler of a command that does not need the store. The second parameter holds the command
+/// name and its arguments.
 type Local = fn(&mut CommandContext<'_>, &[&[u8]]) -> Result<Reply, Reply>;
 /// Extracts the username and password from a command's arguments.
 type Credentials = fn(Args<'_>) -> Option<[&[u8]; 2]>;
@@ -36,8 +37,8 @@ type Credentials = fn(Args<'_>) -> Option<[&[u8]; 2]>;
 pub enum Handler {
     /// Every node executes the command on its store when it applies the log entry.
     Write(Write),
-    /// The client's node executes the command on its store, without a log entry. This is
-    /// linearizable.
+    /// The node that the client is connected to executes the command on its store, without a log
+    /// entry. The read is still linearizable.
     Read(Read),
     /// The client's node executes the command immediately, because it does not need the store.
     Local(Local),
@@ -77,12 +78,13 @@ pub(crate) enum Blocks {
     Streams,
 }
 
-/// An alternative table entry for certain invocations of a subcommand.
+/// An alternative table entry that replaces a subcommand's entry when the subcommand is called with
+/// a particular first argument.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Variant {
     pub(crate) spec: &'static Spec,
-    /// The first argument of those invocations. Their argument count must also match the arity of
-    /// `spec`.
+    /// The first argument that selects this variant. The argument count must also match the arity
+    /// of `spec`.
     pub(crate) argument: &'static str,
 }
 
@@ -93,11 +95,12 @@ pub enum ConnectionEffect {
     /// The command changes connection state. It is rejected inside a transaction, because an abort
     /// could not undo its effect.
     Changes,
-    /// The command selects a database. In a transaction, the store executes it.
+    /// The command selects a database. Inside a transaction, it is executed by the store along with
+    /// the other queued commands.
     Selects,
-    /// The command is never queued. It discards an open transaction.
+    /// The command runs immediately, even inside `MULTI`, and discards the open transaction.
     Resets,
-    /// The command is never queued. The connection is closed after the reply.
+    /// The command runs immediately, even inside `MULTI`. The connection is closed after the reply.
     Closes,
 }
 
@@ -134,7 +137,8 @@ pub struct Spec {
     /// Whether the command can add an unbounded amount of data. True for all commands with the
     /// `denyoom` flag.
     pub may_grow: bool,
-    /// For most commands, this is derived from the flags of the first key specification.
+    /// Whether the command deletes or dequeues data, and thus helps to drain a full store. Usually
+    /// derived from the flags of the first key specification.
     pub(crate) consumption: Consumption,
     /// Whether the command is in the `@scripting` category.
     pub runs_script: bool,
@@ -143,8 +147,8 @@ pub struct Spec {
     /// Whether a subscribed client may run the command in RESP2, where replies are
     /// indistinguishable from Pub/Sub messages.
     pub serves_subscribers: bool,
-    /// The error returned to clients behind a gateway, if the subcommands would direct them to
-    /// bypass it.
+    /// If set, clients behind a gateway get this error instead, because the command's replies would
+    /// direct them to bypass the gateway.
     pub(crate) error_via_gateway: Option<&'static str>,
     pub(crate) blocks: Option<Blocks>,
     /// Set for a subcommand that needs the store only with certain arguments.
@@ -157,13 +161,14 @@ impl Spec {
         self.is_read() || self.is_write()
     }
 
-    /// Whether the command, when sent on its own, is rejected while memory or disks are full.
+    /// Whether the command adds data without consuming any. Sent on its own, such a command is
+    /// rejected while memory or disks are full.
     pub fn produces(&self) -> bool {
         self.may_grow && !self.consumes()
     }
 
-    /// A request that contains such a command is a *consumer*: it is allowed while memory or disks
-    /// are full, even if it also adds data.
+    /// Whether the command deletes or dequeues data. A request that contains such a command is a
+    /// *consumer*: it is allowed while memory or disks are full, even if it also adds data.
     pub fn consumes(&self) -> bool {
         self.consumption != Consumption::None
     }
@@ -190,8 +195,9 @@ impl Spec {
             && self.subcommands.iter().all(Spec::is_repeatable)
     }
 
-    /// Whether the command never blocks and is unlikely to delay the commands queued after it,
-    /// whatever its arguments. A slow write delays all clients anyway.
+    /// Whether a gateway may send the command on an upstream connection shared by many clients:
+    /// whatever its arguments, it never blocks and is unlikely to delay the commands queued after
+    /// it. Slow writes qualify, because they delay all clients anyway.
     pub(crate) fn is_shareable(&self) -> bool {
         (self.is_write() || (self.is_read() && self.label().has_flag("fast")))
             && self.blocks.is_none()
@@ -325,13 +331,14 @@ impl Spec {
         Spec { keys, consumption, ..self }
     }
 
-    /// Marks a command that workers use to acknowledge a job.
+    /// Marks a command that queue workers use to acknowledge a job, so that it counts as consuming
+    /// data.
     pub(crate) const fn acknowledging(self) -> Spec {
         Spec { consumption: Consumption::Takes, ..self }
     }
 
-    /// Marks a consumer group command. These consume entries, but need memory to track them as
-    /// pending.
+    /// Marks a consumer group command. Such commands consume stream entries, but also need memory
+    /// to track the entries as pending.
     pub(crate) const fn for_consumers(self) -> Spec {
         Spec { may_grow: true, consumption: Consumption::Takes, ..self }
     }

@@ -67,7 +67,7 @@ pub const STORE_VERSION_NEWEST: u32 = 3;
 /// the previous one. It can still read backups of all versions.
 pub const STORE_VERSION_OLDEST: u32 = 2;
 
-/// The properties of a log entry that its commands need when they are applied.
+/// The slot, time and random seed of the log entry that is being applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Applying {
     pub slot: u64,
@@ -96,8 +96,9 @@ impl Sender {
     pub const OPEN: Sender = Sender { user_id: UserId::OPEN, db: 0 };
 }
 
-/// A key has expired by the leader's clock, but not yet by log time. The leader must propose a time
-/// mark (an entry without commands). Retry the read once log time has passed the deadline.
+/// A read depends on a key that has expired by the leader's clock, but not yet by log time. The
+/// leader must advance log time by proposing a time mark (an entry without commands). Retry the
+/// read once log time has passed the key's deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PastDeadline;
 
@@ -106,7 +107,7 @@ pub struct PastDeadline;
 pub enum Unfinished {
     /// See [`PastDeadline`].
     PastDeadline,
-    /// The read needs more steps.
+    /// The read exceeded its step budget.
     OutOfSteps,
 }
 
@@ -148,8 +149,8 @@ impl StoreStats {
     /// Returns an upper estimate of the memory that is retained only by a copy of the store. `self`
     /// holds the store's current statistics, and `copy` holds those of the copy.
     pub fn retained_by_copy_bytes(&self, copy: &StoreStats) -> u64 {
-        /// A change copies one leaf of records, and possibly one leaf of deadlines. Branch nodes
-        /// are too few to matter.
+        /// The memory that copy-on-write duplicates per change: one leaf of records, and possibly
+        /// one leaf of deadlines. Branch nodes are too few to matter.
         const LEAF_BYTES: u64 = 8 << 10;
         let leaves = self.change_count.saturating_sub(copy.change_count) * LEAF_BYTES;
         let values = self.retained_by_copies_bytes.saturating_sub(copy.retained_by_copies_bytes);
@@ -171,9 +172,9 @@ pub struct Store {
     /// The number of commands applied so far in this entry. Used to derive a distinct random seed
     /// for each command.
     command_count: u64,
-    /// The number of requests in this entry that exhausted their steps.
+    /// The number of requests in the current log entry that exhausted their step budget.
     pub(crate) exhausted_count: u32,
-    /// The number of requests in this entry that were postponed.
+    /// The number of requests in the current log entry that were postponed until after a dry run.
     pub(crate) postponed_count: u32,
     /// `None` except in a [`Store::cancellable_copy`].
     cancel: Option<lua::Cancel>,
@@ -238,8 +239,8 @@ impl Store {
         (effects.recording != Recording::Nothing).then(|| std::mem::take(&mut effects.changed))
     }
 
-    /// Whether a key was modified after log slot `slot`. May return a false positive if another key
-    /// was modified.
+    /// Whether a key was modified after log slot `slot`. May return a false positive, because
+    /// several keys share each bucket of the `WATCH` table.
     pub fn may_have_changed_after(&self, key: KeyId, slot: u64) -> bool {
         self.keyspace.last_change(key) > slot
     }
@@ -291,9 +292,9 @@ impl Store {
         self.behind_ms
     }
 
-    /// Sets the offset of wall time from log time. A lower value is ignored while expired keys are
-    /// still in memory, because it would resurrect them. Every later entry repeats the value, so it
-    /// takes effect eventually.
+    /// Sets the offset (wall time minus log time). A decrease is ignored while expired keys are
+    /// still in memory, because it could make them unexpired again. Every entry carries the offset,
+    /// so a later entry eventually applies the decrease.
     pub fn set_behind_ms(&mut self, behind_ms: i64) {
         if behind_ms >= self.behind_ms || !rule!(ExpiredKeyNeverReturns, self.has_expired_keys()) {
             self.behind_ms = behind_ms;
@@ -318,7 +319,7 @@ impl Store {
         self.len() > 50_000
     }
 
-    /// Prefetches the records for upcoming commands into the CPU cache, all at once. Otherwise each
+    /// Prefetches the records for a batch of upcoming commands into the CPU cache. Otherwise each
     /// command would stall on several cache misses. This is only a hint: it assumes that the first
     /// argument is the key, and considers only the first command's database.
     pub fn prefetch<'c>(&self, commands: impl Iterator<Item = (u8, Command<'c>)>) {

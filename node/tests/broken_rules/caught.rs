@@ -9,7 +9,7 @@ use std::panic::catch_unwind;
 /// A rule, and the test (its name and its function) that must fail when this rule is broken.
 pub(crate) type Case<R> = (R, &'static str, fn());
 
-/// Builds a list of [`Case`]s from lines of the form `Strategy: module::test`. `$rules` is the rule
+/// Builds a list of [`Case`]s from lines of the form `RuleName: module::test`. `$rules` is the rule
 /// enum.
 macro_rules! caught_by {
     ($rules:ident { $($rule:ident: $module:ident::$test:ident,)* }) => {

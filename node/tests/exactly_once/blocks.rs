@@ -54,8 +54,8 @@ fn pipeline_of_200_blocks_takes_few_entries_and_gets_the_same_replies_as_a_direc
 fn blocks_are_executed_once_whenever_the_leader_is_lost() {
     let lines = "MULTI; INCR n; EXEC; SELECT 1; MULTI; INCRBY n 5; EXEC; INCR n";
     let expected = "+OK +QUEUED *1 :1 +OK +OK +QUEUED *1 :5 :6";
-    // The upstream connection also breaks: before the first reply, after the `SELECT`, or inside a
-    // block.
+    // In addition to losing the leader, break the upstream connection: before the first reply,
+    // after the `SELECT`, or inside a transaction.
     for after_bytes in [0, 24, 47, 57, 71] {
         for step_count in 0..8 {
             let mut rig = Rig::new();
@@ -89,7 +89,8 @@ pub(crate) fn select_applies_to_the_rest_of_its_chunk_and_to_its_upstream() {
     assert_eq!(upstream.ask_plain(&mut cluster, "GET k"), "0");
     assert_eq!(cluster.replies(leader, waiter), "*2 $q $job");
 
-    // The store ends this chunk before the `SELECT`.
+    // The `GET` of the long value is too costly, so the store ends the chunk there and never
+    // executes the `SELECT`.
     let lines = "SETRANGE long 299999 x; GET long; SELECT 1";
     assert_eq!(upstream.ask_chunk(&mut cluster, 2, lines), "[:300000] end");
     assert_eq!(upstream.ask_plain(&mut cluster, "GET k"), "0");

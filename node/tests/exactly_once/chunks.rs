@@ -19,7 +19,8 @@ pub(super) fn with_upstream() -> (Cluster, usize, Upstream) {
     (cluster, leader, upstream)
 }
 
-/// PITFALLS 35.
+/// PITFALLS 35: any node can return a chunk's original replies, even after all nodes have
+/// restarted.
 #[test]
 fn every_node_can_resend_the_replies_even_after_a_full_restart() {
     let (mut cluster, _, upstream) = with_upstream();
@@ -44,7 +45,8 @@ fn every_node_can_resend_the_replies_even_after_a_full_restart() {
     cluster.assert_equal();
 }
 
-/// PITFALLS 35.
+/// PITFALLS 35: once a chunk has been settled as not executed, a delayed copy of it must have no
+/// effect.
 #[test]
 pub(crate) fn late_copy_of_a_settled_chunk_is_not_executed() {
     let (mut cluster, leader, late) = with_upstream();
@@ -60,7 +62,8 @@ pub(crate) fn late_copy_of_a_settled_chunk_is_not_executed() {
     cluster.assert_equal();
 }
 
-/// PITFALLS 109.
+/// PITFALLS 109: after a session has been removed, its new chunks are not executed, and the outcome
+/// of its old chunks is unknown.
 #[test]
 pub(crate) fn removed_session_executes_nothing_and_has_no_outcome() {
     let (mut cluster, leader, upstream) = with_upstream();
@@ -185,7 +188,8 @@ fn corrupt_commands_in_a_chunk_are_not_executed() {
     cluster.assert_equal();
 }
 
-/// The client's node cannot predict these costs, because the chunk itself causes them.
+/// Each costly command becomes costly only while the chunk executes, so the client's node cannot
+/// predict it. All stores must still end the chunk at the same command.
 #[test]
 fn all_nodes_end_a_chunk_at_the_same_costly_command() {
     let (mut cluster, leader, upstream) = with_upstream();
@@ -259,7 +263,8 @@ fn client_reply_and_client_caching_apply_to_the_right_commands() {
 fn sessions_and_deletions_work_while_all_disks_are_full() {
     let (mut cluster, leader, upstream) = with_upstream();
     upstream.ask_chunk(&mut cluster, 1, "MSET a 1 b 1 c 1");
-    // Only the leader rejects this chunk.
+    // Delay this chunk until the disks are full, so that the follower admits it and only the leader
+    // rejects its `SET`.
     cluster.lose_forwards();
     upstream.send_chunk(&mut cluster, 2, "DEL a; SET k v");
     cluster.step();
@@ -282,7 +287,7 @@ fn sessions_and_deletions_work_while_all_disks_are_full() {
 
 #[test]
 fn sessions_and_deletions_work_while_the_memory_is_full() {
-    // An empty store counts as 1 MiB.
+    // An empty store already counts as 1 MiB, so this limit makes the store full from the start.
     let behaviour = config::Behaviour { store_bytes_max: 1 << 20, ..Default::default() };
     let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
     let leader = cluster.leader();
@@ -326,7 +331,8 @@ fn requests_in_any_order_preserve_the_invariants() {
 #[test]
 pub(crate) fn pop_that_finds_nothing_in_the_log_keeps_its_number() {
     let (mut cluster, leader, upstream) = with_upstream();
-    // A node tracks fairness between nodes only while it has blocked clients.
+    // Block a client at the leader too, because a node tracks fairness between nodes only while it
+    // has blocked clients.
     blocked(&mut cluster, leader, "BLPOP other 0");
     assert_eq!(upstream.ask_chunk(&mut cluster, 1, "BLPOP q 0; INCR n"), "blocked BLPOP q 0");
     cluster.lose_forwards();
@@ -337,7 +343,8 @@ pub(crate) fn pop_that_finds_nothing_in_the_log_keeps_its_number() {
     cluster.lose(|_| false);
     assert_eq!(upstream.await_reply(&mut cluster), "");
 
-    // The follower lost the previous element, so it has priority for this one.
+    // The follower's client lost the race for the previous element, so it has priority over `rival`
+    // for the next one.
     let rival = blocked(&mut cluster, leader, "BLPOP q 0");
     run_commands(&mut cluster, leader, "RPUSH q b");
     cluster.wait(50);

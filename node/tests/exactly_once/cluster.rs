@@ -28,8 +28,8 @@ const STEP_US: u64 = 5_000;
 const STEPS_MAX: usize = 4_000;
 const WALL_MS: u64 = 1_700_000_000_000;
 
-/// Number of bytes that a node can still write after its disk is reported as full. Writes that add
-/// data may use only half of them, so that deletions are still possible.
+/// Number of bytes that a node can still write after its disk is reported as full. Writes that grow
+/// the dataset may use only half of this space, so that deletions are still possible.
 const ROOM_BYTES: u64 = 2 << 20;
 
 pub(crate) struct Cluster {
@@ -44,7 +44,8 @@ pub(crate) struct Cluster {
     /// The value of `written_bytes` when the node's disk became full.
     full_at_bytes: Vec<u64>,
     partition: BTreeSet<usize>,
-    /// The nodes whose data side is stalled.
+    /// The nodes whose data side (the store and client handling) is stalled. Their consensus side
+    /// keeps running.
     pub(crate) stalled_data: BTreeSet<usize>,
     /// If set, long reads and dry runs are not run automatically, so the test controls when they
     /// run.
@@ -107,14 +108,15 @@ impl Cluster {
         (cluster, leader, client)
     }
 
-    /// Returns a three-node cluster in which every node knows the leader, plus the indexes of the
-    /// leader and a follower.
+    /// Returns a three-node cluster with an established leader, plus the indexes of the leader and
+    /// of one follower.
     pub(crate) fn with_follower() -> (Cluster, usize, usize) {
         let (cluster, leader) = Cluster::with_behaviour(Behaviour::default());
         (cluster, leader, (leader + 1) % 3)
     }
 
-    /// Returns a three-node cluster in which every node knows the leader, plus the leader's index.
+    /// Returns a three-node cluster with these settings and an established leader, plus the
+    /// leader's index.
     pub(crate) fn with_behaviour(behaviour: Behaviour) -> (Cluster, usize) {
         let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
         let leader = cluster.leader();
@@ -312,8 +314,8 @@ impl Cluster {
             node.set_can_accept(can_accept, disk.is_full());
             node.tick(now);
         }
-        // Each round delivers the messages sent since the previous round. These trigger further
-        // messages, so one round is not enough.
+        // Each round delivers the messages sent since the previous round. Each delivery can trigger
+        // further messages, so one round is not enough.
         for _ in 0..20 {
             let sent: Vec<Envelope> =
                 (0..self.nodes.len()).flat_map(|index| self.run_iteration(index)).collect();
@@ -518,8 +520,8 @@ impl Cluster {
         for index in 0..self.nodes.len() {
             let node = &self.nodes[index];
             assert_eq!((node.first_unapplied(), node.data.store.state_hash()), first);
-            // This call creates and loads a snapshot. Loading fails if the records do not match the
-            // state hash.
+            // `snapshot` also verifies the store: it creates and loads a snapshot, and loading
+            // fails if the records do not match the state hash.
             assert_eq!(self.snapshot(index).order, self.snapshot(0).order);
         }
     }

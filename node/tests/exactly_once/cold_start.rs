@@ -56,7 +56,7 @@ fn assert_ttls_are_kept(cluster: &mut Cluster) {
     }
 }
 
-/// Asserts that `PXAT` follows the first node's clock.
+/// Asserts that a key set with `PXAT` expires on time, as measured by the first node's wall clock.
 #[track_caller]
 fn assert_pxat_is_exact(cluster: &mut Cluster) {
     cluster.leader();
@@ -80,7 +80,8 @@ fn keys_survive_cold_starts_ten_years_behind_and_then_with_correct_clocks() {
     cluster.assert_equal();
 }
 
-/// NTP steps the clocks after boot. The wrong clocks must have no lasting effect.
+/// The nodes boot with wrong clocks, and NTP then corrects them. The wrong clocks must have no
+/// lasting effect: a later outage must count toward TTLs as usual.
 #[test]
 fn real_outage_counts_again_after_wrong_clocks_were_stepped() {
     for skew_ms in [YEAR_MS, -10 * YEAR_MS] {
@@ -98,8 +99,9 @@ fn real_outage_counts_again_after_wrong_clocks_were_stepped() {
     }
 }
 
-/// The wall time in the log is a year ahead. The next leader must correct it before its first
-/// command, even if its process was just paused, as happens on a busy host after boot.
+/// After a run with wrong clocks, the wall time recorded in the log is a year ahead. The next
+/// leader must correct that time before executing its first command, even if the leader's process
+/// was just paused, as happens on a busy host after boot.
 #[test]
 fn pxat_is_exact_immediately_after_a_restart_with_corrected_clocks() {
     let mut cluster = with_keys();
@@ -116,7 +118,8 @@ fn pxat_is_exact_immediately_after_a_restart_with_corrected_clocks() {
     assert_ttls_are_kept(&mut cluster);
 }
 
-/// Each node becomes leader in turn, so each one also receives time samples from its peers.
+/// After each cold start, every node becomes leader in turn, so every node also gets to use the
+/// time samples that its peers send.
 #[test]
 #[ignore = "slow"]
 fn keys_survive_any_wrong_clocks_at_a_cold_start_and_later_elections() {
@@ -144,8 +147,9 @@ fn keys_survive_any_wrong_clocks_at_a_cold_start_and_later_elections() {
     }
 }
 
-/// Restoring a month-old backup has the same effect. Log time also measures how long gateway
-/// sessions have been idle.
+/// A month-long outage is too long to count toward relative TTLs, but absolute deadlines still
+/// pass. Restoring a month-old backup has the same effect. Log time must not jump either, because
+/// it also measures how long gateway sessions have been idle.
 #[test]
 fn outage_of_a_month_postpones_ttls_but_not_absolute_deadlines() {
     let mut cluster = with_keys();
@@ -161,8 +165,8 @@ fn outage_of_a_month_postpones_ttls_but_not_absolute_deadlines() {
     assert_eq!(ask(&mut cluster, "EXISTS lock"), ":0");
 }
 
-/// One node stays up through an eight-day outage and tells the restarted nodes when it began. The
-/// result must be the same as without that node, whichever node becomes leader.
+/// One node stays up through an eight-day outage, so it can tell the restarted nodes when the
+/// outage began. The outage must still not count toward TTLs, whichever node becomes leader.
 #[test]
 fn time_sample_of_a_running_peer_does_not_make_a_long_outage_count() {
     let mut cluster = with_keys();

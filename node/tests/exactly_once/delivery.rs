@@ -6,7 +6,7 @@ use config::Behaviour;
 use super::cluster::Cluster;
 use super::waiting::{blocked, run_commands, subscribed};
 
-/// Longer than the lease on a node's subscriber counts.
+/// A pause that outlasts the lease under which the cluster counts a node's subscribers.
 const LONG_PAUSE_MS: u64 = 31_000;
 
 /// Like [`Cluster::with_follower`], but with custom settings.
@@ -101,8 +101,9 @@ pub(crate) fn subscriber_counts_are_correct_after_a_lost_update() {
     cluster.lose_power(follower);
     cluster.nodes[follower].data.close(leaving);
     cluster.wait(10);
-    // The follower abandons its batch. Its data side is stalled because it would disconnect the
-    // subscribers if it noticed the outage.
+    // Wait until the follower abandons the batch that reports the unsubscribe. Stall its data side
+    // in the meantime, because the data side would disconnect all subscribers if it noticed the
+    // outage.
     cluster.stalled_data.insert(follower);
     cluster.wait(11_000);
     cluster.heal();

@@ -1,5 +1,5 @@
-//! Tests of what happens during the dry run of a postponed write. Each test controls when the
-//! background tasks run.
+//! Tests of the dry run of a postponed write: a write that exceeds its initial step budget is first
+//! tried on a copy of the store, in a background task. Each test controls when these tasks run.
 
 use config::Behaviour;
 use node::data::clients::ClientId;
@@ -97,8 +97,8 @@ pub(crate) fn each_limit_rejects_a_postponed_write_without_a_log_entry() {
             assert_eq!(rig.ask_directly(&format!("FUNCTION LOAD {}", as_argument(&library))), "$l");
             let reply_via_log = rig.ask_directly(&format!("{request}; PING"));
             assert!(reply_via_log.contains(error), "{reply_via_log}");
-            // A transaction from a gateway takes an extra entry, because the stores first decline
-            // it as a whole.
+            // A transaction from a gateway needs an extra log entry, because the stores decline its
+            // first attempt, which is sent as a single chunk.
             let entry_counts = [1, if request.starts_with("MULTI") { 2 } else { 1 }];
             for (ask, entry_count) in [Rig::ask_directly, Rig::ask].into_iter().zip(entry_counts) {
                 let slot = rig.cluster.nodes[rig.leader].first_unapplied();
@@ -115,7 +115,7 @@ pub(crate) fn each_limit_rejects_a_postponed_write_without_a_log_entry() {
     }
 }
 
-/// Returns how many requests have waited for their dry run.
+/// Returns the number of requests, on all nodes, that have been held for a dry run.
 fn held_count(rig: &Rig) -> u64 {
     rig.cluster.nodes.iter().map(|node| node.data.counts.held[Hold::DryRun as usize]).sum()
 }

@@ -20,7 +20,8 @@ pub(crate) fn writes_stay_in_order_if_only_the_second_batch_is_chosen() {
         let lost = cluster.nodes[old].first_unapplied();
         cluster
             .lose(move |sent| matches!(sent.message, Message::Accept { slot, .. } if slot == lost));
-        // A batch is sent once it has as many requests as the batches ahead of it.
+        // The pipelines grow in size, because a node sends a new batch only once it has as many
+        // requests as the batches already in flight.
         for lines in ["APPEND k a", "GET k; APPEND k b", "GET k; GET k; GET k"] {
             cluster.send(index, client, lines);
             cluster.step();
@@ -92,14 +93,16 @@ pub(crate) fn lost_batch_is_resent_after_a_timeout_or_a_reconnect() {
     }
 }
 
-/// The leader receives no batch from a follower for ten seconds. The follower closes the waiting
-/// connections, and their writes are never executed. The next write gets a fresh timeout.
+/// The leader receives no batch from a follower for ten seconds. The follower then closes the
+/// connections of the waiting clients, and their writes are never executed. The next write gets a
+/// fresh timeout.
 #[test]
 pub(crate) fn write_timeout_closes_clients_and_drops_their_writes() {
     let (mut cluster, _, follower) = Cluster::with_follower();
     let [waiting, unsent, later] = [(); 3].map(|()| cluster.client(follower));
     cluster.lose(move |sent| sent.from == id_of(follower));
-    // Four batches are sent, and the other writes stay in the open batch.
+    // Four batches fill the in-flight window, so the remaining writes stay in the open (unsent)
+    // batch.
     for client in [waiting, waiting, waiting, waiting, waiting, unsent] {
         cluster.send(follower, client, "INCR n");
         cluster.step();
@@ -122,8 +125,8 @@ pub(crate) fn write_timeout_closes_clients_and_drops_their_writes() {
 }
 
 /// The leader no longer receives a follower's messages, although the follower still receives the
-/// leader's. An earlier write has an unknown outcome, but one that arrives later must be rejected
-/// outright.
+/// leader's. A write sent before the follower notices has an unknown outcome, but a later write
+/// must be rejected outright.
 #[test]
 pub(crate) fn write_is_rejected_once_its_node_can_no_longer_reach_the_leader() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -137,8 +140,8 @@ pub(crate) fn write_is_rejected_once_its_node_can_no_longer_reach_the_leader() {
     assert!(cluster.replies(follower, late).starts_with("-CLUSTERDOWN"));
 }
 
-/// A follower permanently loses its connection to the leader, but no other connection. It can still
-/// reach a majority, so its client must get its replies.
+/// A follower permanently loses its connection to the leader, while all other peer connections keep
+/// working. The follower can still reach a majority, so its client must get replies.
 #[test]
 fn write_gets_its_reply_if_its_node_reaches_a_majority_but_not_the_leader() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
@@ -165,7 +168,8 @@ fn slow_leader_leaves_no_client_in_doubt() {
     assert_eq!(cluster.replies(follower, client), ":1");
 }
 
-/// The client timed out long ago, so its write must not overwrite a newer one.
+/// A write was still pending when all nodes were paused for an hour. Its client timed out long ago,
+/// so the write must not be resent, or it could overwrite a newer value.
 #[test]
 fn node_does_not_resend_a_write_after_a_long_pause() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -180,8 +184,9 @@ fn node_does_not_resend_a_write_after_a_long_pause() {
     assert_eq!(cluster.ask(follower, later, "SETNX k new"), ":1");
 }
 
-/// A snapshot covers the first of a follower's two batches. The reply to that batch is lost, so its
-/// client must not get the reply to a later write either.
+/// A follower installs a snapshot that covers the first of its two pending batches, so the replies
+/// for that batch are lost. The affected client must be disconnected without receiving the reply to
+/// its later write.
 #[test]
 fn snapshot_closes_only_the_connections_of_the_batches_that_it_covers() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
@@ -220,7 +225,7 @@ fn removed_node_rejects_its_pending_writes_and_all_later_requests() {
     assert_eq!(cluster.ask(leader, client, "GET n"), "$-1");
 }
 
-/// A configuration entry ends the ballot while a batch is on its way to the leader.
+/// A configuration change ends the leader's ballot while a batch is on its way to the leader.
 #[test]
 fn writes_continue_through_a_configuration_change() {
     let (mut cluster, leader, follower) = Cluster::with_follower();

@@ -1,5 +1,5 @@
-//! Tests in which disks fill up while writes are in flight. Writes that add data are rejected, and
-//! commands that free space succeed.
+//! Tests in which disks fill up while writes are in flight. Writes that grow the dataset are
+//! rejected, and commands that free space succeed.
 
 use paxos::Message;
 
@@ -7,9 +7,9 @@ use super::cluster::Cluster;
 
 /// PITFALLS 59: all disks fill up at the same time, under load.
 ///
-/// At first, only the leader has accepted a write that adds data. The next leader adopts the write,
-/// so two of the three nodes hold it. Every later leader must get it chosen before any other write,
-/// which means the other nodes must accept it even though their disks are full.
+/// At first, only the leader has accepted a `SET`. The next leader adopts this write, so two of the
+/// three nodes hold it. Every later leader must get it chosen before any other write, which means
+/// the other nodes must accept it even though their disks are full.
 #[test]
 fn write_in_flight_does_not_block_the_log_when_all_disks_become_full() {
     let (mut cluster, old, client) = Cluster::with_client(3);
@@ -55,9 +55,9 @@ fn cluster_keeps_a_leader_while_all_disks_are_full() {
     assert!(leaderless < STEPS_PER_SECOND / 4, "no leader for {leaderless} steps of 5 ms");
 }
 
-/// PITFALLS 59: most disks are full, but the leader has space. It rejects writes that add data
-/// until other nodes have space too. Otherwise a node with a full disk might be unable to accept
-/// such a write, which would block the log.
+/// PITFALLS 59: most disks are full, but the leader has space. The leader rejects writes that grow
+/// the dataset until other nodes have space too. Otherwise a node with a full disk might be unable
+/// to accept such a write, which would block the log.
 #[test]
 fn leader_with_space_rejects_new_data_while_most_disks_are_full() {
     let mut cluster = Cluster::new(3);
@@ -130,8 +130,9 @@ fn single_node_with_full_disk_still_leads() {
 }
 
 /// PITFALLS 59, 103: one node has a full disk and is missing the latest writes. Another node then
-/// fails, so the first is needed for a quorum. Its journal has no room for all the missing entries.
-/// It must write only as many as fit, whether they arrive in `Chosen` messages or in a promise.
+/// fails, so the node with the full disk is needed for a quorum. Its journal has no room for all
+/// the missing entries. It must write only as many as fit, whether they arrive in `Chosen` messages
+/// or in a promise.
 #[test]
 fn needed_node_with_full_disk_writes_only_what_fits() {
     full_node_is_needed_after([40, 0]);
@@ -172,7 +173,7 @@ fn node_with_full_disk_keeps_its_remaining_space_until_needed() {
 }
 
 /// The disks fill up while a follower's batch is in flight. The leader rejects only the commands
-/// that add data, so the deletion and all later batches are still executed.
+/// that grow the dataset, so the deletion and all later batches are still executed.
 #[test]
 pub(crate) fn leader_with_full_disk_rejects_only_forwarded_commands_that_add_data() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -212,7 +213,7 @@ fn follower_that_is_stuck_on_a_full_disk_rejects_requests() {
 pub(crate) fn no_write_is_rejected_while_a_leader_with_full_disk_transfers_leadership() {
     let (mut cluster, old, client) = Cluster::with_client(3);
     cluster.wait(200);
-    // The transfer has to wait for this write.
+    // Keep this write from being chosen, so that the leadership transfer has to wait for it.
     cluster.lose(|sent| matches!(sent.message, Message::Accepted { .. }));
     cluster.send(old, client, "SET k v");
     cluster.step();

@@ -9,7 +9,7 @@ use super::waiting::run_commands;
 
 /// A script that counts its calls and then loops for the number of iterations in its argument.
 const SCRIPT: &str = "EVAL local\tn=redis.call('INCR','n')for\ti=1,ARGV[1]+0\tdo\tend\treturn\tn 0";
-/// More iterations than a write may run without a dry run.
+/// A loop count that exceeds a write's initial step budget, so the write needs a dry run first.
 const LONG: u32 = 1_000_000;
 
 fn behaviour() -> Behaviour {
@@ -23,8 +23,8 @@ fn rig() -> Rig {
     rig
 }
 
-/// Returns how many times a request exhausted its step budget in the log. These are the only
-/// failures that a follower counts.
+/// Returns how many times a request exhausted its step budget while being applied from the log. The
+/// count comes from a follower's `failed_calls`, which includes no other failures.
 fn stop_count(cluster: &mut Cluster, leader: usize) -> u64 {
     cluster.wait(200);
     let info = run_commands(cluster, (leader + 1) % 3, "INFO commandstats");
@@ -98,7 +98,8 @@ pub(crate) fn write_after_a_postponed_write_in_the_same_entry_gets_fewer_steps()
         let mut rig = rig();
         rig.ask_both("DEL k; DEL k", "DEL k; DEL k");
         let slot = rig.cluster.nodes[rig.leader].first_unapplied();
-        // The rig delivers the neighbor's bytes last.
+        // The rig delivers the neighbor's bytes last, so the first argument becomes the second
+        // write in the entry.
         let [second, _] =
             rig.ask_both(&format!("{SCRIPT} {loops}"), &format!("{SCRIPT} {loops_before}"));
         assert!(second.starts_with(':'), "{second}");

@@ -23,7 +23,8 @@ fn value() -> String {
     (0..64).map(|part| format!("{part:02}").repeat(BATCH_BYTES / 2)).collect()
 }
 
-/// Lets the leader choose only `count` more slots. The followers also accept some later ones.
+/// Lets the leader get only `count` more slots chosen, by dropping the `Accepted` messages for
+/// later slots. The followers still accept some of those later slots.
 fn choose_only(cluster: &mut Cluster, count: u64) {
     let end = Slot(cluster.nodes[0].replica.first_unchosen().0 + count);
     cluster.lose(move |sent| matches!(sent.message, Message::Accepted { slot, .. } if slot >= end));
@@ -31,7 +32,8 @@ fn choose_only(cluster: &mut Cluster, count: u64) {
     cluster.lose(|_| false);
 }
 
-/// The consensus thread copies, checks and encrypts whole entries, so entry size bounds its pauses.
+/// The consensus thread copies, checks and encrypts each entry as a whole, so entries must stay
+/// small to keep its pauses short.
 #[test]
 fn long_writes_from_all_nodes_stay_in_order_and_use_small_entries() {
     let (mut cluster, value) = (cluster(), value());

@@ -19,7 +19,8 @@ fn write_accepted_by_a_minority_is_seen_by_all_later_quorums_or_by_none() {
         cluster.partition(old);
         cluster.send(old, client, "SET k after");
         cluster.wait(50);
-        // Otherwise the old leader would resend the write to the next leader.
+        // Restart the old leader so that it forgets the client's request. Otherwise, it would
+        // resend the write to the next leader.
         cluster.restart(old);
         let (one, other) = ((old + 1) % 3, (old + 2) % 3);
         let (away, value) = match is_seen {
@@ -48,7 +49,8 @@ fn write_accepted_by_a_minority_is_seen_by_all_later_quorums_or_by_none() {
 #[test]
 #[ignore = "slow"]
 fn log_of_an_isolated_leader_stays_within_the_window() {
-    // The window is smaller than the limit of four in-flight batches per node.
+    // A window of three slots is below the limit of four in-flight batches per node, so the window
+    // is the limit that applies.
     const WINDOW: u64 = 3;
     const MINUTES: usize = 2;
     const STEPS_PER_SECOND: usize = 200;
@@ -109,8 +111,9 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
 
     let (new, client) = cluster.client_of_leader();
     assert_eq!(cluster.ask(new, client, "GET k; SET k after"), "$before +OK");
-    // The latest requests are still waiting for a leader and would be executed now. The batches
-    // have timed out, so the old leader sends them without their writes.
+    // Disconnect the clients, because their latest requests are still waiting for a leader and
+    // would be executed once the partition heals. The earlier batches have timed out, so the old
+    // leader resends them without their writes.
     clients.iter().for_each(|(client, _)| cluster.nodes[old].data.close(*client));
     cluster.heal();
     cluster.wait(500);

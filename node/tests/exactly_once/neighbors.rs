@@ -33,8 +33,8 @@ pub(crate) fn neighbor_of_a_postponed_write_is_executed_once_without_settling() 
         assert_eq!(rig.settled_count, 0);
     }
 
-    // The neighbor's write makes this script short, so the store would not end the second chunk
-    // after it.
+    // This script loops until the neighbor's write has been executed. Once it has, the script is
+    // short, so the store would no longer end the retried chunk after it.
     let mut rig = with_shared_upstream(few_steps());
     rig.cluster.holds_tasks = true;
     rig.send("EVAL repeat\tuntil(redis.call('GET','m'))return(7) 0");

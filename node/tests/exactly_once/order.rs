@@ -15,7 +15,8 @@ use paxos::{Ballot, BatchId, Configuration, Envelope, Message, NodeId, Slot, Val
 
 use super::cluster::{Cluster, configuration};
 
-/// Returns the name of a batch. As in `Cluster`, a process's nonce is its start count.
+/// Returns the name that identifies a batch. As in `Cluster`, the nonce of the node's process
+/// equals its start count.
 pub(crate) fn name(node: u32, start: u64, number: u64) -> BatchName {
     BatchName { node: NodeId(node), process: ProcessId { start, nonce: start }, number }
 }
@@ -58,7 +59,7 @@ fn appended(batches: &[(u64, u64, char)]) -> String {
 }
 
 /// An old leader's entry is chosen after a new leader's first entry, or after a new configuration.
-/// Its timestamp would expire the lock.
+/// The late entry must be void, including its timestamp, which would otherwise expire the lock.
 #[test]
 pub(crate) fn entry_from_an_older_ballot_is_void_including_its_timestamp() {
     let id = BatchId::default();
@@ -78,8 +79,8 @@ pub(crate) fn duplicate_batch_in_the_log_is_void() {
     assert_eq!(appended(&[(1, 0, 'a'), (1, 0, 'x'), (1, 1, 'b'), (1, 0, 'x'), (1, 1, 'x')]), "ab");
 }
 
-/// Batches from a node's previous process are executed only until the first batch from its new
-/// process.
+/// After a node restarts, batches that it sent before the restart are executed only until its first
+/// new batch is executed.
 #[test]
 pub(crate) fn batches_of_an_earlier_process_are_void_after_a_new_one() {
     let before = [(1, 0, 'a'), (2, 1, 'x'), (1, 1, 'b'), (2, 0, 'c')];
@@ -87,8 +88,9 @@ pub(crate) fn batches_of_an_earlier_process_are_void_after_a_new_one() {
     assert_eq!(appended(&[&before[..], &after].concat()), "abcd");
 }
 
-/// A process's first batch reaches the leader only after the node has restarted. It has the same
-/// number as the new process's batch, but the new client must not receive its reply.
+/// A node's first batch reaches the leader only after that node has restarted. The first batch
+/// after the restart has the same number, but its client must not receive the reply to the old
+/// batch.
 #[test]
 fn restarted_node_does_not_send_replies_from_a_batch_of_its_previous_process() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -109,7 +111,8 @@ fn restarted_node_does_not_send_replies_from_a_batch_of_its_previous_process() {
     panic!("each process must send one batch: {:?}", cluster.lost);
 }
 
-/// The first node's process has start count 1 and nonce 1.
+/// The node under test runs with start count 1 and nonce 1. A batch with its node id, a different
+/// nonce and a start count of at least 1 must come from a duplicate process.
 #[test]
 fn node_detects_a_batch_from_its_clone_or_from_a_newer_disk() {
     for (start, nonce, runs_twice) in [(0, 7, false), (1, 1, false), (1, 7, true), (2, 7, true)] {
@@ -119,8 +122,8 @@ fn node_detects_a_batch_from_its_clone_or_from_a_newer_disk() {
     }
 }
 
-/// Without the ordering state, the restarted node would treat the other follower's next batch as
-/// void.
+/// A snapshot must include the batch ordering state. Without it, the restarted node would treat the
+/// other follower's next batch as void.
 #[test]
 pub(crate) fn order_survives_a_restart_from_a_snapshot() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
@@ -135,7 +138,8 @@ pub(crate) fn order_survives_a_restart_from_a_snapshot() {
     cluster.assert_equal();
 }
 
-/// The backup has higher ballots and start counts than the new cluster.
+/// The backup contains higher ballots and start counts than the new cluster has reached. They must
+/// not make the new cluster's writes void.
 #[test]
 pub(crate) fn restored_cluster_can_write() {
     let (mut old, _, follower) = Cluster::with_follower();

@@ -4,7 +4,7 @@ pub(super) mod rig;
 
 use rig::{Direction, Rig};
 
-/// The length of a frame with a reply such as `:1`.
+/// The size of a frame that carries a single-digit reply such as `:1`.
 const NUMBER_FRAME_BYTES: usize = 9;
 
 #[derive(Clone, Copy, Debug)]
@@ -17,7 +17,8 @@ enum Line {
 
 use Line::{Other, Own};
 
-/// Each conversation leaves its connection in its initial state.
+/// A conversation (a sequence of pipelines) that tests writes. Each conversation ends with the
+/// connection back in its initial state, so that it can be repeated.
 const WRITES: &[Line] = &[
     Own("SELECT 2; CLIENT SETNAME app; GET n; INCR n"),
     Own("INCR n; GET n; LPOP n; APPEND n 0; GET n"),
@@ -80,7 +81,7 @@ fn direct_replies(rig: &mut Rig, conversation: &[Line]) -> Vec<Vec<u8>> {
 }
 
 /// Runs a conversation repeatedly. In round N, the upstream connection breaks after N bytes of each
-/// line. Its replacement also breaks after N bytes, so that every step of a reroute gets
+/// line. The replacement connection also breaks after N bytes, so that every step of a reroute gets
 /// interrupted.
 fn break_after_every_byte(conversation: &[Line]) {
     let mut rig = Rig::new();

@@ -18,7 +18,8 @@ struct Subscriber {
 }
 
 impl Subscriber {
-    /// `names` lists the channels, the patterns and the shard channels.
+    /// Opens an upstream connection and subscribes. `names` holds three space-separated lists:
+    /// channels, patterns and shard channels.
     fn new(cluster: &mut Cluster, index: usize, names: [&str; 3]) -> Subscriber {
         let lists = names.map(|names| names.split_whitespace().map(Vec::from).collect());
         let resumption = Resumption { position: Position::default(), seen_count: 0, names: lists };
@@ -62,7 +63,8 @@ impl Subscriber {
         self.read_at_most(cluster, usize::MAX)
     }
 
-    /// Closes the upstream connection and waits until the log no longer counts this subscriber.
+    /// Closes the upstream connection and waits until the replicated subscriber counts no longer
+    /// include this subscriber.
     fn disconnect(&self, cluster: &mut Cluster) {
         cluster.nodes[self.upstream.index].data.close(self.upstream.id);
         cluster.wait(200);
@@ -159,7 +161,8 @@ pub(crate) fn idle_subscriber_outlives_the_messages_of_other_channels() {
     assert_eq!(subscriber.resume(&mut cluster, 1), "End");
 }
 
-/// The ring drops the first payload, and the store drops the second one.
+/// The smaller message is too large for the ring buffer. The larger one is already dropped by the
+/// store.
 #[test]
 fn huge_message_stops_only_its_own_subscribers() {
     for bytes in [200_000, 5_000_000] {

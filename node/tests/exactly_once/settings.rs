@@ -6,8 +6,8 @@ use store::UserChange;
 use super::reroutes::rig::{ADDRESS, Direction, Rig};
 use super::users::{ALL, addition, change, password, with_user};
 
-/// Each case has commands, the `CLIENT INFO` field they produce, and whether restoring it on a new
-/// upstream connection requires a permission.
+/// Each case lists commands that change a connection setting, the resulting `CLIENT INFO` field,
+/// and whether restoring that setting on a new upstream connection requires a permission.
 const SETTINGS: [(&str, &str, bool); 13] = [
     ("SELECT 1", " db=1 ", true),
     ("MULTI; SELECT 1; EXEC", " db=1 ", true),
@@ -98,7 +98,8 @@ pub(crate) fn read_before_hello_3_is_tracked_despite_a_concurrent_neighbor() {
     {
         let mut rig = Rig::new();
         rig.ask_both("PING", &format!("CLIENT TRACKING {options}"));
-        // The first reads would open a shared upstream connection.
+        // Warm up: if these clients could share an upstream connection, the first pair of reads
+        // would only open it.
         rig.ask_both("GET nothing", "GET a");
         if let Some(command) = caching {
             rig.send(command);
@@ -133,7 +134,8 @@ pub(crate) fn failed_shared_upstream_does_not_pause_other_databases() {
     rig.add_worker("SELECT 1");
     rig.add_worker("SELECT 1");
     rig.ask_both("PING", "PING");
-    // The first reads of each pair only open its shared upstream connection.
+    // The first time that two clients read concurrently, the gateway only opens their shared
+    // upstream connection. It is used from the next reads on.
     rig.send_as_workers("GET k");
     rig.replies();
     rig.break_after(Direction::ToNode, 0);
@@ -150,7 +152,7 @@ fn operator_finds_a_client_by_its_address() {
     let mut rig = Rig::new();
     let field = format!(" addr={ADDRESS} ");
     assert!(rig.ask_directly("CLIENT LIST").contains(&field));
-    // The rig only counts the killed clients.
+    // In this rig, `CLIENT KILL` only counts the matching clients and does not close them.
     assert_eq!(rig.ask_directly(&format!("CLIENT KILL ADDR {ADDRESS}")), ":1");
     assert_shown_before_and_after_a_reroute(&mut rig, &field);
 }

@@ -10,7 +10,8 @@ use super::users::{ALL, addition, change, password};
 
 const POP: &str = "BLPOP q 0";
 
-/// Returns a break before the chunk, and one after each frame of a reply of this length.
+/// Returns the points at which to break the upstream connection: before the chunk is sent, and
+/// after each frame of a reply of `reply_bytes` bytes.
 fn breaks(reply_bytes: usize) -> impl Iterator<Item = (Direction, usize)> {
     const FRAME_BYTES_MIN: usize = 9;
     let offsets = (0..reply_bytes + FRAME_BYTES_MIN).step_by(FRAME_BYTES_MIN);
@@ -38,7 +39,8 @@ pub(crate) fn shared_pipelines_are_executed_once_wherever_their_upstream_breaks(
     }
 }
 
-/// A cluster state in which a transaction cannot complete in one round trip.
+/// The cluster state in which a transaction is tested. Most of these states prevent it from
+/// completing in one round trip.
 #[derive(Clone, Copy, Debug)]
 enum Scenario {
     Usual,
@@ -49,10 +51,10 @@ enum Scenario {
 }
 
 impl Scenario {
-    /// Returns a rig, and the first command of each client.
+    /// Returns a rig in this state, and the command that each client must send first.
     fn prepare(self) -> (Rig, String) {
         let mut rig = Rig::with(match self {
-            // An empty store counts as 1 MiB.
+            // An empty store already counts as 1 MiB, so this limit makes the store full.
             Scenario::FullMemory => Behaviour { store_bytes_max: 1 << 20, ..few_steps() },
             _ => few_steps(),
         });
@@ -119,7 +121,7 @@ fn unusual_transaction_and_its_neighbor_get_the_same_replies_as_direct_clients()
                 let [neighbor_replies, own] = rig.ask_both(NEIGHBOR, lines);
                 [own, neighbor_replies]
             };
-            // The unknown-command error ends with a space.
+            // The unknown-command error ends with a space, so collapse the resulting double space.
             let replies = [own.replace("  ", " "), neighbor_replies, rig.ask(READ_BACK)];
             assert_eq!(replies, direct, "{scenario:?}, {lines}, is_first: {is_first}");
         }
@@ -184,7 +186,8 @@ fn shared_pop_does_not_overtake_an_older_waiter() {
     for _ in 0..10 {
         rig.step();
     }
-    // The push arrives just before the shared pops, so they could follow it in its log entry.
+    // The push arrives just before the shared pops, so the pops could land in the same log entry
+    // and take the element ahead of the older waiter.
     let producer = rig.cluster.client(rig.leader);
     rig.cluster.send(rig.leader, producer, "RPUSH q a");
     assert_eq!(rig.ask_both(POP, POP), ["", ""]);

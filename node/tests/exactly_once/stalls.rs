@@ -58,8 +58,9 @@ pub(crate) fn leader_waits_for_lagging_stores() {
     }
 }
 
-/// The write timeout expires while a new batch is on its way from the data side. The data side
-/// tells its client "not executed", so the consensus side must drop the batch.
+/// The write timeout expires while a new batch is in transit from the data side to the consensus
+/// side. The data side tells the client that the write was not executed, so the consensus side must
+/// drop the batch.
 #[test]
 pub(crate) fn batch_that_races_with_the_write_timeout_is_not_executed() {
     let (mut cluster, _, follower) = Cluster::with_follower();
@@ -80,8 +81,9 @@ pub(crate) fn batch_that_races_with_the_write_timeout_is_not_executed() {
     assert_eq!(cluster.ask(follower, second, "GET b"), "$-1");
 }
 
-/// The leader's whole process is paused, and another node takes over in the meantime. The data
-/// thread resumes first and still finds the old lease in its mailbox.
+/// The leader's whole process is paused, and another node takes over in the meantime. The old
+/// leader's data thread resumes first and finds the expired lease in its mailbox. It must not serve
+/// a read under that lease.
 #[test]
 pub(crate) fn lease_expires_while_still_in_the_mailbox() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
@@ -101,8 +103,8 @@ pub(crate) fn lease_expires_while_still_in_the_mailbox() {
     assert_eq!(cluster.replies(leader, client), "");
 }
 
-/// Only the leader's store knows when a key is due to expire. A follower must get a current
-/// timestamp even while that store is stalled.
+/// The leader normally learns from its own store that a key is due to expire. Even while that store
+/// is stalled, a follower's read must get an up-to-date timestamp and see the key as expired.
 #[test]
 fn follower_reads_an_expired_key_while_the_leaders_store_is_stalled() {
     let (mut cluster, leader, follower) = Cluster::with_follower();

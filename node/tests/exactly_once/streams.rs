@@ -1,4 +1,5 @@
-//! Tests of clients that block on a stream: `XREAD … +`, consumer announcements, and `CLAIM`.
+//! Tests of clients that block on a stream: `XREAD … +`, the log entries that announce a waiting
+//! consumer, and `CLAIM`.
 
 use super::cluster::Cluster;
 use super::waiting::{blocked, run_commands};

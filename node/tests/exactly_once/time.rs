@@ -7,7 +7,8 @@ use super::HOUR_MS;
 use super::cluster::{Cluster, id_of};
 
 const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
-/// A skew of a year would be ignored anyway, as an implausible outage. A skew of a day would not.
+/// The clock skews to test: one year and one day. A year alone would prove little, because an
+/// outage of that length is ignored as implausible anyway.
 const YEAR_AND_DAY_MS: [i64; 2] = [YEAR_MS, 24 * HOUR_MS];
 
 /// PITFALLS 107: some nodes' clocks are off by a year, and the leader changes repeatedly. Each key
@@ -94,8 +95,8 @@ pub(crate) fn heartbeat_gets_its_timestamp_before_it_is_sent() {
     assert!(!holds(counted_us), "the lease lasts longer than the grants");
 }
 
-/// PITFALLS 107: the first leader's wall clock is a year behind. Log time starts from the earlier
-/// of two clocks (a quorum), so it starts a year in the past. That leader then fails, and the two
+/// PITFALLS 107: the first leader's wall clock is a year behind. Log time starts from the earliest
+/// clock in the first quorum, so it starts a year in the past. That leader then fails, and the two
 /// remaining nodes have correct clocks. Locks must survive, because the cluster was not actually
 /// leaderless for a year.
 #[test]
@@ -176,9 +177,9 @@ pub(crate) fn lock_survives_restarts_while_log_time_is_a_year_behind() {
     }
 }
 
-/// PITFALLS 107: log time is a year ahead of all clocks, so the clocks cannot show how much time
-/// has passed since the last write. The next leader must still subtract that time from a lock's
-/// TTL, even if it was isolated until shortly before.
+/// PITFALLS 107: log time is a year ahead of all clocks, so the clocks cannot show how long the
+/// cluster has been idle since the last write. The next leader must still subtract the idle time
+/// from a lock's TTL, even if that leader was isolated until shortly before its election.
 #[test]
 #[ignore = "slow"]
 fn time_without_writes_counts_for_a_lock_if_log_time_is_ahead() {
@@ -353,8 +354,8 @@ fn expireat_follows_the_clocks_of_a_quorum() {
     assert_eq!(cluster.ask(new, client, "GET k"), "$-1");
 }
 
-/// On a busy machine, a promise waits a long time for its fsync, so the clock reading it carries is
-/// stale by that much.
+/// On a busy machine, a promise waits a long time for its fsync, so the clock reading in the
+/// promise is stale when it arrives. This must not skew `EXPIREAT` deadlines.
 #[test]
 fn expireat_is_exact_after_an_election_with_slow_promises() {
     let mut cluster = Cluster::new(3);
@@ -428,8 +429,8 @@ pub(crate) fn expireat_follows_a_correction_of_all_clocks() {
     }
 }
 
-/// More keys have expired than a single entry removes from memory, and then the wall time is set
-/// back.
+/// More keys expire at once than a single log entry can remove from memory, and then the wall clock
+/// is set back. The expired keys that are still in memory must not reappear.
 #[test]
 pub(crate) fn expired_keys_do_not_return_if_the_clocks_are_set_back() {
     use store::{Applying, Reading, Store};
@@ -449,8 +450,9 @@ pub(crate) fn expired_keys_do_not_return_if_the_clocks_are_set_back() {
     assert_eq!(store.behind_ms(), -4_000);
 }
 
-/// A paused leader may have been replaced. If it reported the time of its pause, a node that has
-/// just started would adopt that time, and keys would expire too early if that node were elected.
+/// A paused leader may already have been replaced, so the log time it reports to peers must exclude
+/// the pause. Otherwise, a newly started node would adopt that time, and keys would expire too
+/// early if that node were elected.
 #[test]
 pub(crate) fn leader_does_not_report_the_time_of_its_pause() {
     let (mut cluster, leader, client) = Cluster::with_client(3);

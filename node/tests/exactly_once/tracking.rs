@@ -35,7 +35,8 @@ fn tracker(cluster: &mut Cluster, index: usize, commands: &str) -> ClientId {
     id
 }
 
-/// Runs a node's data side. Unlike [`Cluster::step`], it returns a long read for the caller to run.
+/// Runs a node's data side and returns its next long read, if any. Unlike [`Cluster::step`], this
+/// leaves it to the caller to run the read.
 fn begin_long_read(cluster: &mut Cluster, index: usize) -> Option<BackgroundTask> {
     let (now, mut effects) = (cluster.now(index), Effects::default());
     // The first iteration only detects that the read is long.
@@ -104,7 +105,8 @@ pub(crate) fn noloop_hides_only_own_writes_and_keeps_the_key() {
     run_commands(&mut cluster, leader, "SET k 2");
     assert_eq!(cluster.replies(follower, client), ">2 $invalidate *1 $k");
 
-    // An entry removes only some expired keys before its commands. The long write removes the others.
+    // Applying an entry removes only a limited number of expired keys before its commands run. The
+    // long write below removes the rest, and `NOLOOP` must not hide their invalidations.
     let keys = Vec::from_iter((0..4_200).map(|number| format!("k{number}")));
     let script = "for\ti=0,4199\tdo\tredis.call('set','k'..i,1,'px',500)end\treturn(1)";
     run_commands(&mut cluster, leader, &format!("EVAL {script} 0"));

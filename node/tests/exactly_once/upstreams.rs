@@ -57,7 +57,7 @@ impl Upstream {
         self.frames(cluster)
     }
 
-    /// Waits briefly and returns the new frames as text: `Reply(+OK) Endpoint`.
+    /// Waits briefly and returns the new frames as text, such as `Reply(+OK) End`.
     pub(super) fn frames(self, cluster: &mut Cluster) -> String {
         Vec::from_iter(parse(&self.bytes(cluster)).iter().map(show)).join(" ")
     }
@@ -152,7 +152,8 @@ fn each_reply_and_each_push_is_one_frame() {
     let frames = upstream.ask(&mut cluster, "GET long; PING; GET k");
     assert!(frames == format!("Reply({long}) Reply(+PONG) Reply(1)"));
     assert_eq!(upstream.ask(&mut cluster, "CLIENT REPLY SKIP; GET long"), "Reply() Reply()");
-    // The reply to a wrong password waits for a barrier, which produces no frame of its own.
+    // Before rejecting a password, the node waits for a read barrier. The barrier must not produce
+    // a frame of its own.
     let frames = upstream.ask(&mut cluster, &format!("AUTH app {}", password(1)));
     assert!(frames.starts_with("Reply(-WRONGPASS"), "{frames}");
     upstream.ask(&mut cluster, "HELLO 3; CLIENT TRACKING ON; GET k");

@@ -24,7 +24,7 @@ pub(super) fn addition(number: u8, rules: &str) -> UserChange {
     UserChange::Add { digest: digest(&password(number)), rules: rules.to_owned() }
 }
 
-/// Requests a change to a user, and returns as soon as the operator has the reply.
+/// Requests a change to a user, as an operator would, and returns as soon as the node replies.
 fn try_change(
     cluster: &mut Cluster,
     index: usize,
@@ -48,7 +48,8 @@ pub(super) fn change(cluster: &mut Cluster, index: usize, change: UserChange) {
     try_change(cluster, index, "app", change).unwrap();
 }
 
-/// Returns a cluster with the user `app`, its leader and a follower.
+/// Returns a cluster that has the user `app` with these rules, plus the indexes of the leader and a
+/// follower.
 pub(super) fn with_user(rules: &str) -> (Cluster, usize, usize) {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     change(&mut cluster, follower, addition(1, rules));
@@ -67,7 +68,8 @@ fn log_in(cluster: &mut Cluster, index: usize, number: u8) -> ClientId {
     client
 }
 
-/// Makes a change that `follower` has not seen yet, although it is still serving.
+/// Changes the user `app` at the leader and hides the change from `follower`, which keeps serving
+/// clients with its outdated user list.
 pub(super) fn change_unseen(
     cluster: &mut Cluster,
     leader: usize,
@@ -82,7 +84,8 @@ pub(super) fn change_unseen(
     assert!(data.users().revision() < cluster.nodes[leader].data.users().revision());
 }
 
-/// Authenticates with the first password, and sends each kind of request on its own connection.
+/// Simulates an attacker who has the user's first password: sends each kind of request on a
+/// separate authenticated connection. Returns the clients.
 fn attack(cluster: &mut Cluster, index: usize) -> Vec<ClientId> {
     let long_write = format!("SET k {}", "v".repeat(1_100_000));
     let mut clients = Vec::new();
@@ -263,7 +266,8 @@ fn password_alone_finds_its_user_unless_one_is_called_default() {
     assert!(cluster.ask(leader, client, &auth_command).starts_with("-WRONGPASS"));
 }
 
-/// An attacker who tries common passwords must not find one that an administrator has chosen.
+/// Only generated passwords (64 hex digits) are accepted, so that an attacker cannot guess a weak
+/// password that an administrator chose by hand.
 #[test]
 fn hand_picked_password_is_rejected_even_if_a_user_has_its_digest() {
     let (mut cluster, leader, _) = with_user(ALL);

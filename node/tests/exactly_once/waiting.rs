@@ -359,7 +359,7 @@ fn publish_counts_subscribers_on_all_nodes_and_a_rolled_back_script_publishes_no
     assert_eq!(cluster.replies(follower, there), "*4 $pmessage $n* $news $1");
     assert_eq!(cluster.replies(follower, shard), "*3 $smessage $news $2");
 
-    // Each of these clients is closed while its update is in flight.
+    // Each of these clients is closed while its subscription change is still on its way to the log.
     let late = cluster.client(leader);
     for (client, command) in [(here, "UNSUBSCRIBE news"), (late, "SUBSCRIBE news sport")] {
         cluster.send(leader, client, command);
@@ -396,8 +396,8 @@ fn woken_client_that_finds_nothing_keeps_its_first_deadline() {
     assert_eq!(cluster.replies(follower, worker), "*-1");
 }
 
-/// The follower found the list empty and is checking with the leader whether its data is up to
-/// date.
+/// The push arrives after the follower has found the key empty, but while it is still confirming
+/// that read with the leader. The client must still be woken.
 #[test]
 fn push_between_the_check_and_the_wait_wakes_the_client() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
@@ -447,7 +447,8 @@ fn reader_of_an_emptied_stream_waits() {
     }
 }
 
-/// Entries arrive in bursts on all nodes, sometimes just as a timeout expires.
+/// Producers on all nodes add stream entries in bursts, sometimes just as a consumer's timeout
+/// expires.
 #[test]
 #[ignore = "slow"]
 fn consumers_under_load_get_one_reply_for_each_request_and_each_entry_once() {
@@ -490,7 +491,8 @@ fn message_that_matches_many_patterns_arrives_once_for_each() {
     let patterns = Vec::from_iter((0..COUNT).map(|number| format!("[n{number}]ews")));
     let subscriber =
         subscribed(&mut cluster, follower, &format!("PSUBSCRIBE {}", patterns.join(" ")));
-    // A heartbeat tells the leader that it must report chosen slots immediately.
+    // Wait for the follower's next heartbeat, which asks the leader to report chosen slots to it
+    // immediately.
     cluster.wait(200);
     let slot = cluster.nodes[leader].first_unapplied().0;
     assert_eq!(run_commands(&mut cluster, leader, "PUBLISH news hello"), format!(":{COUNT}"));
@@ -504,7 +506,8 @@ fn message_that_matches_many_patterns_arrives_once_for_each() {
     assert!(!cluster.is_closing(follower, subscriber));
 }
 
-/// Cluster clients subscribe on any node and do not expect `MOVED` for these commands.
+/// Redis Cluster clients subscribe on any node and do not expect `MOVED` for `SUBSCRIBE` or
+/// `UNSUBSCRIBE`.
 #[test]
 fn follower_that_redirects_serves_subscribe_and_unsubscribe_itself() {
     let behaviour = Behaviour { redirect: true, ..Behaviour::default() };

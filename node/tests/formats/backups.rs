@@ -136,7 +136,7 @@ fn backups_of_all_store_versions_are_restored() {
         );
         let facts = backup::check(&golden::path(&name)).expect(ADVICE).facts;
         assert_eq!((facts.store_version, facts.cluster_uuid), (version, "c1".repeat(16)));
-        // The last version simulates a future release.
+        // The last iteration (`STORE_VERSION_NEWEST + 1`) simulates a future release.
         for new_version in version.max(STORE_VERSION_OLDEST)..=STORE_VERSION_NEWEST + 1 {
             let mut store = restore(&name, new_version);
             assert!(users(&store) == users(&a_store()), "users of {name}: {ADVICE}");

@@ -179,7 +179,8 @@ fn journal_segments_keep_their_format() {
     journal.sync().unwrap();
 }
 
-/// Release 0.2 ignores the owner bytes, so nothing else may differ.
+/// Release 0.2 ignores the header bytes that identify a segment's owner. To stay readable by 0.2, a
+/// segment with an owner must differ only in those bytes.
 #[test]
 fn segment_owner_keeps_its_format() {
     let (_, mut owned) = segments(&a_journal(FaultyDisk::new(1).owned_by(OWNER))).remove(0);
@@ -257,8 +258,8 @@ fn snapshot_files_keep_their_format() {
     assert!(loaded.store.accepts_chunk(ChunkId { number: 4, ..CHUNK }));
 }
 
-/// The files use formats that are too old for this release. The node must report that, and must
-/// neither call them corrupt nor modify them.
+/// The files use formats that are too old for this release. The node must report the outdated
+/// format, and must neither treat the files as corrupt nor modify them.
 #[test]
 fn older_journal_and_snapshot_are_rejected_and_not_changed() {
     for (journal, snapshots, words) in [
@@ -456,7 +457,8 @@ fn skipped_file_keeps_its_format() {
         fs::write(&path, text).unwrap();
         assert_eq!(skipped::read(directory.path(), cluster).unwrap(), positions);
     }
-    // After a rollback, release 0.2 adds a request without updating the checksum.
+    // Simulate release 0.2 after a rollback: it adds a skipped request to the file without updating
+    // the checksum.
     fs::write(&path, current.replacen('\n', " 5000.1.1.1.0\n", 1)).unwrap();
     assert_eq!(skipped::read(directory.path(), cluster).unwrap().len(), 3);
 }
@@ -522,7 +524,8 @@ fn settings_files_keep_their_format() {
     assert_eq!(again.unwrap_or_else(|found| panic!("{found}")), members);
 }
 
-/// A rollback keeps `access.toml`, and the previous release rejects unknown keys.
+/// A rollback leaves `access.toml` in place, and the previous release rejects unknown keys, so this
+/// release must not write a new key by default.
 #[test]
 fn access_file_gets_no_new_key_unless_the_inventory_changes() {
     let mut node = config(Path::new("/data"));

@@ -14,7 +14,8 @@ pub(crate) fn read(name: &str) -> String {
     std::fs::read_to_string(path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
-/// Returns true if the developer asked to create this file. Tests never change an existing one.
+/// Returns true if `FORMATS=write` is set and this golden file does not exist yet. Tests never
+/// change an existing file.
 pub(crate) fn should_write(name: &str) -> bool {
     std::env::var_os("FORMATS").is_some_and(|value| value == "write") && !path(name).exists()
 }

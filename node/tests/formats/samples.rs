@@ -139,7 +139,7 @@ pub(crate) fn one_of_each_record(configuration: Configuration) -> Vec<(&'static 
     ]
 }
 
-/// Returns one log command for each kind of change.
+/// Returns one log command for each kind of `UserChange`.
 pub(super) fn user_changes() -> [CommandBuf; 5] {
     let changes = [
         UserChange::Add { digest: [0xab; 32], rules: "~a* +@read".to_owned() },

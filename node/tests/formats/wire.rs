@@ -102,8 +102,8 @@ fn frames_keep_their_format() {
     }
 }
 
-/// A node rejects any frame whose version is too new, and the error names that version. The test
-/// also changes the version of handshake frames, which never changes in a real node.
+/// A node rejects any frame whose version is too new, and the error names that version. This
+/// includes handshake frames, although real nodes never change the version of those.
 #[test]
 fn frame_with_the_next_version_is_rejected() {
     for (name, bytes) in golden::read_lines(&format!("wire-{WIRE_VERSION}.hex")) {

@@ -23,7 +23,8 @@ pub struct Parser {
     /// Recomputes the checksums after a test has changed some bytes. Otherwise the code after the
     /// checksum check would never run.
     pub mend: fn(&mut Vec<u8>),
-    /// Memory limit in bytes. `bytes_max_per_byte` is added to it for each byte of the input.
+    /// Base memory limit in bytes. The full limit adds `bytes_max_per_byte` for each byte of the
+    /// input.
     bytes_max: usize,
     bytes_max_per_byte: usize,
 }
@@ -38,8 +39,8 @@ pub const PARSERS: &[Parser] = &[
         enter: wire,
         mend: |bytes| fix_wire_checksums(bytes),
         bytes_max: (160 << 10) + STRING_BYTES_MAX,
-        // A 1-byte log entry takes 104 bytes in memory, and a growing list needs three times its
-        // size.
+        // A log entry that is encoded in 1 byte takes 104 bytes in memory, and a growing `Vec`
+        // briefly needs three times its size.
         bytes_max_per_byte: 320,
     },
     Parser {

@@ -28,8 +28,8 @@ async fn with_heartbeats(connections: &[(&Endpoint, u32)], scenario: impl Future
     }
 }
 
-/// A running machine was cloned, including its memory, so both machines run the same process. No
-/// single peer can tell them apart.
+/// A running machine was cloned, including its memory, so both copies have the same process
+/// identity. No single peer can tell them apart.
 #[test]
 #[ignore = "slow"]
 fn both_copies_of_a_live_cloned_machine_are_rejected() {
@@ -95,8 +95,8 @@ mod alone_on_machine {
             let [at, nowhere] = addresses::<2>();
             let all = [&one, &two, &three];
             let end_one = one.start(&view(all, 3, nowhere), PeerSecurity::Plain);
-            // Write to the disk now, because a slow fsync later would interrupt the original's
-            // heartbeats.
+            // Create the copy and record its start now, because a slow fsync later would interrupt
+            // the original's heartbeats.
             let double = copy_of(&one, at);
             let process = double.begin_process();
             let mut end_two = two.start(&configuration(all), PeerSecurity::Plain);

@@ -142,7 +142,7 @@ fn address_that_now_belongs_to_another_member_is_reported() {
     });
 }
 
-/// Copies the current directory of `disk`. The copy listens on another address.
+/// Copies the data directory of `disk` in its current state. The copy listens on the address `at`.
 pub(super) fn copy_of(disk: &Disk, at: SocketAddr) -> Disk {
     let dir = tempfile::tempdir().expect("temporary directory");
     let config = NodeConfig {
@@ -220,8 +220,8 @@ fn a_copied_data_directory_is_rejected() {
 }
 
 /// PITFALLS 10: a stale copy of a node's own data is restored. The copy either predates the node's
-/// last start, or is missing a promise or an entry that the node has reported. The peers must
-/// reject this node.
+/// last start, or lacks a promise or an accepted entry that the node has already reported to its
+/// peers. The peers must reject this node.
 #[test]
 fn a_stale_data_directory_is_rejected() {
     run(async {
@@ -281,9 +281,9 @@ fn a_stale_data_directory_is_rejected() {
     });
 }
 
-/// A leader sends no replies to its peers, so its messages do not show what it has promised and
-/// accepted. It reports these values separately. If it has forgotten one of them after a restart,
-/// its peers must reject it.
+/// A leader sends no `Promise` or `Accepted` messages, so it reports its promised ballot and last
+/// accepted slot to its peers in a separate frame. If either value is lower after a restart, the
+/// peers must reject the node.
 #[test]
 fn leader_that_forgot_what_it_reported_is_rejected() {
     run(async {
@@ -302,7 +302,8 @@ fn leader_that_forgot_what_it_reported_is_rejected() {
             last_slot: Slot(last_slot),
             ..hello_of(&two, NodeId(1), 2)
         };
-        // Wait until the node has closed its side too. Before that, it would see two processes.
+        // Wait until n1 has closed its side of the connection too. Otherwise, it would see two n2
+        // processes connected at once.
         first.shutdown().await.expect("it is open");
         is_closed(&mut first).await;
         for hello in [next(Ballot::ZERO, 40), next(promised, 39)] {
@@ -384,7 +385,8 @@ fn outgoing_connection_verifies_the_peer_too() {
     });
 }
 
-/// A rejected node keeps the reason for `status`, and backs off before it reconnects.
+/// A rejected node records the reason so that `status` can show it, and backs off before
+/// reconnecting.
 #[test]
 #[ignore = "slow"]
 fn rejected_node_backs_off_before_reconnecting() {
@@ -467,7 +469,8 @@ fn invalid_member_does_not_keep_a_removed_one_connected() {
     });
 }
 
-/// Otherwise a removed member could make the leader write log entries by reconnecting repeatedly.
+/// A removed member's connections must not produce connect or disconnect events. Otherwise, it
+/// could make the leader write log entries by reconnecting repeatedly.
 #[test]
 fn connections_from_a_removed_member_produce_no_events() {
     run(async {
@@ -478,7 +481,8 @@ fn connections_from_a_removed_member_produce_no_events() {
         end_two.until(PeerEvent::Connected(NodeId(1))).await;
         let request = Message::CatchUp { first_unchosen: Slot(1) };
         let reply = Message::Chosen { first: Slot(1), values: Vec::new() };
-        // These two messages use different lanes.
+        // These two messages use different lanes (control and bulk), so sending both proves that
+        // both connections are up.
         for message in [&request, &reply] {
             while end_one.send(NodeId(2), message) != Sent::Queued {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -507,8 +511,8 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         assert_eq!(introduced(), None, "its handshake information, such as the time, is ignored");
         end_two.connections.send_states(NodeId(1), &[(Slot(1), 7)]);
         end_two.connections.send_snapshot(NodeId(1), part_of(10));
-        // A flood of pings would displace the heartbeats to the members, and a forged clock would
-        // block reads.
+        // These messages from the removed member must be dropped: a flood of pings would crowd out
+        // heartbeats to the members, and a forged clock would block reads.
         end_two.send(NodeId(1), &Message::Ping);
         end_two.send(NodeId(1), &Message::ReadFrom { read: 1, slot: None, clock_ms: u64::MAX });
         let request = Message::CatchUp { first_unchosen: Slot(1) };
@@ -525,7 +529,7 @@ fn key_of_a_removed_member_only_shows_that_it_was_removed() {
         }
         end_two.send(NodeId(1), &request);
         assert_eq!(end_one.next().await, only_request);
-        // Requests are rate-limited, because each reply takes time.
+        // A removed member's requests are rate-limited, because each reply costs the node time.
         for _ in 0..100 {
             end_two.send(NodeId(1), &request);
         }

@@ -264,8 +264,8 @@ fn busy_node_applies_backpressure_to_its_peers() {
     run(async {
         let ([one, two], listed) = format_cluster();
         let mut settings = one.settings(PeerSecurity::Tls);
-        // This timeout is longer than the test, because a closed TCP window alone must not close
-        // the connection.
+        // Use an idle timeout that outlasts the test, so that a closed TCP window does not cause a
+        // disconnect.
         settings.limits.idle = TIMEOUT * 3;
         settings.limits.control_bytes_max = 1 << 20;
         let mut end_one = one.start_as(one.begin_process(), &listed, settings.clone());

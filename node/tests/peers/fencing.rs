@@ -6,7 +6,8 @@ use node::wire::PeerDisk;
 use super::denials::copy_of;
 use super::*;
 
-/// Returns n1's fence in a five-node cluster, with a deadline at time 100.
+/// Returns the fencing state of n1 in a five-node cluster. n1 waits for its peers' verdicts until
+/// time 100.
 fn fence() -> Fence {
     Fence::new((2..=5).map(NodeId).collect(), 100)
 }
@@ -44,7 +45,8 @@ pub(crate) fn restart_or_rejection_after_a_welcome_does_not_fence() {
     assert_eq!(fence.reason(), None);
 }
 
-/// Starts a node that remembers a higher start count for `suspect` than the real one.
+/// Starts a witness: a node that remembers a higher start count for `suspect` than the real one,
+/// and therefore considers its disk stale.
 fn start_witness(disk: &Disk, suspect: &Disk, listed: &Configuration) -> Endpoint {
     let (node, incarnation) = (suspect.id(), suspect.identity.incarnation);
     let peer_disks = vec![PeerDisk { node, incarnation, starts: 99, ..PeerDisk::default() }];
@@ -96,8 +98,9 @@ pub(crate) fn removed_member_or_wrong_key_cannot_fence() {
     });
 }
 
-/// n1 does not know enough to reject the copy. Another witness fences the copy, so it sends only
-/// handshakes.
+/// A copy of n2 connects to n1, which does not know enough to reject it. The copy sends only
+/// handshakes, as if another witness had fenced it. n1 must still accept the original directory
+/// afterward.
 #[test]
 pub(crate) fn original_directory_is_accepted_after_a_copy_that_only_sent_handshakes() {
     run(async {
@@ -115,7 +118,8 @@ pub(crate) fn original_directory_is_accepted_after_a_copy_that_only_sent_handsha
     });
 }
 
-/// A leader may acknowledge many writes between two heartbeats.
+/// A leader may acknowledge many writes between two heartbeats, so each proposal also reports which
+/// slots the leader has durably accepted.
 #[test]
 pub(crate) fn proposal_reports_the_earlier_votes_of_the_leader() {
     run(async {

@@ -29,8 +29,8 @@ fn peer_exit_and_restart_are_detected_immediately() {
     });
 }
 
-/// A process that was itself paused must not disconnect its peers. It reads everything that arrived
-/// in the meantime before it decides that a peer is silent.
+/// A node that was itself paused must not blame its peers for the silence. It reads everything that
+/// arrived during the pause before it decides that a peer is silent.
 #[test]
 #[ignore = "slow"]
 fn paused_node_keeps_its_connections() {
@@ -69,8 +69,8 @@ fn removed_member_is_disconnected_and_added_one_is_connected() {
         let mut end_two = two.start(&all, PeerSecurity::Tls);
         let mut end_three = three.start(&all, PeerSecurity::Tls);
         end_one.until(PeerEvent::Connected(NodeId(2))).await;
-        // n2 also has its own connection to n1. Wait for that one too, because the test later waits
-        // for it to close.
+        // n2 also opens an outgoing connection to n1. Wait for that connection too, because the
+        // test later waits for it to close.
         end_two.until(PeerEvent::Connected(NodeId(1))).await;
         end_three.until_error(NodeId(1), &["key does not belong to any member"]).await;
 

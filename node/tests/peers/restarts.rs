@@ -59,7 +59,7 @@ fn stale_disk_is_rejected_after_all_other_nodes_restarted() {
 
 /// n2's data is copied while n2 is running. Later, n2 reports to n1 that it has accepted entries
 /// that the copy does not have. n1 keeps these reports in its journal, so it rejects the copy even
-/// after its own restart.
+/// after n1 itself has restarted.
 #[test]
 #[ignore = "slow"]
 fn copy_missing_reported_data_is_rejected_after_a_restart() {

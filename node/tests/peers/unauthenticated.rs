@@ -79,8 +79,8 @@ fn handshakes_with_unauthenticated_clients_are_rate_limited() {
     });
 }
 
-/// Unknown clients open many connections and send nothing. The node closes the oldest of them, so
-/// that a member can still connect.
+/// Unknown clients open many connections and send nothing. The node closes the oldest of these
+/// connections, so that a member can still connect.
 #[test]
 fn silent_unauthenticated_clients_cannot_keep_a_member_out() {
     run(async {

@@ -4,7 +4,7 @@ use paxos::{Heartbeat, Pace};
 
 use super::*;
 
-/// The versions that a node of the next release reads and writes.
+/// The protocol versions that a node of the next release supports.
 const NEXT: Versions =
     Versions { oldest: Versions::OURS.newest, newest: Versions::OURS.newest + 1 };
 
@@ -60,7 +60,8 @@ fn newer_node_uses_the_version_of_an_older_peer() {
     });
 }
 
-/// Release 0.2 closes the connection if it receives an unknown field.
+/// Release 0.2 closes the connection if it receives an unknown field, so the heartbeat's `pace`
+/// field must not be sent to it.
 #[test]
 fn pace_is_sent_only_to_peers_that_support_it() {
     run(async {

@@ -1,4 +1,5 @@
-//! Test harness for a cluster of three real nodes on loopback, with their files and processes.
+//! Test harness for a cluster of three real nodes on loopback. It manages their files and
+//! processes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -56,8 +57,8 @@ impl Site {
         Site::format_at(|index| (address, 7379 + index as u16).into())
     }
 
-    /// Formats a cluster of three nodes. `at` returns the address for each index from 0 to 8. Each
-    /// node takes three addresses: client, peer and HTTP.
+    /// Formats a cluster of three nodes. `at` maps each index from 0 to 8 to a listen address. Each
+    /// node uses three consecutive indexes, for its client, peer and HTTP ports.
     pub(crate) fn format_at(at: impl Fn(usize) -> SocketAddr) -> Site {
         let dir = tempfile::tempdir().unwrap();
         let configs = [0, 1, 2].map(|index| {
@@ -204,8 +205,9 @@ pub(crate) fn start(mut command: Command, stderr_log: PathBuf) -> Process {
     Process { child: command.spawn().unwrap(), stderr_log }
 }
 
-/// Replaces a file that a starting node reads before and after its journal with a named pipe, so
-/// that startup blocks until the test writes to the pipe.
+/// Replaces the node's `longest_lease_us` file with a named pipe, so that startup blocks until the
+/// test writes to the pipe. A starting node reads this file both before and after loading its
+/// journal.
 pub(crate) fn hold_loading(config: &NodeConfig) -> PathBuf {
     let pipe = config.data_dir.join("longest_lease_us");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());

@@ -53,7 +53,8 @@ fn items(array: &[u8]) -> Vec<&[u8]> {
 
 /// Returns the reply with its keys in sorted order, because Redis does not define their order.
 pub(crate) fn comparable(command: &[Vec<u8>], reply: &[u8]) -> Vec<u8> {
-    // The servers switch from the packed hash encoding at different sizes.
+    // The two servers convert a hash from `listpack` to `hashtable` at different sizes, so treat
+    // both encodings as equal.
     if let Some(at) = reply.windows(13).position(|it| it == b"$9\r\nhashtable") {
         return comparable(command, &[&reply[..at], b"$8\r\nlistpack", &reply[at + 13..]].concat());
     }
@@ -71,7 +72,8 @@ pub(crate) fn comparable(command: &[Vec<u8>], reply: &[u8]) -> Vec<u8> {
     match command[0].to_ascii_lowercase().as_slice() {
         b"hgetall" if reply[0] != b'-' => sorted_pairs(reply),
         b"hscan" if reply[0] == b'*' => [items(reply)[0], &sorted_pairs(items(reply)[1])].concat(),
-        // With this count, both servers return all fields. RESP3 has an array for each pair.
+        // A count of 50 makes both servers return all fields. RESP2 returns a flat list, whereas
+        // RESP3 nests each field-value pair in an array.
         b"hrandfield" if reply[0] == b'*' && command[2] == b"50" => {
             let is_flat = command.len() == 4 && items(reply).iter().all(|item| item[0] == b'$');
             if is_flat { sorted_pairs(reply) } else { [head(reply), sorted(reply)].concat() }

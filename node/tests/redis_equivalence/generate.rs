@@ -397,10 +397,10 @@ impl Generator {
         if self.is_nondeterministic(&command) { self.malformed_command() } else { command }
     }
 
-    /// Returns a block of commands that ends with `EXEC` or `DISCARD`. Our server records key
-    /// changes in a table in which several keys can share an entry. The block watches only keys
-    /// with separate entries, because otherwise a change to one key could abort a transaction that
-    /// watches another.
+    /// Returns a block of commands that ends with `EXEC` or `DISCARD`. Our server tracks key
+    /// changes for `WATCH` in a table in which several keys can share an entry, so a change to one
+    /// key can abort a transaction that watches another. To match Redis, the block watches only
+    /// keys that do not share an entry.
     pub(crate) fn transaction(&mut self) -> Vec<Command> {
         let word = |word: &str| vec![word.as_bytes().to_vec()];
         let mut block = Vec::new();

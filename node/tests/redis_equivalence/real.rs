@@ -48,7 +48,8 @@ impl Real {
             }
         };
         real.wait_until_it_listens();
-        // Otherwise Redis would remove expired keys on a timer, at a different point in each run.
+        // Disable active expiry. Otherwise, Redis would remove expired keys on a timer, at a
+        // different point in each run.
         let mut connection = real.connect();
         connection.send(&[["DEBUG", "SET-ACTIVE-EXPIRE", "0"].map(Vec::from).to_vec()]);
         assert_eq!(connection.receive(), b"+OK\r\n");

@@ -68,7 +68,7 @@ pub struct Follower {
 const EVERY_BYTES: u64 = 1_000;
 /// Journal growth, in bytes, that triggers a snapshot regardless of the data size.
 pub const DUE_BYTES: u64 = 1 << 30;
-/// The total size of the applied entries that stay in memory.
+/// The maximum total size of the applied log entries that stay in memory, in bytes.
 pub const TAIL_BYTES: u64 = 32 << 10;
 
 impl Follower {
@@ -136,7 +136,8 @@ impl Follower {
         })
     }
 
-    /// Each slot increments a counter, and sets a separate key to a long value.
+    /// Returns the log entry for a slot. It increments the counter `n` and sets a per-slot key to a
+    /// long value.
     pub fn value(slot: u64) -> Value {
         let lines = format!("SET k{slot} {}; INCR n", "v".repeat(3_000));
         entry(Head { stamp_ms: 1, ..Head::default() }, name(3, 1, slot - 1), &lines)

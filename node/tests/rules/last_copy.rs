@@ -1,4 +1,5 @@
-//! Tests that a node saves its state before a snapshot replaces it, if the history may have forked.
+//! Tests that a node saves a backup of its state before a peer's snapshot replaces it, if the
+//! node's history may have diverged from the peer's.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use super::follower::{Follower, NOW};
 
 const STALE: NodeId = NodeId(3);
 const SAVED: &str = "last-copy-11.paxos";
-/// The keys of a node that has applied ten slots: `k1` to `k10`, and the counter.
+/// The number of keys after ten slots have been applied: `k1` to `k10`, plus the counter.
 const KEYS: u64 = 11;
 
 type Snapshot = (FileId, Bytes);
@@ -46,7 +47,7 @@ fn snapshot_at(below: u64) -> Snapshot {
 
 fn settle(follower: &mut Follower) {
     for _ in 0..12 {
-        // A test may have stopped the disk.
+        // Ignore failures, because the test may have stopped the disk on purpose.
         if !matches!(follower.run_tasks(), Ok(true)) {
             return;
         }
@@ -74,7 +75,8 @@ fn set_connected(follower: &mut Follower, is_connected: bool) {
     settle(follower);
 }
 
-/// Returns the number of keys in the reported file, which must be a valid backup.
+/// Returns the number of keys in the saved copy that the node reports, if any. The copy must be a
+/// valid backup.
 fn saved_keys(follower: &Follower) -> Option<u64> {
     let reported = follower.snapshots.last_copy_file()?;
     let name = reported.file_name().unwrap().to_str().unwrap();
@@ -105,10 +107,11 @@ pub(crate) fn node_that_rejected_a_peer_before_its_restart_saves_its_state() {
 #[test]
 pub(crate) fn saved_state_has_accepted_writes_that_are_not_known_to_be_chosen() {
     let mut follower = follower_at(11);
-    // After startup, a node waits for any leases that it may have granted to expire.
+    // Advance the clock, because a freshly started node first waits for any leases that it may have
+    // granted to expire.
     let later = Now { mono_us: NOW.mono_us + 60_000_000, ..NOW };
     let ballot = Ballot { configuration: 0, round: 1, node: STALE };
-    // Slot 14 follows a gap.
+    // Slot 13 is missing, so the write in slot 14 cannot be part of the saved state.
     for slot in [11, 12, 14] {
         let (slot, value) = (Slot(slot), Follower::value(slot));
         let message = Message::Accept { ballot, slot, value, chosen_below: Slot::FIRST };

@@ -93,7 +93,8 @@ pub(crate) fn no_flipped_bit_changes_the_skipped_requests() {
     assert!(skipped::read(dir.path(), ClusterUuid([2; 16])).is_err());
 }
 
-/// Peers would fence a node that has forgotten its last start.
+/// A flipped bit in the `starts` file must not make the node forget its last start, or its peers
+/// would fence it.
 #[test]
 pub(crate) fn no_flipped_bit_undoes_a_start() {
     let site = Site::format();

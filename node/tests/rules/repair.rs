@@ -16,7 +16,8 @@ use paxos::{Ballot, Envelope, Member, Message, NodeId, Now, Record, Slot};
 use super::follower::{Follower, NOW, OPTIONS, members};
 use crate::exactly_once::order::{entry, name};
 
-/// After startup, a node waits for any leases that it may have granted to expire.
+/// A time long after startup. A freshly started node first waits for any leases that it may have
+/// granted to expire.
 const LATER: Now = Now { mono_us: NOW.mono_us + 60_000_000, ..NOW };
 
 fn ballot(round: u64) -> Ballot {
@@ -141,8 +142,8 @@ fn node_that_lost_its_last_entry_still_reports_its_slot() {
     assert_eq!(VotingState::of(&follower.restart().node.replica).last_slot, Slot(2));
 }
 
-/// Slots are accepted in any order, so an old group may hold a vote for a slot that is not chosen
-/// yet.
+/// Slots are accepted in any order, so even an old journal record may hold a vote for a slot that
+/// is not chosen yet. Losing such a vote cannot be repaired.
 #[test]
 pub(crate) fn node_that_lost_an_open_vote_needs_a_rebuild() {
     let mut follower = Follower::new();
@@ -178,8 +179,8 @@ pub(crate) fn marker_keeps_the_promise_and_the_disks_of_peers() {
     assert_eq!(follower.disks.all, [disk]);
 }
 
-/// In release 0.2, the member list in the data directory has no checksum. It may be missing a
-/// voter, or have a different address.
+/// In release 0.2, the member list in the data directory has no checksum, so only a comparison with
+/// the journal reveals that it lacks a voter or has a wrong address.
 #[test]
 pub(crate) fn node_with_a_modified_member_list_needs_a_rebuild() {
     for id in [3, 4] {
@@ -241,8 +242,8 @@ fn node_without_a_readable_snapshot_fetches_the_trimmed_slots() {
     assert!(!follower.snapshot_disk.list().unwrap().contains(&names[0]));
 }
 
-/// No node has ever voted in the slots that a backup covers, so a quorum that lost the backup would
-/// consider them empty.
+/// No node has ever voted in the slots that a backup covers. A quorum that lost the restored
+/// snapshot would consider these slots empty, so such a node must not vote in them.
 #[test]
 pub(crate) fn restored_node_that_loses_its_snapshot_does_not_vote_in_its_slots() {
     let directory = tempfile::tempdir().unwrap();

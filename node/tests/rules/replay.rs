@@ -46,7 +46,8 @@ impl Follower {
     }
 }
 
-/// The short log is in memory. The long log is read from the journal in pieces.
+/// Covers both replay paths: a short log that fits in memory, and a long log that is read from the
+/// journal in pieces.
 #[test]
 pub(crate) fn replay_with_a_different_result_is_rejected_and_changes_nothing() {
     for end in [5, 40] {
@@ -77,7 +78,8 @@ pub(crate) fn last_accepted_slot_is_checked_without_peers() {
     let mut follower = Follower::new();
     let ballot = Ballot { configuration: 0, round: 1, node: PEER };
     let value = entry(Head::default(), name(3, 1, 0), "SET k v");
-    // After startup, a node waits for any leases that it may have granted to expire.
+    // Advance the clock, because a freshly started node first waits for any leases that it may have
+    // granted to expire.
     let later = Now { mono_us: NOW.mono_us + 60_000_000, ..NOW };
     for message in [
         Message::Accept { ballot, slot: Slot(1), value, chosen_below: Slot(1) },
@@ -147,7 +149,8 @@ pub(crate) fn node_that_needs_peers_for_its_replay_uses_no_unchecked_state() {
     }
 }
 
-/// After two incorrect snapshots, the correct one has been deleted and the log is trimmed.
+/// A diverged node writes one or two incorrect snapshots. In the second case, the last correct
+/// snapshot has already been deleted and the log has been trimmed.
 #[test]
 pub(crate) fn snapshots_from_a_diverged_release_are_not_loaded() {
     let mut right = Follower::new();

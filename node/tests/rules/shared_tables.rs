@@ -7,7 +7,8 @@ use store::{Applying, Limits, Loader, STORE_VERSION_NEWEST, Store};
 const EVAL: &str = "EVAL return~1 0";
 const EVALSHA: &str = "EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0";
 
-/// A store that applies each command in its own slot. Each slot takes one millisecond.
+/// A store that applies each command in a separate slot. Log time advances by one millisecond per
+/// slot.
 #[derive(Clone)]
 struct Log {
     store: Store,
@@ -33,7 +34,8 @@ impl Log {
         self.store.apply(applying, &Vec::from_iter(words.iter().map(String::as_bytes)))
     }
 
-    /// Calls a command for 2,000 keys. `arguments` is Lua code, in which `i` is the key.
+    /// Runs a script that calls a command once for each of 2,000 keys. `arguments` holds the Lua
+    /// arguments of `redis.call`, in which `i` is the key.
     fn call_for_keys(&mut self, db: u8, arguments: &str) {
         let script = format!("redis.call('select',{db})for~i=1,2000~do~redis.call({arguments})end");
         assert!(!self.apply(&format!("EVAL {script} 0")).is_error());

@@ -30,14 +30,16 @@ pub struct Actors {
 struct Connected {
     actor: Actor,
     server: Server,
-    /// The node and its process nonce, or `None` if the actor connects through a gateway.
+    /// The actor's node and the nonce that identifies the node's current process, or `None` if the
+    /// actor connects through a gateway.
     process: Option<(NodeId, u64)>,
     unread: BytesMut,
     sent_us: u64,
     block_state: BlockState,
     /// Whether the actor's node has dropped or replaced its store since the actor connected.
     has_seen_snapshot: bool,
-    /// The events to count if the actor later receives an element or a message.
+    /// The coverage events to count if the actor later receives a queue element or a Pub/Sub
+    /// message.
     survived: BTreeSet<Rare>,
 }
 
@@ -58,8 +60,8 @@ impl Simulation {
             let server = self.draw_server();
             self.connect(actor, server);
         }
-        // With single faults, waiters are never disconnected, and too many of them slow down the
-        // run.
+        // In single-fault runs, blocked clients are never disconnected, so they accumulate and slow
+        // down the run. Start rounds half as often there.
         let factor = if self.plan.has_single_faults { 2 } else { 1 };
         self.after(factor * ROUND_INTERVAL_US, Event::Round);
     }
@@ -122,7 +124,8 @@ impl Simulation {
     pub(super) fn actor_leaves(&mut self, connection: Connection) {
         let Actors { record, connected } = &self.actors;
         let Some(Connected { actor, .. }) = connected.get(&connection) else { return };
-        // A worker that disconnects would make a lost element legitimate, which could hide a bug.
+        // If a worker disconnects, it may legitimately lose a queue element, which could mask a bug
+        // that loses elements. Workers therefore stay connected in single-fault runs.
         let must_stay = self.plan.has_single_faults && !actor.is_subscribed(record);
         if actor.may_leave(record) && !must_stay {
             self.disconnect_actor(connection);
@@ -136,8 +139,8 @@ impl Simulation {
         self.hang_up(client.process, connection);
     }
 
-    /// Returns the connections of the actors on a node, including those that the node has not seen
-    /// yet.
+    /// Returns the connections of the actors (blocked clients and subscribers) on a node, including
+    /// connections that the node has not seen yet.
     pub(super) fn actors_at(&self, node: NodeId) -> Vec<Connection> {
         let here =
             self.actors.connected.iter().filter(|(_, client)| client.server == Server::Node(node));
@@ -234,8 +237,8 @@ impl Simulation {
         }
     }
 
-    /// Reads the queues directly from the most up-to-date store. A client request could mask a
-    /// missed wake-up.
+    /// Reads the queues directly from the most up-to-date store. Reading them through a client
+    /// request could wake a blocked client and so mask a missed wake-up.
     fn read_queues(&self) -> Vec<Reply> {
         let mut replies = Vec::new();
         for command in self.actors.record.reads() {

@@ -31,7 +31,7 @@ pub enum Broken {
     LostDiskStarts,
     /// A node starts on the disk of another node.
     ForeignDiskStarts,
-    /// Nodes accept every process that claims to be a member.
+    /// Nodes accept a connection from any process that claims to be a member.
     CopiesAdmitted,
     /// A follower serves reads from its own store, which may be stale, although the client expects
     /// linearizable reads.

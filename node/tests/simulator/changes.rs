@@ -11,8 +11,8 @@ use super::setup::member;
 use super::simulation::{Event, Simulation};
 use super::{MS, SECOND};
 
-/// Returns the change that adds a formatted node as a learner. If this node will later replace the
-/// member `in_place_of`, it may have the same addresses as that member.
+/// Returns the change that adds a newly initialized node as a learner. If the new node is meant to
+/// replace the member `in_place_of`, it may reuse that member's addresses.
 pub(super) fn join(node: NodeId, in_place_of: Option<NodeId>) -> Change {
     let store_version = Some(STORE_VERSION_NEWEST);
     Change::Add { node, member: member(node), in_place_of, store_version }
@@ -94,12 +94,12 @@ impl Simulation {
 
     // ---- how many disks may be lost -----------------------------------------------------------
 
-    /// Returns true if this node may be made to lose data that it has fsynced.
+    /// Returns true if the simulator may inject a fault that destroys fsynced data on this node.
     ///
     /// This is allowed only if the voters with intact data remain a quorum, both in the latest
-    /// configuration and in every configuration that may follow. A command must also have been
-    /// chosen under the latest configuration, because until then only one of its members may have
-    /// all the chosen entries.
+    /// configuration and in every requested configuration that may follow. A command must also have
+    /// been chosen under the latest configuration, because until then it is possible that just one
+    /// member has all the chosen entries.
     pub(super) fn may_lose_data(&self, node: NodeId) -> bool {
         let newest = self.checker.configuration();
         let has_begun = newest.number == 0 || self.checker.first_unchosen() > newest.slot.next();
@@ -156,8 +156,8 @@ impl Simulation {
         }
     }
 
-    /// Draws new cluster settings. The leader must reject some of them, because the lease is too
-    /// short or too long for the nodes' timeouts.
+    /// Generates random cluster settings. Some have a lease that is too short or too long for the
+    /// nodes' timeouts, and the leader must reject those.
     fn draw_settings(&mut self) -> ClusterSettings {
         let drifts: &[u32] = if self.plan.drift { &[20, 35, 50] } else { &[1, 20, 50] };
         let chance = &mut self.chance;
@@ -169,8 +169,9 @@ impl Simulation {
         }
     }
 
-    /// Gives the address of a current voter to each node that does not have the latest
-    /// configuration, as an operator would. If no voter has it, uses a node that does.
+    /// Gives the address of a current voter to each node that is missing the latest configuration,
+    /// as an operator would. If no voter has that configuration yet, gives the address of another
+    /// node that has it.
     pub(super) fn introduce(&mut self) {
         let newest = self.checker.configuration().clone();
         let voters: Vec<NodeId> = newest.voters().collect();
@@ -178,16 +179,16 @@ impl Simulation {
             let process = self.process(**voter);
             process.is_some_and(|process| process.node.configuration().number == newest.number)
         };
-        // A removed member must not be stopped until most voters have the latest configuration,
-        // because it may be the only node that can send it to them.
+        // A removed member must not be stopped until a majority of the voters have the latest
+        // configuration, because it may be the only node that can send them that configuration.
         let informed_count = voters.iter().filter(knows).count();
         let can_do_without = informed_count > voters.len() / 2;
         let other_source = self.ids().iter().find(knows).copied().filter(|_| informed_count == 0);
         for id in self.ids() {
             let concerns = newest.contains(id) || newest.removed.contains(&id);
             let known = self.process(id).map(|process| process.node.configuration().number);
-            // If no running node can tell a removed member that it was removed, the operator stops
-            // it.
+            // A removed member may have no running peer that can notify it of its removal, so the
+            // operator sometimes stops it manually.
             let is_removed = newest.removed.contains(&id) && can_do_without;
             if known.is_some() && is_removed && self.chance.one_in(4) {
                 self.stop_removed_node(id);

@@ -229,8 +229,8 @@ impl Checker {
         }
     }
 
-    /// Records what a process has told its peers about its disk. The disk must still hold that data
-    /// after a restart.
+    /// Records the promises and votes that a node has reported to its peers as durable. Its disk
+    /// must still hold them after a restart.
     pub fn record_sent(
         &mut self,
         node: NodeId,
@@ -246,9 +246,9 @@ impl Checker {
 
     // ---- restarts -----------------------------------------------------------------------------
 
-    /// Checks that peers accept a node that restarted on its own disk. Loading may have truncated
-    /// the journal or fallen back to an older snapshot, and peers must not mistake that for a stale
-    /// disk.
+    /// Checks that peers accept a node that restarted with its original disk. During startup, the
+    /// node may have truncated its journal or fallen back to an older snapshot, and peers must not
+    /// mistake that for a stale disk.
     pub fn introduced(&mut self, node: NodeId, process: Process, remembered: VotingState) {
         let hello = Hello {
             versions: wire::Versions::OURS,

@@ -17,7 +17,8 @@ use super::machine::Connection;
 use super::plan::Plan;
 use super::setup::node_at;
 
-/// Allowed error in a key's lifetime, in percent. The drift of the leader's clock is added to it.
+/// Allowed error in a key's lifetime, in percent. In runs with clock drift, the drift of the
+/// leader's clock is allowed in addition.
 const TTL_ERROR_PERCENT: u64 = 1;
 /// Maximum drift of the clocks from true time, in percent, in runs with drift.
 const DRIFT_PERCENT: u64 = 9;
@@ -41,8 +42,8 @@ pub struct Client {
     pub connection: Option<Connection>,
     unread: BytesMut,
     pub(super) pending: VecDeque<PendingRequest>,
-    /// Number of replies received so far. When a timeout fires, the client compares this with the
-    /// value it had when the timer was set. If it is unchanged, the reply is overdue.
+    /// Number of replies received so far. When a timeout fires, the client compares this count with
+    /// its value when the timer was set. If the count is unchanged, the reply is overdue.
     pub replies: u64,
     /// The watched key, and the value that the client read from it.
     pub(super) watched: Option<(Bytes, Option<Bytes>)>,
@@ -52,7 +53,7 @@ pub struct Client {
     pub sent_us: u64,
     /// Whether this client frequently switches nodes and sends more reads than writes.
     pub roams: bool,
-    /// For each counter: the last value that a command on this connection returned.
+    /// For each counter key, the last value that a command on this connection returned.
     seen: BTreeMap<Bytes, u64>,
     /// Whether a write in the current pipeline was rejected.
     was_rejected: bool,
@@ -117,7 +118,8 @@ pub struct Clients {
     pub broken: Option<Broken>,
     pub(super) deadlines: BTreeMap<String, Deadline>,
     ttl_error_percent: u64,
-    /// The nodes' `hold_ms` setting, in µs.
+    /// The nodes' `hold_ms` setting, converted to µs: how long a node holds a request before
+    /// rejecting it with a timeout.
     hold_us: u64,
     /// Time at which the clients last noticed a leader change or a new fault.
     steady_since_us: u64,
@@ -140,7 +142,8 @@ pub enum Next {
 }
 
 impl Clients {
-    /// Creates the clients. Every other client roams, if the plan allows it.
+    /// Creates the clients. If `plan.roaming` is set, every second client frequently switches
+    /// nodes.
     pub fn new(plan: &Plan, broken: Option<Broken>) -> Clients {
         let client = |number| Client {
             number,
@@ -233,8 +236,8 @@ impl Clients {
             }
             None => {}
         }
-        // After a transaction with `SELECT`, the node reads further commands only once it has
-        // replied.
+        // After a transaction that contains `SELECT`, the node stops reading the connection until
+        // it has replied. The commands that follow therefore count as a new pipeline.
         let pauses = matches!(kind, RequestKind::Varied { request, .. } if request.selects());
         client.was_rejected &= !client.pending.is_empty() && !pauses;
     }
@@ -275,15 +278,17 @@ impl Clients {
         }
     }
 
-    /// Whether requests sent at `sent_us` have waited for both `hold_ms` and `least_us`, as
-    /// measured by the fastest clock that a node can have.
+    /// Returns true if a request sent at `sent_us` has waited at least `hold_ms` (the nodes'
+    /// request timeout) and at least `least_us`, as measured by the fastest clock that a node can
+    /// have.
     pub fn has_waited(&self, sent_us: u64, time_us: u64, least_us: u64) -> bool {
         let waited_us = time_us - sent_us;
         waited_us * (101 + DRIFT_PERCENT) / 100 >= self.hold_us.max(least_us)
     }
 
-    /// Handles one reply. Returns `None` if the client stays connected to its node. Otherwise it
-    /// must connect to another node, and the inner value is the node's id, if the reply names it.
+    /// Handles one reply. Returns `None` if the client stays connected to its node, or
+    /// `Some(target)` if it must switch nodes. `target` is the node that the reply redirects to, if
+    /// any.
     fn handle_reply(
         &mut self,
         index: usize,
@@ -382,8 +387,8 @@ impl Clients {
         let operation = &mut self.history[history_index];
         operation.returned_ns = time_us * 1_000;
         let result = match (&operation.action, reply) {
-            // In the history, the first action of an `EXEC` may be the earlier read of the watched
-            // key. The reply has no result for this read, so skip it.
+            // The history may record the earlier read of the watched key as the first action of an
+            // `EXEC`. The `EXEC` reply contains no result for that read, so skip it.
             (Action::All(actions), Reply::Array(replies)) if actions.len() > replies.len() => {
                 let pending = actions[actions.len() - replies.len()..].to_vec();
                 commands::response(&operation.key, &Action::All(pending), reply)
@@ -404,8 +409,8 @@ impl Clients {
         }
     }
 
-    /// Checks that a key lived for its TTL, in true time. It may live longer if there was a leader
-    /// change or a fault in the meantime.
+    /// Checks that a key lived for its TTL, measured in simulated time rather than by a node's
+    /// clock. The key may live longer if there was a leader change or a fault in the meantime.
     fn check_ttl(&mut self, time_us: u64, key: &str, invoked_us: u64, reply: &Reply) {
         let Deadline { ttl_ms, set_us: (set_from_us, set_until_us) } = self.deadlines[key];
         let error_us = ttl_ms * 10 * self.ttl_error_percent + ROUNDING_US;
@@ -430,7 +435,8 @@ impl Clients {
     }
 
     /// Handles a closed connection or a client timeout. The pending requests now have an unknown
-    /// outcome. Returns the writes among them, which a deliberately buggy client resends.
+    /// outcome. Returns the pending writes, so that a client with the `ResendsBlindly` bug can
+    /// resend them.
     pub fn lose_connection(&mut self, index: usize) -> Vec<Vec<Vec<u8>>> {
         self.forget_connection(index);
         let client = &mut self.all[index];
@@ -478,8 +484,9 @@ impl Clients {
         self.unknown.get(&key_group(key)).is_none_or(|unknown| *unknown < UNKNOWN_MAX)
     }
 
-    /// Whether the client's oldest request is a long script that may get an unknown outcome. Half
-    /// of [`UNKNOWN_MAX`] is reserved for faults.
+    /// Returns true if the client's oldest request is a long script that the client may abandon,
+    /// leaving its outcome unknown. Abandoned scripts may use only half of [`UNKNOWN_MAX`]; the
+    /// rest is reserved for unknown outcomes caused by faults.
     pub fn may_abandon_long_script(&self, index: usize) -> bool {
         let Some(PendingRequest { kind: RequestKind::Recorded(history_index), .. }) =
             self.all[index].pending.front()

@@ -53,9 +53,10 @@ impl Corruption {
         self.file.starts_with("segment-")
     }
 
-    /// Whether no later group records that the corrupt bytes were fsynced (`journal/src/frame.rs`).
-    /// At startup, such corruption is indistinguishable from a torn write after a crash. Only the
-    /// peers can detect it.
+    /// Returns true if this corruption looks like a torn write: no later record group in the
+    /// journal shows that the corrupt bytes were fsynced (`journal/src/frame.rs`). A starting node
+    /// cannot distinguish such corruption from a write interrupted by a crash, so only its peers
+    /// can detect it.
     fn looks_like_torn_write(&self, journal: &FaultyDisk) -> bool {
         let is_in_newest = files(journal).last() == Some(&self.file);
         if !is_in_newest || self.kind == CorruptionKind::Truncated || self.offset < HEADER_BYTES {
@@ -154,7 +155,8 @@ impl Simulation {
         }
     }
 
-    /// Whether the run can continue if `node` gets the disks of `copy`.
+    /// Returns true if the run could continue with the node's disks replaced by the corrupted ones
+    /// in `copy`.
     fn can_tolerate(&mut self, node: NodeId, copy: Machine) -> bool {
         match self.forecast(copy) {
             Forecast::RefusesToStart if self.may_lose_data(node) => {
@@ -162,13 +164,15 @@ impl Simulation {
                 true
             }
             Forecast::RefusesToStart => false,
-            // Most runs should continue, so that their other checks run too.
+            // If no other node has the lost slots, the cluster may stop for good. Allow that only
+            // occasionally, so that most runs reach their remaining checks.
             Forecast::MissingSlots(below) => self.other_knows(node, below) || self.chance.one_in(8),
             Forecast::Starts => true,
         }
     }
 
-    /// Gives a stopped node a segment of another node, or a later snapshot of another cluster.
+    /// Puts a foreign file on a stopped node's disk: either a journal segment from another node, or
+    /// a snapshot from another cluster that is ahead of this cluster's log.
     fn put_foreign_file(&mut self, node: NodeId) {
         let other = *self.chance.pick(&self.ids());
         let is_segment = other != node;
@@ -179,8 +183,9 @@ impl Simulation {
         };
         let mut names = files(&source);
         if is_segment {
-            // The other machine may have received a segment from `node`. That would be a stale copy
-            // of the node's own data, which only peers can detect (`fencing.rs`).
+            // Skip segments that belong to `node`, which an earlier fault may have copied to the
+            // other machine. Such a segment would not be foreign but a stale copy of the node's own
+            // data, which only peers can detect (`fencing.rs`).
             let own = self.machines[&node].journal.owner();
             names.retain(|name| {
                 owner_of_segment(&source.contents(name)).is_some_and(|owner| Some(owner) != own)
@@ -229,8 +234,9 @@ impl Simulation {
         self.coverage.add(Rare::MajorityCorrupt, u64::from(is_majority));
     }
 
-    /// Picks a corruption that hits one of the fsynced bytes in `copy`, in a file that the node
-    /// still has.
+    /// Picks a random corruption of one of the fsynced bytes in `copy`, which holds the node's
+    /// disks as they would be after a power failure. Only files that still exist on the node are
+    /// considered.
     pub(super) fn draw_corruption(&mut self, node: NodeId, copy: &Machine) -> Option<Corruption> {
         let own = &self.machines[&node];
         let (disk, own) = match self.chance.one_in(3) {
@@ -290,7 +296,8 @@ impl Simulation {
         self.members_up().filter(|(_, process)| !process.node.replica.needs_trimmed_slots())
     }
 
-    /// Counts a startup with corrupt files, and interrupts half of these repairs.
+    /// Counts a node startup with corrupt files. In half of the cases, also schedules a power
+    /// failure to interrupt the repair.
     pub(super) fn repair_begins(&mut self, node: NodeId, nonce: u64) {
         let is_missing_slots = self.machines[&node]
             .listening()
@@ -316,8 +323,9 @@ impl Simulation {
         is_intact
     }
 
-    /// Waits until the nodes have fetched their lost slots. Returns false if they legitimately
-    /// cannot, because too few voters are intact and none of those knows that the slots are chosen.
+    /// Waits until the nodes have fetched the slots that they lost to corruption. Returns false if
+    /// they legitimately cannot, because too few voters are intact and no intact member knows that
+    /// the slots are chosen.
     pub(super) fn await_lost_slots(&mut self) -> bool {
         let first_missing = |simulation: &Simulation| {
             let replicas = simulation.members_up().map(|(_, process)| &process.node.replica);
@@ -341,7 +349,7 @@ impl Simulation {
         false
     }
 
-    /// Scrubs the members with corruption until all their files are intact.
+    /// Repeatedly scrubs each member that had corrupt files, until all its files are intact.
     pub(super) fn expect_repairs(&mut self) {
         let end_us = self.time_us + RECOVERY_US_MAX;
         for node in self.corrupted.clone() {

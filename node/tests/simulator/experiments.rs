@@ -70,8 +70,8 @@ const EXPERIMENTS: [Experiment; 12] = [
 /// Time to wait before an experiment, so that heartbeats tell every node that the others have
 /// caught up.
 const WARM_UP_US: u64 = 100 * MS;
-/// Maximum time until a node that reaches a quorum becomes the leader. A leader that still reaches a
-/// quorum waits 3 s before it transfers its leadership to a better connected node.
+/// Maximum time until a node that can reach a quorum becomes the leader. This allows for the 3 s
+/// that a leader with a quorum waits before it transfers leadership to a better-connected node.
 const LEADER_WITHIN_US: u64 = 8 * SECOND;
 /// Maximum time until the clients have used up the remaining disk space.
 const FULL_WITHIN_US: u64 = 3 * SECOND;
@@ -79,17 +79,19 @@ const FULL_WITHIN_US: u64 = 3 * SECOND;
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 /// Maximum time until a client gets a reply.
 const REPLY_TIMEOUT_US: u64 = 20 * SECOND;
-/// Until the first reply in an experiment, clients switch to another node after this timeout.
+/// While an experiment waits for its first successful reply, clients switch to another node after
+/// this timeout.
 const CLIENT_TIMEOUT_US: u64 = 300 * MS;
 /// Time allowed for elections after a fault. There can be several, because two nodes may start one
 /// at the same time. After this time, the leader must not change.
 const SETTLED_WITHIN_US: u64 = 1_500 * MS;
 const STEADY_US: u64 = 500 * MS;
-/// Maximum time until a node has told its peers what is durable on its disk.
+/// Maximum time until a node has reported its durable promise and last slot to its peers.
 const REPORTED_WITHIN_US: u64 = 1_200 * MS;
 /// Maximum time until a configuration change is chosen. The experiment repeats its request to the
 /// leader until the change is chosen or this time has elapsed. On a slow link, a new member needs
-/// most of it, because the simulator's small chunks carry only a few slots per round trip.
+/// most of this time to catch up, because the simulator's small chunk size allows only a few slots
+/// per round trip.
 const CHANGED_WITHIN_US: u64 = 30 * SECOND;
 const RETRY_INTERVAL_US: u64 = 50 * MS;
 /// Maximum time until a leader that was told to stop has stopped.
@@ -201,7 +203,8 @@ impl Simulation {
         }
     }
 
-    /// Corrupts bytes that have been on disk for a while. No node may refuse to start after this.
+    /// Corrupts files on all voters except `intact`. Only bytes that have been on disk for a while
+    /// are affected, so every node must still be able to start.
     fn corrupt_all_but(&mut self, intact: NodeId, voters: &[NodeId]) {
         let victims = voters.iter().filter(|voter| **voter != intact);
         let older = Vec::from_iter(victims.map(|id| self.machines[id].after_power_cut()));
@@ -227,8 +230,8 @@ impl Simulation {
         disk.set_capacity(Some(disk.used_bytes()));
     }
 
-    /// Returns the voters that reach a quorum in both directions. If some of them reach all voters,
-    /// returns only these.
+    /// Returns the voters that have working links, in both directions, to a quorum. If some voters
+    /// are connected to every other voter, returns only those.
     fn quorum_connected(&self, voters: &[NodeId]) -> Vec<NodeId> {
         let reaches = |a: NodeId, b: NodeId| {
             a == b || !self.cut.contains(&(a, b)) && !self.cut.contains(&(b, a))
@@ -284,9 +287,9 @@ impl Simulation {
         let plan = &self.plan;
         let command_bytes = plan.value_bytes + if plan.types.is_some() { 1_000 } else { 100 };
         let in_flight_bytes = u64::from(plan.clients) * plan.pipeline * command_bytes;
-        // The node reserves some space for when its disk is full. Skip the experiment if this space
-        // is too small for the writes in flight and the deletions. This happens only with very
-        // small segments, which real settings do not allow.
+        // A node keeps a reserve of disk space to use when its disk is full. Skip the experiment if
+        // this reserve is too small for the writes in flight plus the deletions. That happens only
+        // with very small journal segments, which a real node's settings do not allow.
         if in_flight_bytes > plan.options.segment_bytes / 4
             || plan.options.segment_bytes < SEGMENT_BYTES_MIN
             || !voters.iter().all(|voter| self.becomes_full(*voter))
@@ -302,8 +305,8 @@ impl Simulation {
             })
         };
         self.clients_enabled = false;
-        // A node with a full disk that has missed a write may keep its client waiting for longer
-        // than the experiment.
+        // Abandon the client's pending requests. A node that has missed a write and has a full disk
+        // may otherwise keep the client waiting until after the experiment ends.
         self.abandon_requests(0);
         let end_us = self.time_us + REPLY_TIMEOUT_US;
         while !self.has_violation() && !is_done(self) {
@@ -344,14 +347,15 @@ impl Simulation {
         self.start(node);
         self.await_starts();
         self.coverage.add(Rare::ExperimentStaleDisk, self.coverage.of(Rare::Fenced) - before);
-        // The node's up-to-date data directory may have been restored.
+        // The fencing check may have stopped the node to restore its up-to-date data directory, so
+        // start it again.
         self.start(node);
     }
 
     /// Expects that a newly formatted node joins, catches up, and votes in place of the lost node.
     fn expect_replacement(&mut self, lost: NodeId) {
-        // Skip the check if the node's disk still exists. The fault does not delete it if too many
-        // other nodes have lost data.
+        // Skip the check if the node's disk still exists. The simulator does not delete the disk if
+        // too many other nodes have already lost data.
         if !self.lost_data.contains(&lost) || self.process(lost).is_some() {
             return;
         }

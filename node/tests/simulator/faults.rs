@@ -147,7 +147,8 @@ impl Simulation {
         self.chance.between(5 * MS, longest_us)
     }
 
-    /// Makes one of the disks stop after a few more writes, followed by a power failure.
+    /// Simulates a power failure during a write: one of the node's disks stops after a few more
+    /// writes, and the power is cut shortly afterward.
     pub(super) fn cut_in_write(&mut self, node: NodeId) {
         let count = self.chance.below(8);
         let hits_journal = self.chance.below(4) > 0;
@@ -286,8 +287,8 @@ impl Simulation {
     }
 
     fn fail_sync(&mut self, node: NodeId) {
-        // Choose which upcoming fsync fails. For snapshots, choose an earlier one, because they are
-        // fsynced less often than the journal.
+        // Choose which upcoming fsync fails. On the snapshot disk, fail one of the next few,
+        // because that disk is fsynced less often than the journal.
         let hits_journal = self.chance.below(3) > 0;
         let count = self.chance.below(if hits_journal { 20 } else { 4 });
         let manner = match self.chance.one_in(2) {
@@ -307,8 +308,8 @@ impl Simulation {
         if !self.may_lose_data(node) || self.process(node).is_none() {
             return;
         }
-        // Half of the time, defer the corruption until the node checks the snapshot before sending
-        // it to a peer.
+        // Half of the time, defer the corruption until a node is about to verify a snapshot before
+        // sending it to a peer.
         if self.chance.one_in(2) {
             self.corrupt_next_checked = true;
             return;
@@ -317,7 +318,7 @@ impl Simulation {
         self.corrupt_newest_snapshot(node);
     }
 
-    /// Corrupts the newest snapshot of a node that is about to check it before sending it.
+    /// Corrupts a node's newest snapshot just before the node verifies it for sending to a peer.
     pub(super) fn corrupt_before_check(&mut self, node: NodeId) {
         if self.may_lose_data(node) {
             self.corrupt_next_checked = false;

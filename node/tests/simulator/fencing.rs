@@ -1,7 +1,7 @@
 //! Simulates nodes whose disks are stale because they lost their newest records, and the handshakes
-//! that every process performs at startup (DESIGN §3, "Fencing"). A stale node must not vote if it
-//! can reach a witness, that is, a peer that saw the lost records. No other node may ever be
-//! fenced.
+//! that every process performs at startup (DESIGN §3, "Fencing"). A stale node must be fenced
+//! (barred from voting) if it can reach a witness, that is, a peer that saw the lost records. A
+//! node whose disk is not stale must never be fenced.
 
 use paxos::NodeId;
 
@@ -25,8 +25,8 @@ const LOSSES: [Loss; 4] =
     [Loss::StaleDirectory, Loss::StaleJournal, Loss::StaleStartCount, Loss::ErasedEnd];
 
 impl Simulation {
-    /// Performs a new process's handshakes with the members that it can reach. The process then
-    /// keeps waiting, starts running or is fenced.
+    /// Performs a starting node's handshakes with the members that it can reach. Depending on the
+    /// results, the node keeps waiting for witnesses, starts running, or is fenced.
     pub(super) fn query_witnesses(&mut self, node: NodeId, nonce: u64) {
         let asking = self.machines[&node].handshaking.as_ref();
         let Some(process) = asking.filter(|it| it.nonce == nonce) else { return };
@@ -61,8 +61,8 @@ impl Simulation {
             && !self.cut.contains(&(peer, node))
     }
 
-    /// Delays the handshake replies to a stale node so that they arrive in any order, but before
-    /// its deadline.
+    /// Delays the handshake replies to a node with a stale disk, so that they arrive in random
+    /// order but before the node stops waiting for them.
     pub(super) fn delay_replies(&mut self, node: NodeId) {
         for peer in self.ids() {
             let delay_us = self.chance.below(self.machines[&node].witness_wait_us / 2);
@@ -70,9 +70,11 @@ impl Simulation {
         }
     }
 
-    /// Checks a stale node once it has finished waiting for witnesses. Without a witness it could
-    /// lose writes, as the guide documents, so its up-to-date data directory is restored before it
-    /// votes. Half of the fenced nodes get theirs back too.
+    /// Checks a node with a stale disk once it has finished waiting for witnesses (peers that saw
+    /// the lost records). If it reached no witness, it is not fenced and could lose writes, which
+    /// is a documented limitation. The simulator therefore restores its up-to-date data directory
+    /// before it votes. Half of the fenced nodes also restart with their up-to-date directory; the
+    /// rest stay down.
     fn check_stale_node(&mut self, node: NodeId, is_fenced: bool) {
         let connections = &self.machines[&node]
             .handshaking

@@ -1,6 +1,7 @@
-//! Scripted runs in which n1 gets a stale disk while n2, the only witness, is down, and n2 then
-//! needs a snapshot. The seed varies the timing and the settings. Random runs never fork the
-//! history, because their checker forbids it.
+//! Scripted runs in which the history forks: n1 restarts with a stale disk while n2 is down, and n2
+//! is the only witness of the records that n1 lost. When n2 returns, it needs a snapshot. The seed
+//! varies the timing and the settings. Random runs never fork the history, because the checker
+//! would report that as a violation.
 
 use api::last_copy::InstallBlocker;
 use bytes::Bytes;
@@ -20,7 +21,7 @@ const STALE: NodeId = NodeId(1);
 const WITNESS: NodeId = NodeId(2);
 const THIRD: NodeId = NodeId(3);
 const SEEDS: u64 = 4;
-/// The number of keys that the witness has when it goes down.
+/// The number of keys in the store of the witness, n2, when it goes down.
 const KEYS: u64 = 20;
 
 /// What happens when the witness returns to a cluster that has forked.
@@ -31,7 +32,8 @@ enum Scenario {
     PowerCutAfterRejection,
     /// The witness reaches the stale node only after it has installed the snapshot.
     SnapshotBeforeHandshake,
-    /// At first, the witness has space for the snapshot, but not for its own state.
+    /// At first, the witness has enough disk space to receive the snapshot, but not to also save a
+    /// copy of its current state.
     WithoutSpace,
 }
 
@@ -111,7 +113,7 @@ impl Simulation {
     }
 
     /// Writes until the other nodes have trimmed the entries that the witness is missing. Then
-    /// restarts the third node, which makes it forget the state hashes of those slots.
+    /// restarts the third node, so that it forgets the state hashes of the trimmed slots.
     fn leave_witness_behind(&mut self) {
         let last_slot =
             self.process(THIRD).expect("the third node is running").node.first_unapplied().0
@@ -130,7 +132,8 @@ impl Simulation {
         self.write("later", 1);
     }
 
-    /// Lets the cluster continue without writes that only the witness, which is down, still has.
+    /// Forks the history: the cluster continues without some acknowledged writes, which remain only
+    /// on the witness while it is down.
     fn fork(&mut self) {
         self.take_down(THIRD);
         let copy = self.machines[&STALE].backup();
@@ -144,8 +147,8 @@ impl Simulation {
         self.leave_witness_behind();
     }
 
-    /// Returns a copy of n1's disk, which the witness knows to be stale. The witness is down and is
-    /// merely lagging.
+    /// Makes the witness fall behind without forking the history, and leaves it down. Returns an
+    /// earlier copy of n1's disk, which the witness would recognize as stale.
     fn lag(&mut self) -> Backup {
         let copy = self.machines[&STALE].backup();
         self.write("kept", KEYS - 1);
@@ -168,7 +171,8 @@ impl Simulation {
         });
     }
 
-    /// Returns the number of keys in the file that the witness reports.
+    /// Returns the number of keys in the file to which the witness saved its state before
+    /// installing a snapshot, or `None` if it reports no such file.
     fn saved_keys(&self) -> Option<u64> {
         let reported = self.witness().snapshots.last_copy_file()?;
         let name = reported.file_name()?.to_str()?;
@@ -179,7 +183,8 @@ impl Simulation {
     }
 }
 
-/// Returns the number of keys that the witness has saved.
+/// Runs a fork scenario. Returns the number of keys in the copy of its state that the witness saved
+/// before installing a snapshot.
 fn run_fork(seed: u64, scenario: Scenario) -> Option<u64> {
     let mut simulation = Simulation::scripted(seed);
     simulation.fork();
@@ -264,7 +269,8 @@ fn witness_that_only_lags_saves_its_state_and_keeps_the_cluster_available() {
         let current = simulation.machines[&STALE].backup();
         simulation.current_dirs.insert(STALE, current);
         simulation.machine(STALE).restore(copy);
-        // Otherwise the third node could fence the stale one before the witness sees it.
+        // Cut this link, because the third node could otherwise fence the stale node before the
+        // witness gets its handshake.
         simulation.set_cut(STALE, THIRD);
         for node in [WITNESS, STALE] {
             simulation.machine(node).refusal_reason = None;

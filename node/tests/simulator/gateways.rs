@@ -31,8 +31,8 @@ struct Host {
     /// For each node and direction, the time until which no bytes pass between this machine and the
     /// node.
     cut_until_us: BTreeMap<(NodeId, Direction), u64>,
-    /// The maximum duration of one round of the gateway's event loop. The longer the round, the
-    /// more commands share an upstream connection.
+    /// The maximum duration of one iteration of the gateway's event loop. The longer an iteration,
+    /// the more commands are sent together on a shared upstream connection.
     round_us_max: u64,
     is_in_round: bool,
 }

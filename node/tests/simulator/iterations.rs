@@ -236,7 +236,8 @@ impl Simulation {
         self.after(arrival_us - self.time_us, Event::Deliver { from, nonce, to, frame });
     }
 
-    /// Returns the log time that the node `from` reports to the node `to` when they connect.
+    /// Returns the log time (the cluster's replicated clock) that node `from` reports to node `to`
+    /// when they connect, converted to the monotonic clock of `to`.
     pub(super) fn reported_time(&self, from: NodeId, to: NodeId) -> Option<LogTimeSample> {
         let (there, here) = (self.now(from), self.now(to));
         let stamp = self.process(from)?.node.measured_time()?;

@@ -96,8 +96,8 @@ impl Simulation {
         }
     }
 
-    /// A node may refuse to start only if its disk has lost fsynced data. The error must name the
-    /// corrupt file.
+    /// Checks a node's refusal to start. It is valid only if the node's disk has lost fsynced data,
+    /// and the error must name the corrupt file.
     fn on_start_refused(&mut self, node: NodeId, error: &anyhow::Error) {
         let text = format!("{error:#}");
         self.trace(|| format!("{node} refuses to start: {text}"));
@@ -128,8 +128,8 @@ impl Simulation {
         }
     }
 
-    /// Handles a process exit. Its clients see their connections close. The other nodes notice
-    /// immediately only if `hints` is set in the run's plan.
+    /// Handles the exit of a node's process. Its clients see their connections close. Its peers
+    /// notice the exit immediately only if the run's plan sets `hints`.
     pub(super) fn on_exit(&mut self, node: NodeId, connections: Vec<Connection>, downtime_us: u64) {
         self.checker.exited(node);
         self.wake(node);

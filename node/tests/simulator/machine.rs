@@ -37,8 +37,8 @@ use crate::identities::{Backup, CLUSTER, Formatted, incarnation};
 use crate::peer_connections::PeerConnections;
 use crate::plan::CHUNK_BYTES;
 
-/// The newest store version that the simulated binaries support. It is one higher than the real
-/// newest version and behaves the same, which lets the simulated cluster raise its version.
+/// The newest store version that the simulated binaries support. It is one higher than the newest
+/// real version but behaves identically, so that runs can test raising the store version.
 pub const STORE_VERSION_NEWEST: u32 = store::STORE_VERSION_NEWEST + 1;
 
 /// A client connection, identified by a number that is unique within the run.
@@ -59,13 +59,15 @@ pub struct Machine {
     pub identity: Option<Formatted>,
     /// An older copy of the machine's disks.
     pub older_backup: Option<Backup>,
-    /// The last process that was started on this disk, with the number of starts.
+    /// Identifies the last node process that was started on this disk, and counts how often the
+    /// node has started.
     pub started: identity::Process,
-    /// The longest lease in µs that any process on this disk may have granted. A real node keeps
+    /// The longest lease in µs that this node may have granted, across restarts. A real node stores
     /// this value in a file.
     pub longest_lease_us: u64,
     pub process: Option<Process>,
-    /// A new process that is still only exchanging handshakes. It moves to `process` afterward.
+    /// A newly started process that is still exchanging its startup handshakes with peers. It moves
+    /// to `process` once they are done.
     pub handshaking: Option<Process>,
     pub witness_wait_us: u64,
     /// Why the node refused to start, or `None` if it did not. A node refuses to start if its disk
@@ -73,7 +75,8 @@ pub struct Machine {
     pub refusal_reason: Option<String>,
     /// Whether the node was removed from the cluster. A removed node never starts again.
     pub has_tombstone: bool,
-    /// Whether one of the disks will stop during a write. A power failure follows.
+    /// Whether one of the disks is set to stop during an upcoming write, after which the machine
+    /// loses power.
     pub doomed: bool,
     /// Whether one of the next fsyncs will fail.
     pub sync_fails: bool,
@@ -90,7 +93,7 @@ pub struct Machine {
 static METRICS: LazyLock<Arc<Metrics>> =
     LazyLock::new(|| Arc::new(Metrics::new("simulated", "none")));
 
-/// One process of a node, from startup to exit.
+/// A running instance of a node, from startup to exit.
 pub struct Process {
     /// Distinguishes this process from earlier and later processes of the node.
     pub nonce: u64,
@@ -105,7 +108,7 @@ pub struct Process {
     /// The next snapshot file task.
     task: Option<SnapshotTask>,
     shutdown: NodeShutdown,
-    /// Whether the process was told to stop and is about to do so.
+    /// Whether the process was told to stop and is shutting down.
     pub is_stopping: bool,
     broken: Option<Broken>,
     /// Whether the process stops without a leadership transfer (see
@@ -113,7 +116,7 @@ pub struct Process {
     stops_immediately: bool,
     /// The last leader that this node's heartbeats named (see [`Broken::HappyForever`]).
     was_happy_with: Option<NodeId>,
-    /// When the process next sends its state hashes.
+    /// When this node next sends the hashes of its store's state to its peers.
     next_states_us: u64,
     pub snapshots: Snapshots,
     pub connections: PeerConnections,
@@ -121,15 +124,17 @@ pub struct Process {
     outbox: Outbox,
     effects: Effects,
     synced: Position,
-    /// The next report about this node's disk. The node may send it to its peers once the journal
-    /// is fsynced up to this position.
+    /// The next voting state (promise and last slot) to report to peers as durable. The node may
+    /// send it once the journal is fsynced up to the paired position.
     claim: (Position, VotingState),
     /// Whether input has arrived and the next event-loop iteration is scheduled.
     pub gathers: bool,
-    /// Whether the data thread has work, and whether its next iteration is scheduled.
+    /// `data_is_woken`: the data thread has work. `data_is_scheduled`: its next iteration is
+    /// already in the event queue.
     data_is_woken: bool,
     pub data_is_scheduled: bool,
-    /// The result of a long read, which the data thread gets in its next iteration.
+    /// The result of a long-running read that ran as a background task. The data thread receives it
+    /// in its next iteration.
     served: Option<FinishedTask>,
     /// Whether an append or fsync is in progress.
     pub writing: bool,
@@ -169,8 +174,8 @@ pub struct IterationResult {
     /// The journal position up to which all records are fsynced. `None` if this position has not
     /// changed in this iteration.
     pub synced: Option<Position>,
-    /// The report about its disk that the process sends to all peers in this iteration. The disk
-    /// must still hold this data after a restart.
+    /// The voting state (promise and last slot) that the node reports to its peers as durable from
+    /// this iteration on. The disk must still hold this state after a restart.
     pub claimed: Option<VotingState>,
     pub notes: Vec<paxos::Note>,
     /// Whether the next iteration must follow immediately.
@@ -297,8 +302,8 @@ impl Machine {
         initial: Configuration,
         broken: Option<Broken>,
     ) -> anyhow::Result<Loaded> {
-        // All nodes in a run share one thread's script cache. After it is cleared, the next node
-        // that calls a script loads it, and the others find it already loaded.
+        // All simulated nodes run on one thread, so they share its cache of compiled scripts. After
+        // the cache is cleared, only the first node that calls a script compiles it.
         store::commands::clear_compiled_scripts();
         let mut previous = [0; identity::PREVIOUS_COUNT];
         previous[0] = self.started.nonce;
@@ -465,7 +470,8 @@ impl Machine {
     }
 }
 
-/// Cuts the power in the middle of a write. Each block is partly old and partly new.
+/// Cuts the power in the middle of a write, so that each unsynced block may hold a mix of old and
+/// new data.
 fn tear(disk: &FaultyDisk, seed: u64) {
     let mut chance = Chance::new(seed);
     disk.crash_with(&mut |unsynced| {

@@ -73,8 +73,8 @@ const SEEDS_QUICK: u64 = 100;
 /// With at least this many seeds, every kind of event must occur at least once. The rarest ones
 /// occur in about 1 in 500 runs, though often several times within such a run.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 20_000;
-/// With this seed, `log_time_mutant_is_detected` finds the broken rule immediately. Without it, the
-/// test would have to try many seeds.
+/// A seed with which `log_time_mutant_is_detected` immediately detects the broken rule. It saves
+/// the test from searching through many seeds.
 #[cfg(debug_assertions)]
 const LOG_TIME_SEED: u64 = 27;
 /// Number of trace lines that a replay shows.
@@ -116,7 +116,7 @@ fn rare_runs_pass() {
     }
 }
 
-/// A few seeds are enough to execute every command of all types, and every script.
+/// Checks that a few seeds are enough to execute the commands of every data type, and every script.
 #[test]
 #[ignore = "slow"]
 fn every_command_has_an_effect() {
@@ -128,8 +128,9 @@ fn every_command_has_an_effect() {
     }
 }
 
-/// If the step costs change, the simulator and the nemesis must still have a script that gets
-/// postponed.
+/// The simulator and the nemesis (fault injector) need a script that exceeds the step budget for a
+/// write and is therefore postponed. This test checks that their long script still does, even if
+/// step costs change.
 #[test]
 fn long_script_of_the_clients_needs_more_than_brief_steps() {
     let command = workload::commands::command(&workload::encodings::LONG.into(), &Action::Incr);
@@ -150,7 +151,7 @@ fn runs_with_actors() -> impl Iterator<Item = (u64, Outcome)> {
     seeds.map(move |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() })))
 }
 
-/// A few seeds are enough to cover all blocked-client and subscriber events.
+/// Checks that a few seeds are enough to cover all blocked-client and subscriber events.
 #[test]
 #[ignore = "slow"]
 fn waiters_and_subscribers_have_an_effect() {
@@ -172,14 +173,15 @@ fn runs_with_single_faults() -> impl Iterator<Item = (u64, Outcome)> {
     seeds.map(|seed| (seed, run(Run { seed, ..Run::default() })))
 }
 
-/// A few seeds are enough to cover the rare cases of a reroute.
+/// Checks that a few seeds are enough to cover the rare cases in which a gateway reroutes a client
+/// to another node.
 #[test]
 #[ignore = "slow"]
 fn single_faults_are_invisible_to_gateway_clients() {
     expect_events(runs_with_single_faults(), &GATEWAY_EVENTS);
 }
 
-/// A few seeds are enough to cover each kind of repair.
+/// Checks that a few seeds are enough to cover each kind of repair after disk corruption.
 #[test]
 #[ignore = "slow"]
 fn corrupt_disks_are_repaired() {
@@ -258,8 +260,9 @@ fn log_time_mutant_is_detected() {
     assert!(text.contains("had a TTL of") && text.contains("expired within"), "{text}");
 }
 
-/// Breaks the rules that let every node serve its own clients by forwarding. The simulator must
-/// detect a violation. The seeds only save time.
+/// Breaks each rule for forwarding, the mechanism by which any node serves its clients through the
+/// leader. The simulator must detect a violation. The listed seeds are known to expose one, and
+/// only shorten the search.
 #[cfg(debug_assertions)]
 #[test]
 #[ignore = "slow"]
@@ -285,8 +288,8 @@ fn every_mutant_of_forwarding_is_detected() {
 }
 
 /// Breaks rules for blocked clients and subscribers. The simulator must detect the expected
-/// violation, which many seeds expose. `broken_rules.rs` has a scenario for each of these rules,
-/// and for rarer ones.
+/// violation; many seeds expose each one. `broken_rules.rs` has a dedicated scenario for each of
+/// these rules, and also for rules that random runs rarely exercise.
 #[cfg(debug_assertions)]
 #[test]
 #[ignore = "slow"]
@@ -358,13 +361,14 @@ fn every_mutant_of_nodes_disks_and_clients_is_detected() {
 mod long_runs {
     use super::*;
 
-    /// A failing run is shrunk. The shrunk run must fail the same check, even when started from the
-    /// printed command. Each of its faults must be necessary: without it, the run no longer fails.
+    /// Checks the shrinking of a failing run. The shrunk run must fail the same check, even when
+    /// started from the printed command. Each remaining fault must be necessary: omitting it must
+    /// make that failure disappear.
     #[test]
     #[ignore = "long run"]
     fn shrunk_run_still_fails() {
-        // A run with the last of these bugs has many faults and takes minutes to shrink, so only
-        // `cargo xtask mutants` includes it.
+        // A run with `ResendsBlindly` has many faults and takes minutes to shrink, so only
+        // `cargo xtask mutants` includes that bug.
         let defects = [Broken::ForgetsLastSync, Broken::WatchesNothing, Broken::ResendsBlindly];
         let count = if std::env::var_os("ALL_PROOFS").is_some() { 3 } else { 2 };
         for broken in defects.into_iter().take(count) {

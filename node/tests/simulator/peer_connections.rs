@@ -14,7 +14,7 @@ use super::machine::STORE_VERSION_NEWEST;
 use super::simulation::Simulation;
 use super::{MS, broken::Broken};
 
-/// Interval in µs at which a node tells its peers what is durable on its disk.
+/// Interval in µs at which a node reports its durable promise and last slot to its peers.
 const REPORT_INTERVAL_US: u64 = 500 * MS;
 /// Time in µs that a rejected process waits before it reconnects.
 const RETRY_US: u64 = 250 * MS;
@@ -26,10 +26,11 @@ pub struct PeerConnections {
     /// The peers that this node may connect to.
     reachable: Configuration,
     disks: BTreeMap<(NodeId, u64), DiskHistory>,
-    /// The handshake message of each connected peer. The two processes have accepted each other.
+    /// The handshake message of each connected peer. A peer counts as connected once both sides
+    /// have accepted the handshake.
     open: BTreeMap<NodeId, Hello>,
     pub fence: Fence,
-    /// The peers that were rejected as stale since the last tick.
+    /// The peers that were rejected since the last tick because their disks are stale.
     pub stale_peers: BTreeSet<NodeId>,
     pub durable: VotingState,
     reported_us: u64,
@@ -93,8 +94,8 @@ impl PeerConnections {
         self.open.contains_key(&peer)
     }
 
-    /// Call this when the connection to `peer` was closed. The peer's next process must send a new
-    /// handshake message.
+    /// Call this when the connection to `peer` has closed. The peer must repeat the handshake
+    /// before this node accepts more frames from it.
     pub fn closed(&mut self, peer: NodeId) {
         self.open.remove(&peer);
     }
@@ -129,7 +130,8 @@ impl PeerConnections {
         disk.is_some_and(|disk| disk.check(hello, "its address").is_err())
     }
 
-    /// Call this for each frame after the handshake.
+    /// Call this for each frame received after the handshake. It records the sender's current
+    /// process in this node's history of the sender's disk.
     pub fn met(&mut self, from: NodeId) {
         if let Some(hello) = self.open.get(&from).cloned()
             && let Some((_, disk)) = self.disk(from)
@@ -150,13 +152,14 @@ impl PeerConnections {
         }
     }
 
-    /// Returns what this node knows about its peers' disks. It is written to the journal together
-    /// with the next records.
+    /// Returns what this node knows about its peers' disks. The caller writes this to the journal
+    /// together with the next records.
     pub fn disks_for_journal(&self) -> PeerDisks {
         peers::for_journal(self.disks.iter().map(|(key, disk)| (*key, disk)))
     }
 
-    /// Returns the peers that must now be told what is durable on this node's disk.
+    /// Returns the peers to which this node must now send its periodic report of its durable
+    /// promise and last slot.
     pub fn due(&mut self, now: Now) -> Vec<NodeId> {
         if now.mono_us < self.reported_us + REPORT_INTERVAL_US
             || self.durable.last_slot == Slot::ZERO
@@ -169,8 +172,9 @@ impl PeerConnections {
 }
 
 impl Simulation {
-    /// Returns true if the node `to` accepts frames from the process `nonce` of the node `from`.
-    /// Before the first frame, the two processes exchange handshake messages.
+    /// Returns true if node `to` accepts frames from node `from`, whose sending process is
+    /// identified by `nonce`. If the two are not connected yet, this first performs their
+    /// handshake.
     pub(super) fn is_admitted(&mut self, from: NodeId, nonce: u64, to: NodeId) -> bool {
         let open = |process: &super::machine::Process| {
             process.connections.open.get(&from).map(|hello| hello.process)

@@ -43,7 +43,8 @@ pub struct Plan {
     /// Time in µs for which a node collects input before it runs one event-loop iteration. With 0,
     /// each event has its own iteration.
     pub gather_us: u64,
-    /// Every other node's journal segments are larger by this factor.
+    /// Factor by which the journal segments of even-numbered nodes are larger than those of the
+    /// other nodes.
     pub larger_segments: u64,
     /// Maximum number of log bytes that a node sends to a peer in one piece.
     pub chunk_bytes: usize,
@@ -60,8 +61,8 @@ pub struct Plan {
     pub value_bytes: u64,
     /// Whether some clients frequently switch nodes.
     pub roaming: bool,
-    /// If set, the clients use all data types and scripts. The number selects the encodings of the
-    /// keys.
+    /// If set, the clients use all data types and scripts. The number selects which data types
+    /// represent the test's counters and registers.
     pub types: Option<u64>,
     /// Whether blocked clients and subscribers take part (`actors.rs`).
     pub has_actors: bool,
@@ -116,7 +117,8 @@ pub enum Fault {
     LoseDisk,
     Reformat,
     ForeignDisk,
-    /// The node's disks are copied, and later lose their newest records (`fencing.rs`).
+    /// The node's disks are backed up. Later, they lose their newest records, for example by being
+    /// restored from that backup (`fencing.rs`).
     StaleDisk,
     Transfer,
     /// For a while, connections between gateways and nodes break at any byte.
@@ -194,8 +196,8 @@ pub const TRAITS: [&str; 16] = [
 impl Plan {
     pub fn of(seed: u64, broken: Option<Broken>, less: &Omissions, chance: &mut Chance) -> Plan {
         let mut plan = Plan::draw(chance);
-        // These values do not come from `chance`, because an extra draw would change the run for
-        // every seed.
+        // These values are derived directly from the seed. Drawing them from `chance` would shift
+        // all later random numbers, and so change the run for every existing seed.
         plan.gather_us = [0, 0, 0, 50, 0, 0, 1_000, 0][seed as usize % 8];
         plan.larger_segments = [1, 1, 4, 1, 1, 16, 1, 1][seed as usize % 8];
         if matches!(seed % 8, 1 | 6) {
@@ -260,8 +262,8 @@ impl Plan {
     }
 
     /// Adjusts the plan so that running nodes often fall behind and receive a snapshot while they
-    /// have waiters and subscribers. This is rare in other runs, because a restart closes all
-    /// connections.
+    /// have blocked clients and subscribers. This is rare in other runs, where a node usually falls
+    /// behind by restarting, which closes all its connections.
     fn favor_snapshots(&mut self) {
         self.nodes = self.nodes.max(3);
         self.faults = vec![Fault::Isolate, Fault::OneWay, Fault::HealLinks, Fault::HealLinks];
@@ -285,7 +287,8 @@ impl Plan {
         self.faults_us = 6 * SECOND;
     }
 
-    /// Removes everything that could act as a second fault, and enables every kind of client.
+    /// Adjusts the plan for a run with one fault at a time: removes everything that could act as a
+    /// second fault, and enables every kind of client.
     fn keep_faults_single(&mut self) {
         self.has_single_faults = true;
         self.gateways = self.gateways.max(1);
@@ -372,17 +375,19 @@ impl Plan {
             plan.faults.extend([Fault::Isolate, Fault::Isolate, Fault::PowerCut, Fault::Kill]);
         }
         if plan.value_bytes >= 20_000 && plan.keys > 2 {
-            // This makes batches so small that these values are sent in parts.
+            // A small window limits the batch size, so that these large values are sent in parts.
             plan.behaviour.window_bytes = 128 << 10;
         }
         if chance.one_in(3) {
             plan.spares = chance.between(1, 3) as u32;
             plan.change_every_us = *chance.pick(&[80 * MS, 300 * MS, 800 * MS]);
-            // A configuration change may leave the node with the wrong wall clock as the only
-            // voter. Log time would then be wrong too, and the checks would report a violation.
-            // Runs with such changes therefore have no wrong wall clock.
+            // A configuration change may leave the node whose wall clock is far off as the only
+            // voter. The log's time would then be wrong too, and the checks would report a
+            // violation. Runs with membership changes therefore keep all wall clocks close to true
+            // time.
             plan.wild_wall_clock = false;
-            // A spare node's client always waits until its request is rejected.
+            // A spare node is not a member yet, so its clients always wait until their requests
+            // time out. Keep that timeout short.
             plan.behaviour.hold_ms = 1_000;
         } else if chance.one_in(4) {
             plan.change_every_us = *chance.pick(&[300 * MS, 800 * MS]);
@@ -391,7 +396,8 @@ impl Plan {
     }
 }
 
-/// Returns [`Plan::types`] for a seed. The other runs use only strings, which is faster.
+/// Returns [`Plan::types`] for a seed: `Some` for every third seed. Runs with `None` use only
+/// strings, which is faster.
 pub fn types_of(seed: u64) -> Option<u64> {
     (seed % 3 == 2).then_some(seed / 3)
 }
@@ -421,8 +427,8 @@ pub fn has_single_faults(seed: u64) -> bool {
     matches!(seed % 13, 3 | 8) && !favors_snapshots(seed)
 }
 
-/// Chooses about half of the fault kinds at random. The result contains frequent kinds several
-/// times.
+/// Chooses about half of the fault kinds at random. A kind that should occur more often appears
+/// several times in the result.
 fn draw_faults(chance: &mut Chance) -> Vec<Fault> {
     let mut faults = Vec::new();
     for fault in FAULTS {
@@ -444,7 +450,8 @@ fn draw_behaviour(chance: &mut Chance, segment_bytes: u64) -> Behaviour {
         // A configuration change may later make the lease longer or shorter.
         lease_ms: *chance.pick(&[100, 100, 70]),
         redirect: chance.one_in(10),
-        // With the long timeout, a run's faults end before any request may be rejected.
+        // With the 30 s timeout, all faults in a run end before any request can time out and be
+        // rejected.
         hold_ms: *chance.pick(&[1_000, 1_000, 30_000]),
         ..Behaviour::default()
     }

@@ -23,7 +23,8 @@ impl Simulation {
         self.end_faults();
         self.await_starts();
         if !self.await_lost_slots() {
-            // The history has no final reads, so its check may be inconclusive.
+            // The cluster cannot recover its lost slots, so the final reads are skipped. Clear the
+            // flag so that an inconclusive linearizability check does not count as a failure.
             self.is_recovering = false;
             return;
         }
@@ -42,7 +43,8 @@ impl Simulation {
         self.expect("not all keys expired", |simulation| {
             simulation.up().all(|(_, process)| process.node.data.store.stats().expiring == 0)
         });
-        // Some fields have deadlines in wall time, which may have jumped far back.
+        // Some hash fields expire at an absolute wall-clock time. Skip this check if a wall clock
+        // may have jumped far back, which would delay their expiry.
         if !self.plan.wild_wall_clock {
             self.expect("not all fields expired", |simulation| {
                 simulation.up().all(|(_, it)| it.node.data.store.stats().expiring_fields == 0)
@@ -171,8 +173,8 @@ impl Simulation {
         )
     }
 
-    /// Returns true if there is one leader, all members accept it, and all have applied the same
-    /// slots.
+    /// Returns true if there is exactly one leader, all running members follow it, and all have
+    /// applied the same slots.
     pub(super) fn has_converged(&self) -> bool {
         let leaders = self.leaders();
         let [(leader, _)] = leaders[..] else { return false };
@@ -221,8 +223,9 @@ impl Simulation {
     /// Checks that a healthy leader stays the leader. With `Election::HighestId`, the leader must
     /// be the voter with the highest id among the nodes that are up.
     fn expect_stable_leader(&mut self) {
-        // After all disks were full, one node sees free space before the others, and leadership is
-        // transferred to it. Wait until no disk is full.
+        // If all disks were full, one node may notice free space before the others, which triggers
+        // a leadership transfer to that node. Wait until no disk is full before checking for
+        // stability.
         self.expect("a disk is still full", |simulation| {
             simulation.up().all(|(_, process)| !process.state.is_full())
         });

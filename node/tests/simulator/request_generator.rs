@@ -27,7 +27,8 @@ impl Clients {
         } else {
             for _ in 0..chance.between(1, plan.pipeline) {
                 self.draw(index, time_us, plan, chance, &mut out);
-                // End the pipeline after a `WATCH`, so that the next `EXEC` belongs to it.
+                // End the pipeline after a `WATCH`, so that the next `EXEC` is the transaction that
+                // depends on the watched key.
                 if self.all[index].watching {
                     break;
                 }

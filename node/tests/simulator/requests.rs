@@ -33,8 +33,8 @@ impl Simulation {
         }
     }
 
-    /// Makes some clients disconnect during a long script. Random numbers are drawn only for such a
-    /// script.
+    /// Shortens the timeout of some clients that are running a long script, so that they disconnect
+    /// while it runs. Draws no random numbers for other requests.
     fn shorten_timeout(&mut self, client: usize) {
         let allows_faults = !self.plan.has_single_faults && self.time_us < self.plan.faults_us;
         if !allows_faults || !self.clients.may_abandon_long_script(client) {
@@ -86,7 +86,8 @@ impl Simulation {
         matches!(server, Server::Gateway(_)) || self.process_at(server).is_some()
     }
 
-    /// Returns the id and the nonce if the server is a running node.
+    /// If the server is a running node, returns its id and the nonce that identifies its current
+    /// process.
     pub(super) fn process_at(&self, server: Server) -> Option<(NodeId, u64)> {
         let Server::Node(node) = server else { return None };
         Some((node, self.machines[&node].nonce()?))
@@ -113,7 +114,7 @@ impl Simulation {
         self.after(delay_us, Event::Request { node, nonce, connection, bytes });
     }
 
-    /// Like `transmit`, but closes the connection.
+    /// Closes a connection to a node's process, or to the connection's gateway if `to` is `None`.
     pub(super) fn hang_up(&mut self, to: Option<(NodeId, u64)>, connection: Connection) {
         match to {
             Some((node, nonce)) => {
@@ -169,8 +170,8 @@ impl Simulation {
         }
     }
 
-    /// Checks that no write is needlessly left in doubt: a running node may close a connection only
-    /// after the timeout, or after installing a snapshot.
+    /// Checks that no write is needlessly left with an unknown outcome: a running node may close a
+    /// client's connection only after the request has timed out, or after installing a snapshot.
     pub(super) fn check_closing(&mut self, connection: Connection, has_installed: bool) {
         let Some(client) = self.client_of(connection) else {
             return self.check_closed_actor(connection);
@@ -206,8 +207,8 @@ impl Simulation {
         self.switch_to(client, None);
     }
 
-    /// Closes every connection that its node no longer has, for example after a restart, so that
-    /// the client notices immediately instead of waiting for its timeout.
+    /// Closes each client connection that the node no longer knows about, for example after a
+    /// restart, so that the client notices immediately instead of waiting for its timeout.
     pub(super) fn close_dead_connections(&mut self) {
         for client in 0..self.clients.all.len() {
             if let Client { server: Server::Node(node), connection: Some(connection), .. } =
@@ -219,8 +220,7 @@ impl Simulation {
         }
     }
 
-    /// Schedules the next requests of a client. If the client roams, it often connects
-    /// to another node first.
+    /// Schedules a client's next requests. A roaming client often switches to another server first.
     fn think(&mut self, client: usize) {
         if self.clients.all[client].roams
             && !self.clients.all[client].watching
@@ -233,8 +233,8 @@ impl Simulation {
         self.after(delay_us, Event::Act { client });
     }
 
-    /// Connects the client to the given node, or to any server if there is none. After a short
-    /// delay, the client sends its next requests there.
+    /// Connects the client to the given node, or to a random server if `node` is `None`. After a
+    /// short delay, the client sends its next requests there.
     fn switch_to(&mut self, client: usize, node: Option<NodeId>) {
         let server = node.map_or_else(|| self.draw_server(), Server::Node);
         self.set_server(client, server);

@@ -38,7 +38,8 @@ pub fn formatted(chance: &mut Chance, plan: &Plan, id: NodeId, seed: u64) -> Mac
     }
     let mut machine = Machine::formatted(id, behaviour, options, plan.block_bytes, seed);
     machine.chunk_bytes = plan.chunk_bytes;
-    // Most runs shorten the wait for witnesses, so that their nodes take part in more faults.
+    // In most runs, shorten the time that a starting node waits for its peers' handshakes, so that
+    // nodes are running during more of the faults.
     if seed % 19 > 3 {
         machine.witness_wait_us /= 20;
     }
@@ -49,9 +50,10 @@ pub fn formatted(chance: &mut Chance, plan: &Plan, id: NodeId, seed: u64) -> Mac
 /// The only node whose wall clock may be off by up to a year.
 pub const WILD: NodeId = NodeId(1);
 
-/// Draws a node's clock. Only the wall clock of [`WILD`] may be off by more than a second. With
-/// three nodes, this clock must be ahead. If it were behind, the new cluster's log time could start
-/// from it.
+/// Generates a random clock for a node. Only the wall clock of [`WILD`] may be off by more than a
+/// second. With three nodes, that clock may only be ahead: a new leader uses the lower median of
+/// its quorum's wall clocks, so a clock that is behind could determine the cluster's initial log
+/// time.
 fn draw_clock(chance: &mut Chance, plan: &Plan, id: NodeId) -> Clock {
     let wild = plan.wild_wall_clock && id == WILD;
     Clock {
@@ -71,7 +73,7 @@ pub fn draw_wild_offset_ms(chance: &mut Chance, plan: &Plan) -> i64 {
     let year_ms = 365 * 86_400_000;
     let behind_ms = if plan.nodes == 3 { 0 } else { year_ms };
     let offset_ms = chance.below(year_ms + behind_ms) as i64 - behind_ms as i64;
-    // A leader ignores an apparent outage of more than seven days, so half of the offsets are made
-    // smaller.
+    // A clock jump looks like an outage to a new leader, which ignores outages longer than seven
+    // days. Scale down half of the offsets so that they fall below that limit.
     if offset_ms % 2 == 0 { offset_ms } else { offset_ms / 128 }
 }

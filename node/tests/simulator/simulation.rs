@@ -108,7 +108,7 @@ pub enum Event {
         client: usize,
         replies: u64,
     },
-    /// Begins a round of blocked clients and subscribers.
+    /// Starts a new group of blocked clients and subscribers (`actors.rs`).
     Round,
     ActorSends {
         connection: Connection,
@@ -118,7 +118,7 @@ pub enum Event {
     },
     /// Lets the feed clients (`feed.rs`) send their next commands.
     Feed,
-    /// Ends a gateway's current event-loop round.
+    /// Ends a gateway's current event-loop iteration and flushes its output.
     GatewayFlush {
         gateway: usize,
     },
@@ -175,7 +175,7 @@ pub enum Event {
     },
 }
 
-/// How to run a seed.
+/// The arguments of a simulation run.
 #[derive(Clone, Debug, Default)]
 pub struct Run {
     pub seed: u64,
@@ -192,7 +192,8 @@ pub struct Simulation {
     pub(super) plan: Plan,
     pub(super) broken: Option<Broken>,
     pub(super) less: Omissions,
-    /// Number of faults drawn so far. `strikes` holds the faults that were actually injected.
+    /// Number of random faults generated so far, including those omitted from a shrunk run.
+    /// `strikes` holds the faults that were actually injected.
     pub(super) faults_drawn: u64,
     pub(super) strikes: Vec<InjectedFault>,
     pub(super) chance: Chance,
@@ -214,18 +215,20 @@ pub struct Simulation {
     pub(super) suspended: BTreeSet<NodeId>,
     /// Nodes that have lost fsynced data. The remaining voters always form a quorum without them.
     pub(super) lost_data: BTreeSet<NodeId>,
-    /// Nodes whose files were corrupted at some point. They may be a majority.
+    /// Nodes whose files were corrupted at some point in the run. Unlike the nodes in `lost_data`,
+    /// they may form a majority.
     pub(super) corrupted: BTreeSet<NodeId>,
     /// Configuration changes that were requested from leaders. Each item has the new configuration,
     /// and the coverage event to count if it is chosen.
     pub(super) requested_changes: Vec<(Configuration, Option<Rare>)>,
-    /// The nodes whose disks have lost their newest records, each with its disks from before the loss.
+    /// The nodes whose disks were made stale, each with a backup of its up-to-date disks from
+    /// before the loss.
     pub(super) current_dirs: BTreeMap<NodeId, Backup>,
-    /// For each pair of nodes: when the second starts replying to handshakes from the first node's
-    /// new process.
+    /// For each `(node, peer)`, the time from which `peer` replies to the startup handshakes of
+    /// `node`.
     pub(super) replies_from_us: BTreeMap<(NodeId, NodeId), u64>,
-    /// For each pair of nodes: the time until which the first does not reconnect, because the
-    /// second rejected it.
+    /// For each `(node, peer)`, the time until which `node` does not reconnect after `peer`
+    /// rejected it.
     pub(super) rejected_until_us: BTreeMap<(NodeId, NodeId), u64>,
     /// Whether the next node that installs a snapshot loses power.
     pub(super) cut_next_install: bool,
@@ -277,8 +280,8 @@ pub fn run(run: Run) -> Outcome {
     }
 }
 
-/// Runs a seed and returns the names of the encodings and random commands that had no effect in the
-/// run.
+/// Runs a seed and returns the names of the key encodings and random commands that never took
+/// effect during the run.
 pub fn missing_commands(seed: u64) -> BTreeSet<String> {
     let mut simulation = Simulation::new(Run { seed, ..Run::default() });
     simulation.simulate();
@@ -304,7 +307,8 @@ impl Simulation {
         let mut plan = Plan::of(run.seed, run.broken, &run.less, &mut chance);
         change(&mut plan);
         let mut configuration = configuration(plan.nodes);
-        // These runs start like a cluster whose upgrade has not been finished.
+        // Start some runs at the oldest store version, like a cluster whose upgrade has not been
+        // finished.
         if run.seed % 11 < 3 {
             configuration.store_version = store::STORE_VERSION_OLDEST;
         }
@@ -469,8 +473,8 @@ impl Simulation {
         }
     }
 
-    /// Returns the time until a node's next tick. With every other seed, nodes sleep until their
-    /// next deadline, as real nodes do. The remaining seeds show that more frequent ticks are also
+    /// Returns the time until a node's next tick. With odd seeds, nodes sleep until their next
+    /// deadline, as real nodes do. The remaining seeds show that more frequent ticks are also
     /// correct.
     fn tick_pause_us(&self, node: NodeId) -> u64 {
         let now = self.now(node);
@@ -570,8 +574,8 @@ impl Simulation {
 }
 
 impl Event {
-    /// Returns the node that handles this event. If this node is paused, the event waits or is
-    /// lost.
+    /// Returns the node that handles this event. If that node is paused, the event is deferred,
+    /// except that frames sent to a suspended node are lost.
     pub(super) fn target_node(&self) -> Option<NodeId> {
         match self {
             Event::Deliver { to, .. } => Some(*to),
@@ -592,8 +596,8 @@ impl Event {
         }
     }
 
-    /// Returns the node and the process (`nonce`) that handle this event. If the process has
-    /// exited, the event is ignored.
+    /// Returns the node that handles this event, and the nonce of the process that the event is
+    /// meant for. If that process has exited, the event is ignored.
     fn target_process(&self) -> Option<(NodeId, u64)> {
         match self {
             Event::Tick { node, nonce }

@@ -52,7 +52,9 @@ impl Simulation {
             if self.has_violation() || !self.less.allows_fault(number, &kind) {
                 continue;
             }
-            // Gateways prefer the leader, but subscribers and waiters stay on their nodes.
+            // Usually target the leader, because gateways prefer it. Sometimes target a random
+            // voter, because subscribers and blocked clients stay on their nodes after a leader
+            // change.
             let voters = Vec::from_iter(self.checker.configuration().voters());
             let victim = match self.chance.one_in(4) {
                 true => *self.chance.pick(&voters),

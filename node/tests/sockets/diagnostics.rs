@@ -18,7 +18,8 @@ fn monitor_on_a_follower_shows_all_writes_and_local_reads_but_no_password() {
     assert!(read_line(&mut monitor).starts_with("-ERR a monitor cannot run 'get'"));
 
     text(cluster.leader_address(), "GET elsewhere\r\nSET k 1");
-    // The second read runs twice: once to measure it, and once in the write's batch.
+    // The `GET` after `INCR` is executed twice, once to measure its cost and once in the write's
+    // batch, but the monitor must show it only once.
     for requests in ["GET k", "INCR k\r\nGET k", "AUTH app secret", "MULTI\r\nDISCARD"] {
         text(follower, requests);
     }

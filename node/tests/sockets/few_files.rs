@@ -11,7 +11,7 @@ use test_support::wait::blocking::until;
 const FILES: u32 = 384 + CLIENTS_MAX as u32;
 const CLIENTS_MAX: usize = 200;
 const ATTEMPTS: usize = 4_000;
-/// Number of connections that are opened before the first of them reads its reply.
+/// Number of connections that the test opens at once, before it reads a reply from any of them.
 const AT_ONCE: usize = 200;
 
 /// Sends one command, and returns the first line of the reply.
@@ -64,8 +64,9 @@ fn too_many_clients_are_rejected_and_the_others_are_served() {
     }
 }
 
-/// The reserve of 384 descriptors is enough for 8 peers, and grows beyond that. Otherwise clients
-/// could use up the descriptors needed for connections to many learners.
+/// A node reserves 384 file descriptors for itself, which is enough for 8 peers, and reserves more
+/// for each additional peer. Otherwise, clients could use up the descriptors needed for connections
+/// to many learners.
 #[test]
 #[ignore = "slow"]
 fn each_additional_member_lowers_the_client_limit() {

@@ -31,8 +31,8 @@ fn script_survives_a_failover_and_wait_finds_a_replica() {
     assert_eq!(text(follower, requests), "+OK\r\n+QUEUED\r\n*1\r\n:2\r\n");
 }
 
-/// A node was restarted with different ports in `node.toml`, so the other nodes cannot reach it.
-/// The node logs a warning, and `member move` announces the new ports to the others.
+/// A node was restarted with different ports in `node.toml`, so its peers cannot reach it. The node
+/// logs a warning until `member move` announces the new ports to the cluster.
 #[test]
 #[ignore = "slow"]
 fn node_with_new_ports_logs_a_warning_until_it_is_moved() {

@@ -90,7 +90,8 @@ fn subscriber_that_does_not_read_is_closed_and_another_gets_every_message() {
     let follower = cluster.client_address(cluster.follower());
     let (mut lazy, mut eager) = (subscribe(follower), [subscribe(follower)]);
     until_metric(&cluster, "paxos_subscribers", 2);
-    // These messages total less than 32 MiB, which is the limit for one subscriber.
+    // These messages total less than the per-subscriber limit of 32 MiB, so it is the memory limit
+    // for all clients that closes the subscriber.
     let is_closed = (1..500).any(|number| {
         let count = publish(&cluster, &format!("{number:60000}"), &mut eager);
         assert_eq!(text(follower, "INCR n"), format!(":{number}\r\n"), "another client is served");
@@ -174,7 +175,8 @@ fn subscriber_can_ping_and_resp3_has_pushes_and_maps() {
     expect(&mut in_resp3, "_");
 }
 
-/// Spring Data reads the flags, sets them if they are empty, and then waits for expired keys.
+/// Mimics Spring Data, which reads `notify-keyspace-events`, sets it if it is empty, and then
+/// subscribes to key expiry events.
 #[test]
 #[ignore = "slow"]
 fn application_enables_keyspace_events_on_a_follower_and_is_notified_of_an_expired_key() {
@@ -195,7 +197,8 @@ fn application_enables_keyspace_events_on_a_follower_and_is_notified_of_an_expir
     assert!(values.contains("\r\ngxE\r\n") && !values.contains("\r\n7\r\n"), "{values}");
 }
 
-/// ioredis only half-closes the connection, and then waits for the server to close it.
+/// To disconnect, the ioredis client only half-closes its connection, and then waits for the server
+/// to close it.
 #[test]
 #[ignore = "slow"]
 fn blocked_client_is_disconnected_when_it_half_closes() {
@@ -211,7 +214,8 @@ fn blocked_client_is_disconnected_when_it_half_closes() {
     assert_eq!(text(follower, "RPUSH jobs a\r\nLLEN jobs"), ":1\r\n:1\r\n");
 }
 
-/// Celery and RQ workers would exit if they got an error instead of a closed connection.
+/// A stopping node must close a blocked client's connection without sending an error, because
+/// Celery and RQ workers exit on an error.
 #[test]
 #[ignore = "slow"]
 fn stopping_leader_closes_its_blocked_client_and_a_client_of_another_node_gets_the_element() {

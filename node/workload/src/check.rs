@@ -24,9 +24,9 @@ use search::{Bound, Search};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Holds,
-    /// Describes the violation.
+    /// The history is not linearizable. The string describes the violation.
     Violated(String),
-    /// Why the check was inconclusive.
+    /// The check was inconclusive. The string gives the reason.
     Unknown(String),
 }
 
@@ -53,7 +53,8 @@ impl std::fmt::Display for Verdict {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Minimum number of successful operations. With fewer, the verdict is never *holds*.
+    /// Minimum number of successful operations. With fewer, the verdict cannot be
+    /// [`Verdict::Holds`].
     pub ok_min: usize,
     /// Maximum number of search states for one object.
     pub configurations_max: usize,

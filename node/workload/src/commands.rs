@@ -28,7 +28,8 @@ pub fn command(key: &Bytes, action: &Action) -> Command {
     }
 }
 
-/// Translates `reply` into the response to `action`. Returns `None` for an impossible reply.
+/// Translates `reply` into the response to `action`. Returns `None` if the command could never
+/// produce this reply.
 pub fn response(key: &[u8], action: &Action, reply: &Reply) -> Option<Response> {
     if let Some(encoding) = encodings::of(key) {
         return encoding.response(action, reply);

@@ -2,9 +2,10 @@
 //! The simulator, the nemesis and `run --chaos` share the clients ([`Actor`]) and the checker
 //! ([`Record::check`]).
 //!
-//! A run consists of many short *rounds*, each with its own keys and a few pushes and pops. This
-//! way a lost connection can only account for a missing element in its own round, and no later push
-//! can mask a missed wake-up. All rounds publish to the same channels.
+//! A run consists of many short *rounds*, each with its own keys and a few pushes and pops.
+//! Isolating rounds keeps the check strict: a dropped connection can excuse a missing element only
+//! in its own round, and a push from a later round cannot mask a missed wake-up. All rounds publish
+//! to the same channels.
 //!
 //! After the last fault, a run ends as follows:
 //! 1. Call [`Record::end`]. The actors stop sending new requests, but blocked clients and
@@ -55,9 +56,9 @@ impl Queue {
     }
 }
 
-/// The index of a push in its round.
+/// Identifies a queue element by the index of its push within the round.
 type Element = usize;
-/// The index of a `PUBLISH` in the record.
+/// Identifies a message by the index of its `PUBLISH` in [`Record::publishes`].
 type Message = usize;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,7 +181,7 @@ pub struct Record {
     /// In invocation order.
     publishes: Vec<Publish>,
     subscribers: Vec<Subscriber>,
-    /// Describes the first reply that its command cannot produce.
+    /// A description of the first reply that was impossible for its command, if there was one.
     impossible_reply: Option<String>,
     is_ending: bool,
 }

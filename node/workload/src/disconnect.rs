@@ -17,10 +17,11 @@ pub(crate) async fn increment(
     key: &Bytes,
     rng: &mut SmallRng,
 ) -> Option<CommandResult> {
-    // A gateway cancels a request only if its client has waited for 100 ms, as during a fault.
+    // Half of the time, wait 150 ms before disconnecting: a gateway cancels a request only if its
+    // client has waited at least 100 ms, as happens during a fault.
     let timeout_ms = if rng.random_bool(0.5) { rng.random_range(0..5) } else { 150 };
     let request = [commands::command(key, &Action::Incr)];
-    // The future owns the connection, so the timeout closes it.
+    // The future owns the connection, so dropping it on timeout closes the connection.
     let call = tokio::time::timeout(Duration::from_millis(timeout_ms), client.run(&request));
     call.await.ok()?.pop()
 }

@@ -23,7 +23,8 @@ pub struct Encoding {
 
 #[derive(Debug)]
 enum Commands {
-    /// Both replies end with the count. A count of 0 means that the key does not exist.
+    /// The replies to `incr` and `get` both end with the counter's value. A value of 0 means that
+    /// the key does not exist.
     Counter { incr: Template, get: Template },
     /// The reply to `get` ends with the value. `set_if_eq` replies like `SET … IFEQ`.
     Register { set: Template, get: Template, set_if_eq: Template },
@@ -33,7 +34,8 @@ const fn counter(suffix: &'static str, incr: Template, get: Template) -> Encodin
     Encoding { suffix, commands: Commands::Counter { incr, get } }
 }
 
-/// The suffix of a counter whose increment needs so many steps that the nodes postpone it.
+/// The key suffix of a counter whose increment script costs so many steps that the nodes postpone
+/// it until after a dry run.
 pub const LONG: &str = "@long";
 
 pub const COUNTERS: &[Encoding] = &[
@@ -42,7 +44,7 @@ pub const COUNTERS: &[Encoding] = &[
     counter("@list", &["RPUSH", "$key", "x"], &["LLEN", "$key"]),
     counter("@set", &["EVAL", ADD_MEMBER, "1", "$key"], &["SCARD", "$key"]),
     counter("@zset", &["ZINCRBY", "$key", "1", "count"], &["ZSCORE", "$key", "count"]),
-    // The ids are 0-1, 0-2 and so on.
+    // The stream IDs are 0-1, 0-2 and so on, so the new ID gives the count.
     counter("@stream", &["XADD", "$key", "0-*", "f", "x"], &["XLEN", "$key"]),
     counter("@group", &["EVAL", DELIVER_ENTRY, "1", "$key"], &["EVAL_RO", PENDING, "1", "$key"]),
     counter(
@@ -74,7 +76,8 @@ pub const REGISTERS: &[Encoding] = &[
     },
 ];
 
-/// The count field must outlive both its own earlier expiration time and the other fields.
+/// Increments the `count` field of a hash whose other fields keep expiring. `count` itself gets a
+/// TTL that is removed immediately, so it must survive.
 const INCR_AMONG_EXPIRING: &str = "local count = redis.call('HINCRBY', KEYS[1], 'count', 1)
     redis.call('HSETEX', KEYS[1], 'PX', 300, 'FIELDS', 2, 'count', count, count, 'x')
     redis.call('HPERSIST', KEYS[1], 'FIELDS', 1, 'count')
@@ -91,9 +94,9 @@ const PENDING: &str =
     "return redis.call('EXISTS', KEYS[1]) == 1 and redis.call('XPENDING', KEYS[1], 'g')[1]";
 const INCR_IN_9: &str = "redis.call('SELECT', 9) return redis.call('INCR', KEYS[1])";
 const GET_IN_9: &str = "redis.call('SELECT', 9) return redis.call('GET', KEYS[1])";
-/// Costs 4.7 million steps but takes less than a millisecond, because `loadstring` is charged per
-/// byte and fails on the first one. The increment comes first, so postponing the script must roll
-/// it back.
+/// An increment that costs 4.7 million steps but takes less than a millisecond: `loadstring` is
+/// charged for every byte of its input, but fails on the first byte. The `INCR` comes first, so
+/// postponing the script must roll it back.
 const INCR_WITH_MANY_STEPS: &str = "local count = redis.call('INCR', KEYS[1])
     local text = string.rep(string.rep(')', 256), 256)
     for i = 1, 72 do loadstring(text, '') end
@@ -114,7 +117,8 @@ pub fn of(key: &[u8]) -> Option<&'static Encoding> {
 }
 
 impl Encoding {
-    /// Panics if this encoding's model (counter or register) does not support the action.
+    /// Returns the command for an action. Panics if this encoding's model (counter or register)
+    /// does not support the action.
     pub(crate) fn command(&self, key: &Bytes, action: &Action) -> Command {
         let none = &Bytes::new();
         let (template, expected, value): (Template, _, _) = match (&self.commands, action) {
@@ -138,7 +142,8 @@ impl Encoding {
         template.iter().map(fill).collect()
     }
 
-    /// Returns `None` for an impossible reply.
+    /// Translates a reply into the response to `action`. Returns `None` if the command could never
+    /// produce this reply.
     pub(crate) fn response(&self, action: &Action, reply: &Reply) -> Option<Response> {
         match (&self.commands, action, last_part(reply)) {
             (_, Action::Get | Action::SetIfEq(..), Reply::Nil) => Some(Response::Value(None)),

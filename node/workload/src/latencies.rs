@@ -6,7 +6,8 @@ use hdrhistogram::Histogram;
 
 /// The histogram's upper bound. Longer durations are clamped to it.
 const MAX_US: u64 = 60_000_000;
-/// With two digits, a percentile is at most 1 % too high.
+/// The histogram's precision. With two significant digits, a reported percentile is at most 1% too
+/// high.
 const SIGNIFICANT_DIGITS: u8 = 2;
 
 /// A histogram of durations from 1 µs to 60 s.

@@ -18,13 +18,14 @@ use crate::history::{Action, Outcome};
 /// Maximum number of anomalies to describe. Further ones are only counted.
 const FINDINGS_MAX: usize = 20;
 
-/// The numbers that one client has written to a key: in values with `SET`, or as tokens with
-/// `APPEND`.
+/// The sequence numbers that one client has written to a key, either inside `SET` values or as
+/// `APPEND` tokens.
 #[derive(Clone, Debug, Default)]
 struct Numbers {
-    /// Numbers of acknowledged writes. If the key is written with `SET`, only the newest number.
+    /// The sequence numbers of acknowledged writes. For a key written with `SET`, only the latest
+    /// one is kept.
     acknowledged: Vec<u64>,
-    /// Numbers whose writes have an unknown outcome.
+    /// The sequence numbers of writes with an unknown outcome.
     unknown: Vec<u64>,
 }
 
@@ -58,7 +59,8 @@ const PHANTOM: &str = "phantom";
 #[derive(Clone, Debug, Default)]
 pub struct Audit {
     pub keys_checked: u64,
-    /// Number of acknowledged writes, excluding writes to shared registers.
+    /// Number of acknowledged writes, excluding writes to the registers that all clients share,
+    /// which the ledger does not track.
     pub writes_acknowledged: u64,
     pub findings: Vec<String>,
     pub findings_count: u64,

@@ -168,9 +168,9 @@ struct Worker {
 struct Intent {
     key: Bytes,
     action: Action,
-    /// The number in the value or token that the operation writes. 0 for other operations.
+    /// The sequence number in the value or token that the operation writes. 0 for other operations.
     number: u64,
-    /// Whether the history contains this operation.
+    /// Whether this operation is recorded in the history for the linearizability check.
     is_recorded: bool,
 }
 
@@ -200,8 +200,8 @@ impl Worker {
         (self.ledger, self.history)
     }
 
-    /// Chooses the next operation. Falls back to a `SET` on one of the client's own keys if it has
-    /// run out of tokens or the history is full.
+    /// Chooses the next operation. Falls back to a `SET` on one of the client's private keys if the
+    /// client has used up its `APPEND` tokens or the history is full.
     fn next_intent(&mut self) -> Intent {
         let Mix { set, incr, append, get, register } = self.spec.mix;
         let draw = self.rng.random_range(0..incr + append + get + register + set);
@@ -253,7 +253,8 @@ impl Worker {
         let (outcome, error) = match result {
             CommandResult::Done(reply) => match commands::response(&key, &action, &reply) {
                 Some(response) => (Outcome::Ok(response), String::new()),
-                // An impossible reply does not show whether the command was executed.
+                // The reply is not valid for this command, so we cannot tell whether the command
+                // was executed.
                 None => (Outcome::Unknown, "UNEXPECTED".into()),
             },
             CommandResult::Rejected(word) => (Outcome::Failed, word),

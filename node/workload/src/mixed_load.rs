@@ -27,8 +27,9 @@ use crate::transactions;
 /// After this time, the clients switch to new keys.
 const KEY_LIFETIME: Duration = Duration::from_secs(5);
 const THINK_TIME_MAX_MS: u64 = 20;
-/// After a short run, a client sends the commands that have not been covered yet. It stops after
-/// `LATE_REQUESTS_MAX` requests, or after `LATE_FAILURES_MAX` requests without a reply.
+/// At the end of a short run, a client keeps sending requests until every command has been
+/// exercised. It gives up after `LATE_REQUESTS_MAX` requests, or after `LATE_FAILURES_MAX` requests
+/// without a reply.
 const LATE_REQUESTS_MAX: usize = 5_000;
 const LATE_FAILURES_MAX: usize = 10;
 /// Client-side error code for a transaction that was not executed because its watched key changed.
@@ -64,7 +65,8 @@ pub struct Shared {
     routes: Arc<Routes>,
     stopping: AtomicBool,
     writes_ok: AtomicU64,
-    /// Replies that their command cannot produce. Each one is a bug in the cluster.
+    /// Descriptions of replies that a correct server would never send for the given command. Each
+    /// one is a bug in the cluster.
     impossible_replies: Mutex<Vec<String>>,
     /// Number of successful reads from a randomly chosen node, which may be a follower.
     follower_reads: AtomicU64,
@@ -122,9 +124,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no client panics while it holds a lock")
 }
 
-/// Returns true if a fault can cause a valid command to be rejected with this error code. A
-/// rejected `EXEC` always gets `EXECABORT`, but an invalid command in a transaction gets its own
-/// error first.
+/// Returns true if a fault can cause a valid command to be rejected with this error code.
+/// `EXECABORT` counts, because every rejected `EXEC` gets it. That hides no bugs: an invalid
+/// command in a transaction is reported with its own error first.
 fn is_caused_by_fault(word: &str) -> bool {
     is_transient(word)
         || matches!(word, "CLOSED" | "TIMEOUT" | "BROKEN" | "BUSY" | "EXECABORT" | ABORTED)
@@ -169,8 +171,8 @@ impl Clients {
         clients
     }
 
-    /// Adds one client per route that disconnects during long scripts, which produces unknown
-    /// outcomes.
+    /// Adds one client per route that deliberately disconnects during long scripts, to produce
+    /// unknown outcomes.
     pub fn with_disconnecting_clients(mut self, runtime: &Handle, seed: u64) -> Clients {
         for route in Route::ALL {
             self.add(runtime, Kind::Disconnecting, route, seed);
@@ -242,7 +244,8 @@ impl Worker {
             }
             let pause = Duration::from_millis(self.rng.random_range(0..THINK_TIME_MAX_MS));
             tokio::time::sleep(pause).await;
-            // Record a closed idle connection here, because the client would silently reconnect.
+            // If the server closed the idle connection, record an incident now, because the client
+            // would otherwise reconnect silently.
             if self.client.has_closed_connection() {
                 self.shared.routes.record_incident(
                     self.route,
@@ -336,8 +339,8 @@ impl Worker {
         self.one(key, action).await;
     }
 
-    /// Increments a new counter with two long scripts. The client may disconnect during the first
-    /// one.
+    /// Increments a new counter twice, each time with a long script. The client may disconnect
+    /// while the first script is in flight.
     async fn hang_up(&mut self) {
         let invoked_ns = self.shared.now_ns();
         let key = Bytes::from(format!("h:{invoked_ns}:{}{}", self.index, encodings::LONG));
@@ -371,10 +374,11 @@ impl Worker {
         }
     }
 
-    /// Sends two writes between two reads. The history does not capture their order, so it is
-    /// checked here.
+    /// Sends a pipeline of a read, two writes and another read. The history treats pipelined
+    /// commands as concurrent, so their order is checked here.
     async fn pipeline(&mut self) {
-        // No direct client uses the key `p`, so most of its increments have known outcomes.
+        // Only gateway clients use the key `p`. Faults are hidden from them, so most increments of
+        // `p` have known outcomes.
         let counter = if self.rng.random_bool(0.5) { self.key("c", 2) } else { self.key("p", 1) };
         let steps = [
             (counter.clone(), Action::Get),
@@ -455,8 +459,8 @@ impl Worker {
         };
         let read = (watched.clone(), Action::Get);
         let actions = match result {
-            // The history holds no responses for a transaction with an unknown outcome, so the read
-            // would check nothing. Omit it.
+            // For an unknown outcome, omit the read of the watched key: the history stores no
+            // responses for such a transaction, so the read could not be checked.
             CommandResult::Unknown(_) => actions,
             _ => std::iter::once(read).chain(actions).collect(),
         };
@@ -484,7 +488,7 @@ impl Worker {
             CommandResult::Rejected(word) => {
                 lock(&self.shared.impossible_replies)
                     .push(format!("{action:?} on {key:?} was rejected: {word}"));
-                // A script may have written before its error.
+                // The outcome is unknown, because a script may have written data before it failed.
                 Outcome::Unknown
             }
             CommandResult::Unknown(_) => Outcome::Unknown,

@@ -16,11 +16,11 @@ use table::{Capture, Expect, ROWS, Row};
 /// Returns a random number below its argument.
 pub type RandomBelow<'a> = &'a mut dyn FnMut(u64) -> u64;
 
-/// The generator. All clients in a run share it, so one client calls scripts that another loaded,
-/// usually on a different node.
+/// Generates random requests from the command table. All clients in a run share one generator, so a
+/// client calls scripts that another client loaded, usually through a different node.
 #[derive(Debug)]
 pub struct CommandGenerator {
-    /// How often each row of the table had an effect.
+    /// For each row of the command table, how many of its requests had an effect.
     effects: Vec<u64>,
     /// The SHA-1 of each script whose `SCRIPT LOAD` was acknowledged. These scripts are never sent
     /// with `EVAL`.
@@ -34,7 +34,7 @@ pub struct CommandGenerator {
 #[derive(Clone, Debug)]
 pub struct Sample {
     row: usize,
-    /// If there are several, they must be sent as one transaction.
+    /// The commands to send. If there are several, they must be sent as one transaction.
     pub commands: Vec<Command>,
 }
 
@@ -66,8 +66,8 @@ impl Default for CommandGenerator {
 }
 
 impl CommandGenerator {
-    /// Draws a request. Prefers rows that have had no effect yet, so that even short runs cover the
-    /// table.
+    /// Picks a random request. Prefers commands that have not had an effect yet, so that even short
+    /// runs cover the whole command table.
     pub fn draw(&self, below: RandomBelow<'_>) -> Sample {
         let mut rows: Vec<usize> = self.rows_without_effect().collect();
         if rows.is_empty() || below(2) == 0 {
@@ -83,7 +83,8 @@ impl CommandGenerator {
         }
     }
 
-    /// Replaces a placeholder. Returns `None` if it needs a reply that has not arrived yet.
+    /// Expands a placeholder. Returns `None` if it depends on an earlier reply, such as a script's
+    /// SHA-1, that has not arrived yet.
     fn fill(&self, row: &Row, word: &'static str, below: RandomBelow<'_>) -> Option<Bytes> {
         let text = match word {
             "$script" => row.script.replace("$number", &below(200).to_string()),
@@ -120,7 +121,8 @@ impl CommandGenerator {
             (Expect::Success | Expect::SuccessOr(_), None) => replies.iter().all(shows_effect),
             (Expect::SuccessOr(allowed), Some(word)) if word == allowed => false,
             (Expect::Error(expected), Some(word)) if word == expected => true,
-            // An earlier request in the same log entry used up the entry's steps.
+            // An earlier request in the same log entry ran too long, which reduced this request's
+            // step budget.
             (_, Some("BUSY")) => false,
             _ => return Err(format!("`{}` got the reply {reply:?}", row.name())),
         };

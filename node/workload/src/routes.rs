@@ -60,8 +60,8 @@ pub struct Incident {
     pub kind: IncidentKind,
     /// The error code, such as `CLOSED`.
     pub word: String,
-    /// The interval from the client's last request or reply to the incident. The cause lies within
-    /// it.
+    /// The interval from the client's last request or reply to the incident. The fault that caused
+    /// the incident occurred within this interval.
     pub time_ns: Range<u64>,
 }
 
@@ -81,7 +81,8 @@ impl fmt::Display for Incident {
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     pub reply_count: usize,
-    /// The incidents outside any excused period, oldest first.
+    /// The incidents, oldest first, excluding those during periods of severe faults (see
+    /// [`Routes::excuse`]).
     pub incidents: Vec<Incident>,
     pub excused_count: usize,
 }
@@ -94,7 +95,7 @@ impl Tally {
 
 #[derive(Debug)]
 pub struct Routes {
-    /// This and the arrays in `Notes` are ordered like [`Route::ALL`].
+    /// The target of each route. Like the arrays in `Notes`, it is ordered as in [`Route::ALL`].
     targets: [Target; 2],
     clock: Arc<Stats>,
     notes: Mutex<Notes>,
@@ -108,8 +109,8 @@ struct Notes {
 }
 
 impl Routes {
-    /// The timeout of `gateway` must be longer than a reroute takes. All timestamps in a run come
-    /// from `clock`.
+    /// The client timeout in `gateway` must be longer than the gateway needs to reroute a client.
+    /// All timestamps in a run come from `clock`.
     pub fn new(direct: Target, gateway: Target, clock: Arc<Stats>) -> Arc<Routes> {
         Arc::new(Routes { targets: [direct, gateway], clock, notes: Mutex::default() })
     }
@@ -126,7 +127,8 @@ impl Routes {
         self.notes().reply_counts[route as usize] += 1;
     }
 
-    /// `since_ns` is the start of [`Incident::time_ns`].
+    /// Records an incident that ends now. `since_ns` is the time of the client's last request or
+    /// reply.
     pub(crate) fn record_incident(
         &self,
         route: Route,

@@ -35,8 +35,8 @@ pub struct Workload {
     pub shares_connection: bool,
 }
 
-/// The command that a workload uses for writes. Each collection holds about 100 elements, so the
-/// collections hold as many values in total as the `SET` keys do, however long a measurement runs.
+/// The command that a workload uses for writes. Each collection stays at about 100 elements, so the
+/// total number of values matches that of the `SET` workload, however long a measurement runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Write {
     Set,
@@ -44,7 +44,7 @@ pub enum Write {
     /// One request in 100 is an `LTRIM` instead.
     Lpush,
     Zadd,
-    /// With `MAXLEN ~ 100`.
+    /// `XADD` with `MAXLEN ~ 100`.
     Xadd,
     /// Alternates between two scripts, called with `EVALSHA`. One acquires a lock with `SET NX PX`.
     /// The other compares the token and deletes the lock. Each call counts as a request.
@@ -102,8 +102,8 @@ pub struct Measured {
     pub each_second: Vec<u64>,
     /// Latencies of the requests scheduled during the measured phase.
     pub latencies: Latencies,
-    /// Open loop only: latencies of the completed round trips without a write. `write_latencies`
-    /// covers those with one.
+    /// Open loop only: latencies of the completed round trips that contained only reads.
+    /// `write_latencies` covers round trips that contained a write.
     pub read_latencies: Latencies,
     pub write_latencies: Latencies,
 }

@@ -54,8 +54,8 @@ pub async fn guarded(
         };
         match &result {
             CommandResult::Done(_) => client.put_back(connection),
-            // Do not reuse this connection. The server may still be watching the key for it, which
-            // could make the next transaction fail.
+            // Do not reuse this connection. It may still be watching the key, which could make the
+            // next transaction fail.
             CommandResult::Rejected(word) => {
                 if should_switch_node(word) || word == "TIMEOUT" || word == "CLOSED" {
                     client.switch_to_next_node();

@@ -202,7 +202,7 @@ async fn encodings_match_the_model_and_reveal_a_duplicated_or_late_write() {
 async fn waiters_and_subscribers_pass_and_deleted_elements_are_detected() {
     for deletes in [false, true] {
         let Some(redis) = redis_server().await else { return };
-        // One server stands in for two nodes.
+        // List the single server twice, so that it stands in for two nodes.
         let target = Target::open([&redis.target.nodes[..]; 2].concat());
         let routes = Routes::new(target.clone(), target.clone(), Stats::new(0));
         let actors = Actors::start(&tokio::runtime::Handle::current(), &routes, 1);

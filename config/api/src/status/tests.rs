@@ -111,7 +111,8 @@ fn node_cannot_inject_a_line_or_command_into_a_hint() {
     assert_eq!((&*status.version, &*status.rejected[0].why), ("1 hint: x", "run 'id'"));
 }
 
-/// Messages repeat some strings for each list item, so the two lengths would multiply.
+/// `paxosctl` repeats some strings for each list item, so without truncation its output would grow
+/// as string length times list length.
 #[test]
 fn long_strings_and_lists_are_truncated() {
     let json = serde_json::json!({ "name": "é".repeat(9_000), "chaos": vec![""; 9_000] });

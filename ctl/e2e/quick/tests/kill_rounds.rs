@@ -1,5 +1,5 @@
 //! Tests the project's central guarantee: every acknowledged write is executed exactly once and
-//! never lost, even when nodes are killed. PITFALLS 1, 34, 53, 82, 102.
+//! never lost, even when nodes are killed. See PITFALLS 1, 34, 53, 82, 102.
 
 use api::status::StateHash;
 use ctl::verification::agreement::compare_states;
@@ -17,8 +17,8 @@ use workload::load::{Load, Mix, Spec as LoadSpec};
 
 const ROUNDS: u64 = 20;
 const CLIENTS: usize = 8;
-/// Minimum number of acknowledged writes after each kill. Without writes, the round would prove
-/// nothing.
+/// Minimum number of writes that must be acknowledged after each node kill. A round without writes
+/// would test nothing.
 const WRITES_PER_ROUND: u64 = 50;
 /// While clients write, a node counts as caught up if it lags by fewer slots than this.
 const LAG_SLOTS_MAX: u64 = 1_000;
@@ -61,8 +61,8 @@ async fn twenty_kills_neither_lose_nor_duplicate_writes() {
         cluster.node(victim).kill();
         wait_for_writes(&load, WRITES_PER_ROUND).await;
         cluster.node(victim).start().unwrap();
-        // Wait for the restarted node in half of the rounds only. In the other rounds, the next
-        // kill happens while this node is still catching up.
+        // In half of the rounds, wait for the restarted node to catch up. In the other half, the
+        // next kill happens while it is still catching up.
         if rng.random_bool(0.5) {
             cluster.wait_for_max_lag(TIMEOUT, LAG_SLOTS_MAX).await.unwrap();
         } else {
@@ -143,8 +143,8 @@ async fn without_a_quorum_nothing_is_acknowledged() {
     for follower in &followers {
         cluster.node(*follower).kill();
     }
-    // Writes that were sent before the kill may still be acknowledged now. Wait until the clients
-    // have sent new operations and these have failed. By then, all earlier replies have arrived.
+    // Writes sent before the followers were killed may still be acknowledged. Wait until newer
+    // operations have failed, which shows that all earlier replies have arrived.
     wait_for_failures(&load).await;
     let before = load.stats().total().writes_ok;
     wait_for_failures(&load).await;
@@ -176,8 +176,8 @@ const VOLATILE_FIELDS: [&str; 14] = [
     "uptime_ms",
 ];
 
-/// An idle node must report the same status over its admin socket and over HTTP. Its metrics must
-/// contain the newest state hash of that status.
+/// Checks that each idle node reports the same status over its admin socket and over HTTP, and that
+/// its metrics show the newest state hash in that status.
 async fn assert_interfaces_agree(cluster: &TestCluster) {
     for node in &cluster.nodes {
         let ask = |args: [&str; 2]| run_node_command(node, args).unwrap();

@@ -160,13 +160,14 @@ fn the_protocol_has_no_io_no_clock_and_no_threads() {
 }
 
 /// PITFALLS 40: all nodes must compute the same result from a log entry. The result must not depend
-/// on the machine, the time, or earlier work of the process.
+/// on the machine, the time, or anything that the process did earlier.
 #[test]
 fn apply_code_uses_nothing_that_differs_between_nodes() {
     let [node, lua, store] = ["node", "lua", "store"].map(|name| Package::named(name).sources());
     let modules = ["log", "wire"];
     let mut of_node = select(&node, "crate", &modules);
-    // Only the leader computes the time, before it writes it into an entry.
+    // This module is exempt: only the leader computes the log time, which it then records in the
+    // entry.
     of_node.retain(|source| source.module != "crate::log::time");
     for source in &of_node {
         for used in source.paths.iter().filter_map(|path| child("crate", path)) {
@@ -185,17 +186,18 @@ fn apply_code_uses_nothing_that_differs_between_nodes() {
         }
     }
     let allowed = [
-        // Lua formats text into memory.
+        // Used only to format Lua text into an in-memory buffer.
         ("crate::replies", "std::io"),
-        // The error of a failed system call.
+        // Used only to read the error of a failed system call.
         ("crate::vm::machine", "std::io"),
-        // Borsh reads and writes memory with these traits.
+        // Borsh uses the `std::io` traits to read and write in-memory buffers.
         ("crate::wire::hello", "std::io"),
         ("crate::wire::record", "std::io"),
         // This thread only frees memory.
         ("crate::keyspace::table", "std::thread"),
         ("crate::keyspace::table", "spawn"),
-        // A `Duration` specifies how long a connection blocks.
+        // Used only for the `Duration` type, which holds the uptime and wall clock time that
+        // replies report.
         ("crate::spec::context", "std::time"),
     ];
     assert_eq!(found, BTreeSet::from(allowed));
@@ -207,7 +209,7 @@ fn apply_code_uses_nothing_that_differs_between_nodes() {
 fn consensus_and_data_sides_are_independent() {
     let mut node = Package::named("node").sources();
     for source in &mut node {
-        // This message is for a subscriber, not for a peer.
+        // `Frame::Message` is a Pub/Sub message, not the Paxos `Message` that is forbidden below.
         source.paths.retain(|path| !path.ends_with("Frame::Message"));
     }
     let of_data = ["data", "data_thread"];
@@ -238,8 +240,8 @@ fn modules_import_only_modules_of_lower_layers() {
     assert!(found.is_empty(), "modules import each other: {found:#?}");
 }
 
-/// An `impl` that is spread over many files can hide a cycle from the test above, because a method
-/// call needs no import.
+/// A method call needs no import, so an `impl` spread over many files can hide a cycle from the
+/// import test above. This test therefore also follows method calls.
 #[test]
 fn data_side_files_have_no_call_cycles() {
     let node = Package::named("node").sources();
@@ -294,7 +296,7 @@ fn methods_of_data(source: &Source) -> Vec<String> {
     methods
 }
 
-/// Pairs of a module and a module that it uses, each with one example.
+/// Dependency edges: maps each pair (module, module that it uses) to one example of that use.
 type Uses<'a> = BTreeMap<(&'a str, &'a str), String>;
 
 /// Finds the imports between the children of the module `parent`.
@@ -311,7 +313,7 @@ fn imports<'a>(sources: &'a [Source], parent: &str) -> Uses<'a> {
     uses
 }
 
-/// Returns the child from which the module `parent` re-exports `name`.
+/// Returns the child module from which `parent` re-exports `name`.
 fn origin<'a>(sources: &'a [Source], parent: &str, name: &str) -> Option<&'a str> {
     let mut items = sources.iter().filter(|it| it.module == parent).flat_map(|it| &it.items);
     items.find_map(|item| {
@@ -328,13 +330,14 @@ fn exports(tree: &UseTree, source: &Source, name: &str) -> bool {
         UseTree::Group(it) => it.items.iter().any(|tree| exports(tree, source, name)),
         UseTree::Name(it) => it.ident == name,
         UseTree::Rename(it) => it.rename == name,
-        // A name that follows its keyword, as in `struct Name`, is a definition.
+        // A glob exports whatever the module defines publicly, so look for three tokens such as
+        // `pub struct Name`.
         UseTree::Glob(_) => source.paths.windows(3).any(|it| it[0] == "pub" && it[2] == name),
     }
 }
 
-/// Peels off the top and bottom layers until only cycles remain, and returns an example for each
-/// remaining edge.
+/// Repeatedly removes edges that cannot be part of a cycle, because nothing uses their source or
+/// their target uses nothing. Returns the example of each remaining edge.
 fn cycles(mut uses: Uses) -> Vec<String> {
     loop {
         let count = uses.len();

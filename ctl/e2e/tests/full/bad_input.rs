@@ -151,8 +151,8 @@ async fn random_bytes_on_the_peer_port_cause_no_leader_change() {
     assert_eq!(status_of(&cluster, leader).await.ballot, ballot, "the leader must not change");
 }
 
-/// Opens 10 000 idle connections. Other clients must still be served. The node reserves some of its
-/// file descriptors for other purposes, so it needs twice as many.
+/// Opens 10 000 idle connections. Other clients must still be served. The file descriptor limit is
+/// raised to twice that number, because the node reserves some descriptors for other purposes.
 #[tokio::test]
 async fn clients_are_served_alongside_ten_thousand_idle_connections() {
     const IDLE: usize = 10_000;
@@ -177,7 +177,7 @@ async fn clients_are_served_alongside_ten_thousand_idle_connections() {
     assert_cluster_serves(&cluster, "idle").await;
     let each = resident_bytes(pid).saturating_sub(before) / IDLE as u64;
     show(&format!("{IDLE} idle connections cost the node {each} bytes each"));
-    // Check some of the idle connections, from the first to the last.
+    // Check that a sample of the idle connections, spread from first to last, still works.
     for stream in idle.iter_mut().step_by(997) {
         stream.write_all(b"PING\r\n").await.unwrap();
         let mut reply = [0; 7];
@@ -270,8 +270,8 @@ async fn refuses_to_start(cluster: &mut TestCluster, id: u32) -> String {
 }
 
 /// PITFALLS 8, 9, 27, 58: a node must reject a data directory that is unreadable or belongs to
-/// another node, while the other nodes keep running. Once its own data is restored, it must catch
-/// up.
+/// another node, while the other nodes keep running. Once the correct directory is restored, the
+/// node must catch up.
 #[tokio::test]
 async fn wrong_data_directory_is_rejected() {
     let mut cluster = start(3, |_| ()).await;
@@ -321,8 +321,8 @@ async fn wrong_data_directory_is_rejected() {
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
-/// PITFALLS 8 and 27: a node's disk was reformatted, so the node has forgotten its promises. It
-/// must not vote again, so its peers must reject it.
+/// PITFALLS 8 and 27: a node's disk was reformatted, so the node has forgotten its promises. Its
+/// votes would be unsafe, so its peers must reject it.
 #[tokio::test]
 async fn reformatted_node_is_rejected_by_its_peers() {
     let mut cluster = start(3, |_| ()).await;
@@ -351,8 +351,8 @@ async fn reformatted_node_is_rejected_by_its_peers() {
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
-/// PITFALLS 76: a node of another cluster runs at the address of a member. Both sides must reject
-/// the connection.
+/// PITFALLS 76: a node from another cluster runs at the address of one of this cluster's members.
+/// Both sides must reject the peer connection.
 #[tokio::test]
 async fn node_of_another_cluster_is_rejected() {
     let mut cluster = start(3, |_| ()).await;

@@ -1,4 +1,5 @@
-//! Checks how the binaries are built: what the builds share, and what they contain.
+//! Checks how the binaries are built: test builds reuse the dependencies of `cargo build`, and
+//! shipped binaries contain no test code.
 
 use std::collections::BTreeSet;
 
@@ -33,13 +34,14 @@ fn shipped_binaries_contain_no_test_support() {
         let tools = ["bench", "e2e", "faulty_disk", "lab", "test-support", "xtask", "plotters"];
         assert!(!tools.contains(&name), "{package}");
     }
-    // `make compile PROFILE=release` unifies the features of these packages.
+    // `make compile PROFILE=release` builds these packages together, so Cargo unifies their
+    // features.
     let release = packages("--edges=normal -p node -p ctl -p paxos-host -p xtask");
     assert!(!release.iter().any(|package| package.contains("test-util")));
 }
 
-/// Runs `.ci/setup ssh` as a non-root user on a machine without ssh, and types `answer`. Any
-/// installation would go through the fake `sudo`, which prints its arguments.
+/// Runs `.ci/setup ssh` as a non-root user on a machine without ssh, and enters `answer` at the
+/// prompt. Any installation would go through the fake `sudo`, which prints its arguments.
 fn set_up_as_user(has_sudo: bool, answer: &str) -> CommandOutput {
     let bin = tempfile::tempdir().unwrap();
     let script = r#"

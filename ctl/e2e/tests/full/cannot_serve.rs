@@ -1,5 +1,5 @@
-//! Tests that a node that cannot serve requests reports this, and that its clients find another
-//! node.
+//! Tests that a node reports when it cannot serve requests, and that its clients then switch to
+//! another node.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -81,8 +81,8 @@ async fn partitioned_node_reports_no_master_and_closes_connections_after_a_rejec
     until("a node that is ready again", async || is_ready(listen.http).await).await;
 }
 
-/// The client is connected to the partitioned node and queries it first. It has no timeout to fall
-/// back on.
+/// The client is connected to the node that gets partitioned, and also uses that node as its first
+/// sentinel. The client has no timeout, so it switches only if the node makes it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis_py_with_sentinels_leaves_a_partitioned_node() {
     let Some(python) = python() else { return };
@@ -99,7 +99,7 @@ async fn redis_py_with_sentinels_leaves_a_partitioned_node() {
     assert_eq!(application.result().await, "ok");
 }
 
-/// The follower is missing only a few slots, but they are large.
+/// The restarted follower lags by only a few slots, but their entries are large (1 MiB each).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn returning_follower_is_not_ready_until_it_has_caught_up() {
     let mut cluster = start_with_long_timeouts().await;
@@ -126,19 +126,21 @@ async fn follower_that_loses_only_its_connection_to_the_leader_returns_no_error(
     let mut reader = connect(&mut cluster, follower).await;
     assert_eq!(ask(&mut writer, "SET k v").await, Reply::Simple("OK".into()));
     partition(&cluster, follower, &[leader]);
-    // By now the node has noticed the lost connection, so it holds the requests.
+    // Give the follower time to notice the lost connection, so that it queues the following
+    // requests.
     tokio::time::sleep(Duration::from_millis(400)).await;
     let replies = tokio::join!(ask(&mut writer, "INCR n"), ask(&mut reader, "GET k"));
     assert_eq!(replies, (Reply::Integer(1), Reply::Bulk("v".into())));
     cluster.wait_for_leader(TIMEOUT, |id| id == others(leader)[1]).await.unwrap();
 }
 
-/// The node must exit with an error, so that its host agent restarts it.
+/// Blocks the leader's thread called `name`. The node must exit with an error, so that its host
+/// agent restarts it.
 async fn block_leader_thread(name: &str) {
     let mut cluster = start(3, |spec| spec.behaviour.chaos = true).await;
     let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let mut client = connect(&mut cluster, leader).await;
-    // A blocked consensus thread does not respond to this request.
+    // Ignore the result, because the request gets no response if it blocks the consensus thread.
     let _ = admin(&cluster, leader, &format!("chaos {name} 600"));
     assert!(client.call(&[b"INCR", b"n"]).await.is_err());
     until("the node exits", async || cluster.node(leader).has_exited()).await;
@@ -160,8 +162,8 @@ async fn node_with_a_blocked_consensus_thread_stops() {
     block_leader_thread("consensus").await;
 }
 
-/// Jedis and go-redis subscribe to the channel, and Lettuce to the pattern. They often do so
-/// without authenticating.
+/// Jedis and go-redis subscribe to the `+switch-master` channel, and Lettuce to the pattern `*`.
+/// They often do so without authenticating.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sentinel_clients_are_notified_of_a_new_master_and_get_nothing_else_unauthenticated() {
     let mut cluster = start_with_users(3, &[APP]).await;

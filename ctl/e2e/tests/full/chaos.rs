@@ -15,7 +15,7 @@ use test_support::wait::until;
 use workload::load::{Load, Spec as LoadSpec};
 
 const SLOWER_MS: u64 = 1_000;
-/// How long the test observes the cluster, in slow fsyncs.
+/// How long the tests observe the cluster, as a multiple of the injected fsync delay.
 const SLOW_SYNCS: u64 = 4;
 const YEAR_MS: i64 = 365 * 24 * 3_600_000;
 
@@ -98,7 +98,8 @@ async fn follower_with_a_slow_disk_causes_no_leader_change() {
     assert_no_lost_writes(load.stop().await, &cluster.target()).await;
 }
 
-/// The old leader and the other nodes ignore each other's messages, although all connections work.
+/// Simulates a partition: the old leader and the other nodes drop each other's messages, although
+/// their connections stay open.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitioned_leader_is_replaced_and_follows_when_the_fault_ends() {
     let mut cluster = start_allowing_chaos().await;
@@ -170,8 +171,8 @@ async fn clock_a_year_off_does_not_change_ttls_pitfall_107() {
             there.chaos == ["clock"] && apart_ms > YEAR_MS / 2
         })
         .await;
-        // Make the node with the wrong clock the leader, then another node, then the first one
-        // again.
+        // Test with three leaders in turn: the node with the wrong clock, another node, and the
+        // first node again.
         for to in [None, Some(off % 3 + 1), Some(off)] {
             if let Some(to) = to {
                 transfer(&mut cluster, to).await;
@@ -194,8 +195,8 @@ async fn clock_a_year_off_does_not_change_ttls_pitfall_107() {
 }
 
 /// PITFALLS 108: after a long time without a leader, all wall clocks are far ahead of the time in
-/// the log. The next leader must not expire short locks because of this. The test sets the clocks
-/// ahead instead of waiting.
+/// the log. This gap must not make the next leader expire locks with short TTLs. The test sets the
+/// clocks ahead instead of waiting.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn election_expires_no_short_lock_pitfall_108() {
     const AHEAD_MS: i64 = 55_000;

@@ -1,12 +1,12 @@
 //! Tests unmodified Redis clients in cluster mode across a leader change. The clients are given
-//! only follower addresses and must discover the leader. Afterward they may still hold the
-//! addresses of dead nodes and previous leaders (PITFALLS 38 and 39).
+//! only follower addresses and must discover the leader. After the change, they may still have the
+//! addresses of dead nodes and previous leaders cached (PITFALLS 38 and 39).
 //!
 //! These clients are connected directly to the leader that gets killed. Some libraries retry writes
 //! automatically when a connection closes (PITFALLS 82), so a counter may exceed the number of
-//! acknowledged increments, but must never be lower. The tests check this, and that each client
-//! finishes within a time limit. `plain_clients.rs` shows that clients of the other nodes get exact
-//! counts.
+//! acknowledged increments, but must never be lower. The tests check this bound, and that each
+//! client finishes within a time limit. `plain_clients.rs` shows that clients connected to a
+//! surviving node get exact counts.
 
 mod resends;
 
@@ -150,7 +150,8 @@ pub(crate) fn node_js(argument: &str) -> Option<Command> {
     is_installed("node-redis", "sh", &["-c", test]).then_some(command)
 }
 
-/// Returns the Python with redis-py that `.ci/setup` installs.
+/// Returns the path of the Python interpreter that `.ci/setup` installs, or `None` if it cannot
+/// import redis-py.
 pub(crate) fn python() -> Option<&'static str> {
     let python = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/python/bin/python3");
     let has_redis = works(python, &["-c", "import redis"]);
@@ -190,8 +191,8 @@ async fn redis_py() {
 async fn node_redis() {
     let Some(command) = node_js(&path_of("node_redis.js")) else { return };
     // node-redis refreshes its list of nodes only after a redirect. It queues commands for a dead
-    // node until that node is back (node-redis #2806). The cluster cannot prevent this, so the
-    // killed leader comes back in this test.
+    // node until that node restarts (node-redis #2806). The cluster cannot work around that, so
+    // this test restarts the killed leader.
     through_a_leader_change("node-redis", command, Killed::Restarts).await;
 }
 
@@ -280,7 +281,7 @@ async fn redis_cli_finds_the_whole_keyspace_from_any_node() {
 }
 
 /// Pauses the leader until another node is elected, then resumes it as a follower. Clients may
-/// still send it commands, and it must serve them.
+/// still send commands to the old leader, which must serve them.
 async fn depose_by_pausing(cluster: &mut TestCluster) {
     let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     cluster.node(leader).pause();

@@ -17,7 +17,8 @@ fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("compatibility").join(name)
 }
 
-/// Returns the lines of a file. With `FORMATS=write`, first adds the lines of `today` to it.
+/// Returns the lines of the file `name` in the `compatibility` directory. If the environment has
+/// `FORMATS=write`, first adds the lines in `today` to the file.
 fn recorded(name: &str, today: &BTreeSet<String>) -> BTreeSet<String> {
     let text = fs::read_to_string(path(name)).unwrap();
     let mut lines = BTreeSet::from_iter(text.lines().map(str::to_owned));
@@ -43,7 +44,8 @@ fn add_fields(place: &str, json: &Value, lines: &mut BTreeSet<String>) {
             "list"
         }
         Value::Object(fields) => {
-            // Plans and host facts are not a stable interface, and the keys of `words` are data.
+            // Skip these fields: plans and host facts are not a stable interface, and the keys of
+            // the `words` object are data rather than field names.
             for (name, value) in fields
                 .iter()
                 .filter(|(name, _)| !matches!(name.as_str(), "plan" | "steps" | "facts" | "words"))
@@ -56,13 +58,14 @@ fn add_fields(place: &str, json: &Value, lines: &mut BTreeSet<String>) {
     lines.insert(format!("{place} {kind}"));
 }
 
-/// Checks that the output of a command still has its recorded fields. `null` matches any type.
+/// Checks that the JSON output of a command still has all the fields recorded in `json.txt`, with
+/// the same types. `null` matches any type.
 #[track_caller]
 pub(crate) fn check_json(command: &str, stdout: &str) {
     let (prefix, mut today) = (format!("{command}: "), BTreeSet::new());
     for line in stdout.lines() {
         let json: Value = serde_json::from_str(line).expect("each line is JSON");
-        // These events depend on the speed of the machine.
+        // Skip these events, because whether they occur depends on the speed of the machine.
         if !matches!(json["event"].as_str(), Some("tick" | "warnings")) {
             add_fields(&prefix, &json, &mut today);
         }

@@ -29,7 +29,8 @@ use e2e::local_cluster::{
     TIMEOUT, TestCluster, admin, current_leader, repaired_count, scrub, spec, start, status_of,
 };
 
-/// Formats three nodes without starting them. The first nodes keep their directories on `disks`.
+/// Formats three nodes without starting them. Each entry of `disks` holds the directory of one
+/// node, starting with n1.
 fn prepare(disks: &[Btrfs], change: impl FnOnce(&mut Spec)) -> TestCluster {
     let dir = TempDir::with_prefix("paxos-test-").unwrap();
     for (id, disk) in (1..).zip(disks) {
@@ -60,7 +61,8 @@ fn file_of(cluster: &TestCluster, id: u32, kind: Kind) -> PathBuf {
     })
 }
 
-/// Makes a node write another snapshot. It must have applied a write since the previous one.
+/// Makes node `id` write a new snapshot, and waits for it. The node must have applied a write since
+/// its previous snapshot.
 async fn take_snapshot(cluster: &TestCluster, id: u32) {
     let request = |below: u64| {
         let response = admin(cluster, id, &format!("snapshot {below}")).ok()?;
@@ -71,7 +73,8 @@ async fn take_snapshot(cluster: &TestCluster, id: u32) {
     until("a new snapshot", async || request(previous + 1) > Some(previous)).await;
 }
 
-/// Returns a single-node cluster that holds these keys, and the path of its snapshot of them.
+/// Starts a single-node cluster, writes `count` keys and takes a snapshot. Returns the cluster and
+/// the path of the snapshot.
 async fn cluster_with_snapshot(keys: &mut Keys, count: usize) -> (TestCluster, PathBuf) {
     let cluster = start(1, |_| ()).await;
     keys.write(&cluster, 1, count).await;
@@ -83,7 +86,7 @@ async fn cluster_with_snapshot(keys: &mut Keys, count: usize) -> (TestCluster, P
 /// Makes n1 the leader and has it change a cluster setting.
 async fn change_setting_at_n1(cluster: &mut TestCluster) {
     until("the new setting", async || {
-        // A request can fail while the leader changes.
+        // Ignore errors and retry, because a request can fail during a leader change.
         let _ = match current_leader(cluster).await {
             Some(1) | None => admin(cluster, 1, "member settings --drift-percent 25"),
             Some(leader) => admin(cluster, leader, "transfer 1"),
@@ -94,7 +97,7 @@ async fn change_setting_at_n1(cluster: &mut TestCluster) {
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
-/// Returns a node's open segment and the offset of this key in it.
+/// Returns the path of a node's open journal segment, and the offset of `key` in that file.
 fn locate_key(cluster: &TestCluster, id: u32, key: &str) -> (PathBuf, usize) {
     let segment = file_of(cluster, id, Kind::OpenSegment);
     let offset = test_support::wait::blocking::eventually("the key in the journal", || {
@@ -159,7 +162,8 @@ async fn restored_nodes_that_lose_their_first_snapshot_fetch_it() {
         let copy = cluster.node(id).data_dir().join("backup-copy");
         assert!(copy.exists());
         cluster.node(id).start().unwrap();
-        // `until` polls too slowly: the node would finish starting before it is killed.
+        // Poll in a tight loop. `until` is so slow that the node would finish starting before we
+        // could kill it.
         let began = Instant::now();
         while copy.exists() {
             assert!(began.elapsed() < TIMEOUT, "n{id} did not install the backup");
@@ -169,12 +173,13 @@ async fn restored_nodes_that_lose_their_first_snapshot_fetch_it() {
         fs::remove_file(file_of(&cluster, id, Kind::NewestSnapshot)).unwrap();
     }
 
-    // These two nodes are a quorum, but only n3 has the data.
+    // n1 and n2 form a quorum, but only n3, which is still down, has the restored data.
     cluster.node(1).start().unwrap();
     cluster.node(2).start().unwrap();
     let has_peer = |status: NodeStatus| status.peers.iter().any(|peer| peer.connected);
     until("n1 and n2 are connected", async || has_peer(status_of(&cluster, 1).await)).await;
-    // A node holds each read for a few seconds, which is enough for an election.
+    // A node queues each read for a few seconds while it has no leader, which gives n1 and n2
+    // enough time for an election.
     for id in [1, 2] {
         let result = client_of(&cluster, id).call(&[b"GET", keys.name(0).as_bytes()]).await;
         assert!(
@@ -215,12 +220,13 @@ async fn unreadable_old_write_on_two_nodes_is_repaired() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_read_for_a_lagging_peer_starts_the_repair() {
-    // With this window, only the newest writes stay in memory.
+    // With such a small window, only the newest writes stay in memory, so a lagging peer must be
+    // served from the journal.
     let mut cluster = start(3, |spec| spec.behaviour.window_bytes = 64 << 10).await;
     stop_node(&mut cluster, 3).await;
     let mut keys = Keys::new("key");
     keys.write(&cluster, 1, 300).await;
-    // n3 may ask either peer.
+    // Corrupt the journals of both peers, because n3 may catch up from either one.
     for id in [1, 2] {
         let (segment, offset) = locate_key(&cluster, id, &keys.name(100));
         flip_bit(&segment, offset);

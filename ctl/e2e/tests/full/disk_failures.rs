@@ -101,9 +101,10 @@ async fn failed_fsync_stops_the_process_and_is_never_retried_pitfall_2() {
     assert_no_lost_writes(finished, &cluster.target()).await;
 }
 
-/// PITFALLS 3, 61: a journal byte changes after it was fsynced, and no intact marker follows it.
-/// The node must refuse to start, without modifying any file. Its message must name the file, the
-/// offset of the corruption, and the command that rebuilds the node from its peers.
+/// PITFALLS 3, 61: a journal byte changes after it was fsynced, and no intact marker (a record that
+/// summarizes all earlier records) follows it. The node must refuse to start, without modifying any
+/// file. Its message must name the file, the offset of the corruption, and the command that
+/// rebuilds the node from its peers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corrupt_journal_is_reported_with_its_offset_and_a_remedy() {
     let mut cluster = start(3, |_| ()).await;
@@ -138,7 +139,7 @@ async fn corrupt_journal_is_reported_with_its_offset_and_a_remedy() {
 
 /// PITFALLS 75: two of three nodes have lost their disks and were reformatted. They start before
 /// the third node. They must not form a new cluster, although they are a majority. There must be no
-/// leader until the operator decides.
+/// leader until an operator intervenes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reformatted_majority_forms_no_second_cluster_pitfall_75() {
     let mut cluster = start(3, |_| ()).await;
@@ -157,7 +158,7 @@ async fn reformatted_majority_forms_no_second_cluster_pitfall_75() {
         let output = last_lines(&cluster.node(id).log_path(), 6);
         assert!(output.contains("If the directory was reformatted"), "{output}");
     }
-    // The third node still has its data. It keeps the data and waits for a quorum.
+    // The third node, whose disk is intact, must keep its data and wait for a quorum.
     cluster.node(intact_node).start().unwrap();
     let status = status_of(&cluster, intact_node).await;
     assert!(status.leader.is_none() && status.chosen_slot > 0, "{status:?}");
@@ -171,8 +172,8 @@ async fn assert_others_serve(cluster: &mut TestCluster, client: &mut Client) {
     .await;
 }
 
-/// Corrupts the journal by flipping a bit in the last marker of its fullest file. Returns the
-/// file's path and the offset of the byte.
+/// Corrupts the journal by flipping a bit in the last marker record of its fullest segment file.
+/// Returns the file's path and the offset of the byte.
 fn corrupt_journal(journal: &Path) -> (PathBuf, u64) {
     let files = fs::read_dir(journal).unwrap().map(|entry| entry.unwrap().path());
     let written = |path: &PathBuf| {
@@ -181,7 +182,8 @@ fn corrupt_journal(journal: &Path) -> (PathBuf, u64) {
     };
     let segment = files.filter(|path| path.is_file()).max_by_key(written).expect("a segment");
     let mut bytes = fs::read(&segment).unwrap();
-    // A stopping node writes a marker, a seal, and an echo of this seal.
+    // On shutdown, a node appends three groups: a marker, a seal, and an echo of that seal. The
+    // marker is therefore the third group from the end.
     let mut groups = (0..written(&segment)).rev().filter(|at| bytes[*at..].starts_with(b"GRP1"));
     let offset = groups.nth(2).expect("a marker") + 60;
     bytes[offset] ^= 1;

@@ -46,8 +46,8 @@ const SHARED_KEY: &str = "common";
 /// State that the test and all clients share.
 #[derive(Default)]
 struct Shared {
-    /// For each node, a counter that is incremented before each kill and after each restart, so it
-    /// is odd while the node is down.
+    /// For each node, a counter that is incremented before each kill and after each restart. An odd
+    /// value means that the node is down.
     lives: [AtomicU64; NODES],
     /// For each client, the number of completed requests. A request is one command or one pipeline.
     requests: [AtomicU64; CLIENTS],
@@ -72,7 +72,8 @@ async fn clients_of_surviving_nodes_get_exact_replies_through_all_faults() {
         default_timeouts(spec);
         spec.behaviour.chaos = true;
         spec.behaviour.hold_ms = 30_000;
-        // Keep the whole log, because a node that installs a snapshot may close connections.
+        // Avoid snapshots, so that no log is trimmed. A node that catches up by installing a
+        // snapshot may close client connections.
         spec.behaviour.snapshot_every_bytes = 1 << 30;
     })
     .await;
@@ -96,7 +97,8 @@ async fn clients_of_surviving_nodes_get_exact_replies_through_all_faults() {
     assert!(increments.is_sorted_by(|a, b| a < b), "two increments got the same reply");
     let killed: usize = results.iter().map(|one| one.killed).sum();
     let value = counter(&mut Client::new(cluster.target(), 0), SHARED_KEY).await as usize;
-    // Each connection to a killed node may have had one increment without a reply.
+    // Each connection to a killed node may have had one increment that was executed but got no
+    // reply.
     let possible = increments.len()..=increments.len() + killed;
     assert!(possible.contains(&value), "the counter is {value}, but must be in {possible:?}");
     let mut resent = 0.0;
@@ -126,8 +128,8 @@ async fn all_clients_continue(shared: &Shared, clients: &mut JoinSet<Results>) {
     .await;
 }
 
-/// Injects a fault and clears it after `duration`. With `deposes`, that time starts once another
-/// node is the leader.
+/// Injects a fault and clears it after `duration`. If `deposes` is set, `duration` counts from when
+/// another node has become the leader.
 async fn inject(
     cluster: &mut TestCluster,
     shared: &Shared,
@@ -180,7 +182,8 @@ async fn run_client(number: usize, address: String, shared: Arc<Shared>) -> Resu
             sleep(Duration::from_millis(10)).await;
             continue;
         };
-        // Use new keys, because the last write to a killed node may still be executed.
+        // Use fresh keys for each connection, because the last write sent to the killed node may
+        // still be executed and change the old keys.
         let keys = OwnKeys { name: format!("{number}:{life}"), count: 0, text: String::new() };
         if let Err(lost) = send_requests(number, connection, keys, &shared, &mut results).await {
             assert_ne!(

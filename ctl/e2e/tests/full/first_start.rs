@@ -8,8 +8,8 @@ use tempfile::TempDir;
 use test_support::wait::until;
 
 /// `format` was interrupted after creating the node's identity but before creating its journal.
-/// Such a node has never promised anything, so it may create the journal on its first start. This
-/// must work even if earlier starts failed.
+/// Such a node has never made a Paxos promise, so it may create the journal on its first start.
+/// This must work even if earlier starts failed.
 #[tokio::test]
 async fn first_start_completes_an_interrupted_format() {
     let dir = TempDir::with_prefix("paxos-test-").unwrap();

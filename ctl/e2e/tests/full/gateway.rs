@@ -37,7 +37,8 @@ async fn gateway_at_leader(cluster: &mut TestCluster, options: &str) -> (u32, Ga
     (leader, gateway)
 }
 
-/// Each read must see exactly the writes before it.
+/// Sends a pipeline of 20 `INCR` and `GET` pairs, and checks that each `GET` sees exactly the
+/// increments before it.
 fn count_in_a_pipeline(client: &mut Client, count: &mut u64) {
     client.send(&["INCR n|GET n"; 20].join("|"));
     for _ in 0..20 {
@@ -117,7 +118,8 @@ async fn gateway_waits_for_its_cluster_and_replies_before_it_stops() {
     worker.send("BLPOP jobs 0");
     until_blocked(&cluster, 1).await;
     let large = writer.set_large();
-    // The replies do not fit in the socket buffers, so the `INCR` is still pending.
+    // The 20 large replies do not fit in the socket buffers, so the final `INCR` is still pending
+    // when the gateway is told to stop.
     let pipeline = format!("PING|{}INCR n", "GET large|".repeat(20));
     writer.call(&pipeline, "+PONG");
     not_reading.call(&pipeline, "+PONG");

@@ -1,5 +1,5 @@
-//! Tests a real cluster with greedy clients. Each kind of client requests as much as the protocol
-//! allows, or does not read its replies. `cargo xtask greedy` measures how long other clients wait.
+//! Tests a real cluster with greedy clients, which either request as much as the protocol allows or
+//! never read their replies. `cargo xtask greedy` measures how long they make other clients wait.
 
 use std::time::Duration;
 

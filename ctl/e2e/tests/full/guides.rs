@@ -102,7 +102,8 @@ pub(crate) fn commands() -> BTreeSet<String> {
     let mut commands = BTreeSet::new();
     for mut guide in Guide::all() {
         if guide.path.ends_with("CHANGELOG.md") {
-            // Sections for past releases use the commands as they were then.
+            // Ignore the sections for past releases, which may use commands that have since
+            // changed.
             let released = guide.text.match_indices("\n## ").nth(1).expect("a second section");
             guide.text.truncate(released.0);
         }
@@ -131,7 +132,8 @@ fn read_all_files(place: &Path) -> Vec<String> {
         return vec![String::from_utf8_lossy(&bytes).into_owned()];
     };
     let paths = entries.map(|entry| entry.expect("read a project directory").path());
-    // The fuzzer has its own build directory.
+    // Skip `target` directories, because the fuzzer has a separate build directory inside the
+    // source tree.
     paths.filter(|path| !path.ends_with("target")).flat_map(|path| read_all_files(&path)).collect()
 }
 
@@ -143,7 +145,8 @@ fn tests() -> String {
 /// Returns the error message if `paxosctl` rejects these arguments. The appended `--help` makes it
 /// exit after parsing them, so the command never runs.
 pub(crate) fn parse_error(arguments: &str) -> Option<String> {
-    // `exec` and `call` would pass on a `--help` after `--`.
+    // Drop everything after `--`, because `exec` and `call` would forward a `--help` there instead
+    // of handling it.
     let own = arguments.split(" -- ").next().expect("split yields at least one part");
     let script = format!("exec \"$0\" {own} --help");
     let output = Command::new("sh").args(["-c", &script, paxosctl_binary()]).output();
@@ -180,7 +183,8 @@ fn named_commands(text: &str) -> Vec<String> {
     text.split(concat!('`', "paxosctl ")).skip(1).map(command).collect()
 }
 
-/// Messages, comments, scripts, alerts and the status page also mention `paxosctl` commands.
+/// Checks the `paxosctl` commands mentioned outside the guides: in messages, comments, scripts,
+/// alerts and the status page.
 #[test]
 fn messages_name_existing_commands() {
     let places = [".ci", "Makefile", "config", "ctl", "deploy", "hosts", "monitoring", "node"];
@@ -233,7 +237,7 @@ fn make_knows_every_command_of_the_guides() {
     }
 }
 
-/// Covers the guides, the messages, the scripts and the workflows.
+/// Checks every `cargo xtask` command in the guides, messages, scripts and CI workflows.
 #[test]
 fn xtask_accepts_every_command_that_is_named() {
     let places = [".ci", ".github", "config", "ctl", "deploy", "hosts", "monitoring", "node"];
@@ -251,7 +255,8 @@ fn xtask_accepts_every_command_that_is_named() {
     for call in calls {
         let words = Vec::from_iter(call.split_whitespace().chain(["--help"]));
         let output = crate::dev_tools::xtask(&words);
-        // The split above removed the quoted or computed value of a known option.
+        // Accept a missing option value: the split above cuts a command off before a quoted or
+        // computed value.
         let is_truncated = output.stderr.contains("a value is required for");
         assert!(output.code == 0 || is_truncated, "{call}: {}", output.stderr);
     }
@@ -283,8 +288,8 @@ fn links_point_to_existing_files_and_sections() {
     assert!(seen > 100, "only {seen} links were found");
 }
 
-/// The design documents mention files without linking them, relative to `node/` or the repository
-/// root.
+/// Checks that the source files named in the design documents exist. These paths are not links, and
+/// are relative to `node/` or the repository root.
 #[test]
 fn design_names_existing_files() {
     let mut seen = 0;
@@ -305,7 +310,8 @@ fn design_names_existing_files() {
     assert!(seen > 100, "only {seen} files were found");
 }
 
-/// The Paxos README for students links each function, type and scenario name to its file.
+/// The Paxos README links each function, type and scenario name to a file. Checks that the file
+/// exists and defines that name.
 #[test]
 fn paxos_readme_names_existing_code_and_scenarios() {
     let directory = checkout().join("node/paxos");

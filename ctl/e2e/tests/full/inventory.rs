@@ -106,10 +106,11 @@ fn paths_that_other_tools_would_misread_are_rejected() {
         CommandOutput::of(command.args(line.split(' ')).current_dir(current).output().unwrap())
     };
     let plain = |line: &str| run(directory.path(), &format!("-i mine.toml {line}"));
-    // Prometheus would treat the path as a glob, and also read the rules in `run1`.
+    // Prometheus would treat `run[1]` as a glob, which also matches the rules in a directory
+    // `run1`.
     plain("monitor render --dir run[1]").expect(2).prints("its path contains '['");
-    // The ssh and Prometheus configurations would point to a different directory, with U+FFFD in
-    // its name.
+    // A non-UTF-8 path would be written to the ssh and Prometheus configurations with U+FFFD
+    // replacing the invalid byte, and would then point to the wrong directory.
     let latin = directory.path().join(OsStr::from_bytes(b"caf\xe9"));
     std::fs::create_dir(&latin).unwrap();
     std::fs::copy(&path, latin.join("mine.toml")).unwrap();

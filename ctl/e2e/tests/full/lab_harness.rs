@@ -209,10 +209,11 @@ impl Site {
         }
     }
 
-    /// Runs a command repeatedly, interrupting each run at the first step that no earlier run
-    /// reached. A step is a new phase or a new progress line about a host. `interruptions` selects
-    /// the interruption for each step. After each one, calls `check` with its kind and the step's
-    /// line. Returns the output of the first uninterrupted run.
+    /// Tests recovery by running a command repeatedly, and interrupting each run at the first step
+    /// that no earlier run reached. A step is a new phase or a new progress line about a host.
+    /// `interruptions` selects how each step is interrupted. After each interruption, calls `check`
+    /// with the kind of interruption and the step's output line. Returns the output of the first
+    /// uninterrupted run.
     pub(crate) fn interrupt_at_each_step(
         &self,
         inventory: &Path,
@@ -260,7 +261,8 @@ impl Site {
 
     /// Kills all ssh connections to a host. Its sshd keeps accepting new ones.
     fn drop_ssh(&self, host: &str) {
-        // Since OpenSSH 9.8, per-connection processes have their own name.
+        // Since OpenSSH 9.8, the per-connection processes are named `sshd-session` instead of
+        // `sshd`.
         self.lab.kill_processes(host, "sshd-session").unwrap();
         for pid in self.lab.processes(host, "sshd").unwrap() {
             if !command_line(pid).contains("[listener]") {
@@ -350,7 +352,8 @@ impl Site {
     }
 }
 
-/// `up` prompts before using a host whose disk is in memory, and `/tmp` is a tmpfs on some systems.
+/// Creates a temporary directory that is not on a tmpfs, as `/tmp` is on some systems.
+/// `paxosctl up` would prompt before using a host whose storage is in memory.
 fn disk_backed_tempdir() -> tempfile::TempDir {
     const TMPFS: rustix::fs::FsWord = 0x0102_1994;
     let usual = std::env::temp_dir();

@@ -1,6 +1,6 @@
-//! Tests a fork with real nodes: the cluster continues from a stale disk while the only node with
-//! the newest writes is down. When that node returns, it saves those writes to a file, and the
-//! operator recovers them by following `last-copy.md`.
+//! Tests a forked history with real nodes: the cluster resumes from a stale disk while the only
+//! node that has the newest writes is down. When that node returns, it saves its state to a file,
+//! from which the operator recovers the lost writes by following `last-copy.md`.
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpStream};
@@ -28,7 +28,8 @@ async fn write(cluster: &TestCluster, prefix: &str, count: i64, value: &[u8]) {
     }
 }
 
-/// Returns a cluster in which n1 and n3 have continued without the keys `user:*`. n2 has just started.
+/// Returns a cluster with a forked history: n1 and n3 have continued without the acknowledged keys
+/// `user:*`. n2, the only node that has those keys, has just been restarted.
 async fn forked_cluster() -> TestCluster {
     let mut cluster = start(3, |spec| {
         // `paxosctl -i DIRECTORY` expects the nodes at this address.
@@ -64,7 +65,8 @@ async fn forked_cluster() -> TestCluster {
     cluster
 }
 
-/// Waits until n2 has caught up, and returns the path of the file that it reports.
+/// Waits until n2 has caught up, and returns the path of the file in which n2 saved its state from
+/// before the fork.
 async fn saved_file(cluster: &TestCluster) -> String {
     write(cluster, "last", 1, b"available").await;
     let slot = status_of(cluster, 3).await.applied_slot;
@@ -136,14 +138,16 @@ async fn keys_lost_in_a_fork_are_imported_from_the_saved_state() {
     assert_eq!(value, Reply::Bulk("acknowledged".into()));
 }
 
-/// n2 is killed while it is still waiting for witnesses, before its event loop has run.
+/// n2 is killed just after it has rejected its stale peer, while it is still waiting for witnesses
+/// and before its event loop has run. After a restart, it must still save its state to a file.
 #[tokio::test]
 async fn node_that_is_killed_right_after_the_rejection_still_saves_its_state() {
     let mut cluster = forked_cluster().await;
     cluster.node(2).kill();
     let snapshots = cluster.node(2).data_dir().join("snapshots");
     let names = Vec::from_iter(fs::read_dir(snapshots).unwrap().map(|it| it.unwrap().file_name()));
-    // On a busy machine, the kill may come after the node has saved its state.
+    // Accept either the stale-peer marker or the last-copy file, because on a busy machine the node
+    // may write the latter before it is killed.
     let is_evidence = |name: &str| name == "stale-peer-1" || name.starts_with("last-copy-");
     assert!(names.iter().any(|name| is_evidence(name.to_str().unwrap())), "{names:?}");
     cluster.node(2).start().unwrap();

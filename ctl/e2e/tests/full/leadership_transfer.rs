@@ -124,7 +124,8 @@ async fn failovers(cluster: &mut TestCluster, id: u32) -> f64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn crash_counts_as_a_failover_but_rolling_restart_does_not() {
     let mut cluster = start_with_long_timeouts().await;
-    // On a busy machine, cluster startup may have needed more than one election.
+    // Record the initial counts, which may not be zero: on a busy machine, cluster startup can take
+    // more than one election.
     let mut expected = BTreeMap::new();
     for id in 1..=3 {
         expected.insert(id, failovers(&mut cluster, id).await);
@@ -207,8 +208,8 @@ async fn transfer_to_a_node_that_cannot_lead_is_rejected() {
         assert!(rejection.contains(reason), "{rejection}");
     }
     cluster.node(follower).kill();
-    // Wait first: a transfer requested before the leader notices could end its ballot and get the
-    // third node elected.
+    // Wait until the leader notices that the follower is dead. Otherwise it could start the
+    // transfer and give up its ballot, and the third node might be elected.
     until("the leader notices the dead node", async || {
         let status = cluster.nodes[leader as usize - 1].status().await;
         status.is_some_and(|status| status.peers.iter().any(|p| p.id == follower && !p.connected))

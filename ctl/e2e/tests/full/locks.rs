@@ -1,7 +1,8 @@
 //! Tests the locking recipe in `node/clients/locks.md`. A TTL alone does not guarantee mutual
 //! exclusion: the holder may be paused until the lock expires, and then continue as if it still
 //! held it. Each holder therefore also gets a fencing token when it acquires the lock. The
-//! protected resource remembers the highest one it has seen and rejects lower ones (PITFALLS 83).
+//! protected resource remembers the highest token it has seen and rejects lower tokens (PITFALLS
+//! 83).
 
 use std::time::{Duration, Instant};
 
@@ -110,9 +111,8 @@ async fn lifetime(client: &mut Client, command: &str) -> Duration {
     began.elapsed()
 }
 
-/// Keys expire by a clock that the leader writes into the log. This clock stops while the cluster
-/// has no leader. A key that is set after the next election must still live exactly as long as the
-/// client asked.
+/// Key expiry uses a clock that the leader writes into the log, and that stops while the cluster
+/// has no leader. A key that is set after such a pause must still live for exactly its TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_set_after_a_leaderless_period_get_their_full_ttl() {
     const DOWN: Duration = Duration::from_secs(3);

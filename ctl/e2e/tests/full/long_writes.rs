@@ -29,7 +29,8 @@ async fn connect(cluster: &TestCluster, id: u32) -> Connection {
     Connection::open(&cluster.client_addresses()[id as usize - 1], TIMEOUT).await.unwrap()
 }
 
-/// Returns a value whose parts all differ.
+/// Returns a value made of 256 parts that all differ, so that a missing or reordered part is
+/// noticed.
 fn value() -> Vec<u8> {
     Vec::from_iter((0..=u8::MAX).map(|byte| vec![byte; VALUE_BYTES / 256])).concat()
 }
@@ -51,8 +52,9 @@ mod alone_on_machine {
     }
 }
 
-/// A follower forwards the rest of its write to the next leader. The write sent to the killed
-/// leader gets no reply.
+/// The leader is killed during two large writes. For the write sent to a follower, the follower
+/// must forward the remaining parts to the new leader. The write sent to the killed leader may get
+/// no reply, and must be applied completely or not at all.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn write_of_64_mib_is_atomic_when_the_leader_is_killed() {
     let (mut cluster, leader) = cluster(|_| ()).await;

@@ -30,8 +30,8 @@ pub(crate) fn documented(command: &str, more: &[&str]) -> CommandOutput {
 
 /// Runs `make` without the test's environment variables, which a user would not have.
 pub(crate) fn make(words: &[&str]) -> CommandOutput {
-    // A lab may have changed this process's umask. A shared checkout must stay writable for its
-    // group.
+    // Derive the umask from the checkout's permissions, so that a shared checkout stays
+    // group-writable. This process's umask is unreliable, because a lab test may have changed it.
     let umask = !checkout().metadata().expect("the checkout exists").mode() & 0o777;
     let mut command = Command::new("sh");
     command.args(["-c", &format!("umask {umask:03o}; exec make \"$@\""), "sh"]);
@@ -51,9 +51,9 @@ pub(crate) fn documented_xtask(command: &str, more: &[&str]) -> CommandOutput {
     crate::dev_tools::xtask(&[&Vec::from_iter(words.split(' ')), more].concat())
 }
 
-/// Finds a base port that is free along with the next 200 ports, which a benchmark needs. All of
-/// them are below the ephemeral range. A UDP socket on the base port reserves them against other
-/// tests until this process exits.
+/// Finds a base port that is free along with the next 200 ports, which a benchmark needs. All these
+/// ports are below the ephemeral range. A UDP socket on the base port keeps other tests from
+/// picking the same range until this process exits.
 pub(crate) fn free_base_port() -> u16 {
     let reserve = |base: u16| {
         let reservation = UdpSocket::bind(("127.0.0.1", base)).ok()?;

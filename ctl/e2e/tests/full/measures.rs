@@ -2,8 +2,9 @@
 //! snapshot or from the journal alone. The numbers are printed, not checked. The tests check that
 //! each step happened, that nothing was lost, and that the leader did not change.
 //!
-//! `cargo xtask measures` produces the numbers for a report, with a million keys and a release build. It
-//! also runs the ignored tests. A normal test run uses a small store, so its numbers mean nothing.
+//! `cargo xtask measures` produces reportable numbers, using a million keys and a release build,
+//! and also runs the ignored tests. A normal test run uses a small store, so its numbers mean
+//! nothing.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -43,8 +44,8 @@ const FEW: Writers = Writers { connections: 2, pipeline: 1 };
 /// The test observes the cluster in windows of this length. For each window, it records whether a
 /// snapshot was written.
 const WINDOW: Duration = Duration::from_millis(500);
-/// Number of windows in a period. A period is roughly as long as it takes to snapshot a million
-/// keys. The test compares write stalls in periods with and without a snapshot.
+/// Number of [`WINDOW`]s in a period, the unit over which the test compares write stalls with and
+/// without a snapshot. A period lasts roughly as long as a snapshot of a million keys takes.
 const WINDOWS: usize = 8;
 
 #[derive(Clone, Copy)]
@@ -58,8 +59,8 @@ fn keys() -> u64 {
     number_from_env("KEYS").unwrap_or(20_000)
 }
 
-/// Duration of each observation. It is longer for a large store, because only the numbers of a
-/// large store matter.
+/// Returns how long to measure each phase. A small store gets a short time, because its numbers are
+/// not meaningful anyway.
 fn observation_time() -> Duration {
     Duration::from_secs(if keys() >= 100_000 { 15 } else { 2 })
 }
@@ -69,7 +70,7 @@ fn observation_time() -> Duration {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_store_handles_a_join_snapshots_and_restarts() {
     let mut cluster = start(3, |spec| {
-        // There are several snapshots while the store is filled.
+        // Choose an interval that triggers several snapshots while the store is being filled.
         spec.behaviour.snapshot_every_bytes = (keys() * WRITE_BYTES / 4).max(1 << 20);
         spec.behaviour.segment_bytes = spec.behaviour.snapshot_every_bytes.min(64 << 20);
         spec.behaviour.command_bytes_max = 256 << 10;
@@ -131,9 +132,9 @@ async fn large_store_handles_a_join_snapshots_and_restarts() {
         ms(taking.longest),
         ms(quiet.longest),
     ));
-    // Compare the medians of the gaps between acknowledged writes. The longest gap depends too much
-    // on chance. A CPU quota distorts both medians: it stops a busy virtual machine every 100 ms, and
-    // the stops are longer than the gaps that a snapshot causes.
+    // Compare medians, because the single longest gap between acknowledged writes is too noisy. A
+    // CPU quota distorts both medians: it throttles a busy virtual machine every 100 ms, for longer
+    // than the gaps that a snapshot causes.
     let promised = quiet.median + Duration::from_secs_f64(sync / 1e3);
     assert_within("gap while a snapshot is taken", taking.median, promised);
     assert!(gaps.snapshots > 0, "no snapshot was taken during the observation");
@@ -246,7 +247,8 @@ impl Gaps {
             began.elapsed() < LONG_TIMEOUT && !(all && (quiet_enough || is_long))
         };
         while is_few(&gaps) {
-            // Under this load, a large store would take minutes to trigger a snapshot on its own.
+            // Request snapshots explicitly, because under this load a large store would take
+            // minutes to trigger one.
             let is_requested = !is_taking && gaps.quiet.len() > gaps.taking.len();
             for node in (1..=3).filter(|_| is_requested) {
                 request_snapshot(cluster, node).await;
@@ -272,16 +274,16 @@ impl Gaps {
         gaps
     }
 
-    /// Returns the longest gaps of periods with a snapshot, and of the same number of periods
-    /// without one. The selected periods are spread over the whole observation.
+    /// Returns the gap statistics for the periods with a snapshot, and for the same number of
+    /// periods without one. The periods are sampled evenly from the whole observation.
     fn compared(&self) -> (Longest, Longest) {
         let count = self.taking.len().min(self.quiet.len()) / WINDOWS;
         (Longest::of(&self.taking, count), Longest::of(&self.quiet, count))
     }
 }
 
-/// The median and the maximum, over `count` periods of equal length, of each period's longest gap
-/// between two writes.
+/// Statistics for `count` periods of equal length: takes the longest gap between two writes in each
+/// period, and holds the median and the maximum of those gaps.
 #[derive(Debug, PartialEq, Eq)]
 struct Longest {
     count: usize,
@@ -406,8 +408,8 @@ mod manual {
         })
         .await;
         let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
-        // Send more writes than there are keys. The journal then has at least as many slots as keys,
-        // although some writes share a slot.
+        // Send 25% more writes than there are keys, so that the journal has at least one slot per
+        // key even though some writes are batched into one slot.
         fill(&cluster, leader, keys() * 5 / 4, keys(), FEW).await;
         restart(&mut cluster, "the journal alone").await;
         let size = count(&cluster).await;
@@ -422,9 +424,9 @@ mod manual {
     async fn small_overwrites_leave_memory_and_disk_flat() {
         const AMONG: u64 = 1_000;
         let every = (keys() * WRITE_BYTES / 16).max(1 << 20);
-        // Allowed growth, in bytes. Memory and disk use vary even without a leak, because the nodes
-        // keep the log after their second newest snapshot, and the allocator keeps some freed
-        // memory.
+        // Allowed growth, in bytes. Memory and disk use vary even without a leak, because each node
+        // retains the log since its second-newest snapshot, and the allocator holds on to some
+        // freed memory.
         let spread = 16 * MIB + 4 * every;
         let mut cluster = start(3, |spec| {
             spec.behaviour.snapshot_every_bytes = every;
@@ -446,8 +448,9 @@ mod manual {
          {mebibytes:?}",
             6 * keys(),
         ));
-        // The nodes must not use more after the last part than after the first two parts. One of these
-        // was written with many connections and the other with few, so compare with the higher value.
+        // Memory and disk use after the last part must not exceed the baseline by more than
+        // `spread`. The baseline is the higher of the first two parts, because one used many
+        // connections and the other few.
         for (kind, name) in ["memory", "journal", "snapshots"].into_iter().enumerate() {
             let (once, last) = (held[0][kind].max(held[1][kind]), held[5][kind]);
             assert!(last <= once + spread, "{name} grows: {mebibytes:?}");

@@ -95,8 +95,8 @@ async fn unsafe_change_is_rejected_with_its_reason() {
         spec.behaviour.chaos = true;
     })
     .await;
-    // Write 150 large values, each in its own slot. A new node with a slow disk needs a while to
-    // catch up.
+    // Write 150 large values, each in its own slot, so that a new node with a slow disk needs a
+    // while to catch up.
     fill(&cluster, 150, 200 << 10).await;
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let before = configuration(&mut cluster).await;
@@ -161,7 +161,8 @@ async fn unsafe_change_is_rejected_with_its_reason() {
         format!("can be reached and can accept writes, but a quorum needs 2; unavailable: {dead}");
     assert_rejected(&mut cluster, &two, &missing).await;
     assert_eq!(voters(&mut cluster).await.len(), 4);
-    // A running member may be removed, because two of the remaining three voters can be reached.
+    // Removing a running member is allowed here, because two of the three remaining voters are
+    // reachable.
     apply_change(&mut cluster, &["remove", &to_three]).await;
     assert_stops_permanently(&mut cluster, others[1]).await;
     cluster.node(others[0]).start().unwrap();
@@ -210,8 +211,8 @@ async fn all_nodes_report_the_same_members_after_changes_and_restarts() {
         cluster.node(id).start().unwrap();
     }
     agree(&mut cluster).await;
-    // PITFALLS 27: the id of a removed node must never be reused. After the restart, only the
-    // snapshots of the nodes show that n1 was removed.
+    // PITFALLS 27: the id of a removed node must never be reused. After the restart, the nodes know
+    // of n1's removal only from their snapshots.
     let members = Members::load(cluster.node(1).dir.join("members.toml")).unwrap();
     assert_rejected(&mut cluster, &member_args("add", &members.members[0]), "ids cannot be reused")
         .await;
@@ -279,7 +280,8 @@ async fn cluster_settings_change_under_load() {
     verify(&mut cluster, load).await;
 }
 
-/// Starts clients that know the addresses of nine nodes. Some of these nodes are added later.
+/// Starts clients with the addresses of n1 to n9, so that they can also reach nodes that are added
+/// later.
 fn start_load(cluster: &TestCluster) -> Load {
     let addresses = (1..=9).map(|id| cluster.spec.listen(id).client.to_string());
     // If a node is not running, the connection is refused immediately and the client tries the next
@@ -295,8 +297,9 @@ fn start_another(cluster: &mut TestCluster) -> MemberConfig {
     new
 }
 
-/// A hostile leader has added its own key, with an unused id, to the members file of a new node.
-/// The new node must stop trusting this key without a restart.
+/// Simulates a malicious leader that has planted an extra key, under an unused node id, in the
+/// `members.toml` of a new node. After joining, the new node must stop trusting that key without a
+/// restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_member_forgets_a_key_that_was_planted_in_its_members_file() {
     let mut cluster = start(3, |spec| spec.peers = PeerSecurity::Tls).await;

@@ -1,6 +1,6 @@
-//! Tests the memory use of real nodes. The data must stay within the limit. Clients that do not
-//! finish their commands must not use up the memory. Under overload, additional writes must wait at
-//! the clients.
+//! Tests the memory use of real nodes. The store must stay within its size limit, clients that
+//! never finish their commands must not exhaust memory, and under overload excess writes must queue
+//! at the clients rather than in the node.
 
 mod open_loop;
 
@@ -22,7 +22,7 @@ use workload::load::{Load, Mix, Spec as LoadSpec};
 const MIB: usize = 1 << 20;
 
 /// PITFALLS 45: many short `COPY` commands would create a lot of data. The leader must reject them
-/// at the limit, and no node may exceed it.
+/// once the store reaches its size limit, and no node may exceed that limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_stays_within_its_limit_on_all_nodes() {
     const LIMIT: usize = 64 * MIB;
@@ -58,8 +58,8 @@ async fn data_stays_within_its_limit_on_all_nodes() {
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
-/// A script writes the data, so that the log stays short. Its deletions leave a gap in each page of the
-/// allocator.
+/// The data is written by a Lua script, so that the log stays short. Deleting every tenth key
+/// before the flush fragments the heap, leaving a hole in each allocator page.
 #[tokio::test]
 async fn idle_node_returns_the_memory_of_flushed_data() {
     let mut cluster = start(1, |_| ()).await;
@@ -75,7 +75,8 @@ async fn idle_node_returns_the_memory_of_flushed_data() {
     until("the memory is released", async || resident_bytes(pid) + 60 * (MIB as u64) < full).await;
 }
 
-/// Each client sends one long inline command and the first byte of another one. Then it is idle.
+/// Each client sends one long inline command and the first byte of a second command, then goes
+/// idle.
 #[tokio::test]
 async fn idle_connections_keep_no_buffer_of_their_last_request() {
     const CLIENTS: usize = 800;
@@ -111,8 +112,8 @@ async fn many_unfinished_commands_stay_within_the_memory_limit() {
         gauge(http, "paxos_client_evictions_total").await > 3
     })
     .await;
-    // The node may exceed the limit for a moment, before it closes a connection. So allow 2 MiB
-    // more.
+    // Allow an extra 2 MiB, because the node may briefly exceed the limit before it closes a
+    // connection.
     assert!(most <= (LIMIT + 2 * MIB) as u64, "{most} bytes");
     let mut client = Client::new(cluster.target(), 0);
     let done = call(&mut client, &[b"SET", b"k", b"v"]).await;
@@ -126,10 +127,10 @@ async fn many_unfinished_commands_stay_within_the_memory_limit() {
     .await;
 }
 
-/// PITFALLS 45: for OVERLOAD_SECONDS, more than twice as many writes arrive as the cluster can
-/// execute. The leader must stay within its memory limits and execute as many writes as before. It
-/// may reject writes with an error, but must not close connections. Afterwards, writes must be as
-/// fast as before.
+/// PITFALLS 45: for `OVERLOAD_SECONDS`, writes arrive at more than twice the rate that the cluster
+/// can execute. The leader must stay within its memory limits, and its throughput must not
+/// collapse. It may reject writes with an error, but must not close connections. Afterward, write
+/// latency must return to normal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn overload_stays_within_the_memory_limits() {
     const CLIENTS_LIMIT: usize = 8 * MIB;
@@ -157,9 +158,9 @@ async fn overload_stays_within_the_memory_limits() {
 
     let (http, pid) = (cluster.node(leader).listen.http, cluster.node(leader).pid().unwrap());
     let resident_before = resident_bytes(pid);
-    // The test needs more than twice as many writes as the cluster can execute. Send six times as
-    // many, because the measured capacity may be too low. The additional writes in `noticed` would
-    // exceed `GROWTH_MAX` if the leader kept them in memory.
+    // The test needs more than twice the cluster's capacity, but sends six times the measured
+    // capacity in case that measurement is too low. `noticed` is an extra rate, high enough that
+    // the leader would exceed `GROWTH_MAX` if it buffered those writes.
     let noticed = 2.0 * GROWTH_MAX as f64 / open_loop::VALUE_BYTES as f64 / duration.as_secs_f64();
     let rate = 6.0 * capacity + noticed;
     let arriving = tokio::spawn(Arrivals::at_rate(address, rate, duration));

@@ -17,7 +17,8 @@ use crate::guides;
 use crate::inventory::paxosctl;
 use crate::lab_harness::CommandOutput;
 
-/// Keys of all types and sizes. The stream `jobs` has pending entries that were trimmed and deleted.
+/// Keys of all types and sizes. The stream `jobs` has pending entries that refer to trimmed or
+/// deleted messages.
 const ALL_TYPES: &str = r##"
 MSET city Gouda "" "" "\xff\r\n" "\x00"
 SET short lived PXAT 9999999999999

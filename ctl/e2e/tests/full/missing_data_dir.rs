@@ -30,7 +30,8 @@ async fn start_load(cluster: &TestCluster) -> Load {
     load
 }
 
-/// Waits until the node reports whether its data directory is gone. Fails if a node exits.
+/// Waits until the node reports its data directory as missing (if `is_gone`) or as present again.
+/// Panics if any node exits.
 async fn await_report(cluster: &mut TestCluster, id: u32, is_gone: bool) {
     until("a report about the data directory", async || {
         cluster.check_no_node_exited().unwrap();
@@ -40,7 +41,8 @@ async fn await_report(cluster: &mut TestCluster, id: u32, is_gone: bool) {
     .await;
 }
 
-/// Kills and restarts all nodes, so that the check sees only what is in their directories.
+/// Checks that no acknowledged write is lost. First kills and restarts all nodes, so that only data
+/// on their disks counts.
 async fn assert_disks_have_all_writes(cluster: &mut TestCluster, load: Load) {
     // The checker needs a minimum number of operations for a verdict.
     wait_for_writes(&load, 250).await;
@@ -59,9 +61,10 @@ async fn nodes_survive_renames_of_their_data_directories_and_lose_no_write() {
     let load = start_load(&cluster).await;
     let dirs = [1, 2, 3].map(|id| cluster.node(id).data_dir());
     let away = |dir: &Path| fs::rename(dir, dir.with_extension("moved")).unwrap();
-    // This fails if a node has created files at its directory's original path.
+    // Renaming a directory back fails if its node has created files at the original path.
     let back = |dir: &Path| fs::rename(dir.with_extension("moved"), dir).unwrap();
-    // Brief renames can land between any two of a node's file operations.
+    // Rename the directories briefly and many times, so that a rename can land between any two file
+    // operations of a node.
     for _ in 0..20 {
         let enough = load.stats().total().writes_ok + 10;
         dirs.iter().for_each(|dir| away(dir));
@@ -77,7 +80,7 @@ async fn nodes_survive_renames_of_their_data_directories_and_lose_no_write() {
     for id in 1..=3 {
         await_report(&mut cluster, id, true).await;
     }
-    // Deletions still work. These fill several segments.
+    // `DEL` commands must still succeed. Send enough of them to fill several journal segments.
     let mut client = Client::new(cluster.target(), 0);
     for _ in 0..30 {
         call(&mut client, &[b"DEL", &[b'k'; 8 << 10]]).await;
@@ -94,7 +97,8 @@ async fn nodes_survive_the_deletion_of_their_data_directories() {
     let load = start_load(&cluster).await;
     for id in 1..=3 {
         let dir = cluster.node(id).data_dir();
-        // The node creates new files meanwhile, so an attempt can fail.
+        // Retry, because removing the directory can fail while the node is creating new files in
+        // it.
         until("the deletion", async || fs::remove_dir_all(&dir).is_ok()).await;
         await_report(&mut cluster, id, true).await;
         if id == 1 {
@@ -103,7 +107,8 @@ async fn nodes_survive_the_deletion_of_their_data_directories() {
             assert_eq!(value, Reply::Bulk(b"v".as_slice().into()));
         }
     }
-    // Deletions use up the open segments, and no node can create another one.
+    // `DEL` commands fill the open journal segments, and without a data directory no node can
+    // create a new segment.
     until("a node with a blocked journal", async || {
         let deletion: [&[u8]; 2] = [b"DEL", &[b'k'; 8 << 10]];
         let _ = tokio::time::timeout(TIMEOUT / 100, client.call(&deletion)).await;
@@ -154,7 +159,8 @@ async fn node_survives_a_lazy_unmount_and_writes_nothing_into_the_mount_point() 
     drop(mount);
     await_report(&mut cluster, 1, true).await;
     wait_for_writes(&load, 50).await;
-    // Each node records a leader change in a small file.
+    // Cause a leader change, which each node records in the file `leader_changes`. n1 must write
+    // that file to its volume, not to the mount point.
     let leader = cluster.wait_for_leader(TIMEOUT, |id| id != 1).await.unwrap();
     let changes = || fs::read(volume.join("leader_changes")).unwrap_or_default();
     let before = changes();

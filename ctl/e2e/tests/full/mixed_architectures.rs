@@ -29,7 +29,8 @@ const VARIED_MIN: u64 = 200;
 
 async fn run_load_of_all_types(cluster: &mut TestCluster, leader: u32) {
     until("the chosen leader", async || keep_leader(cluster, leader).await).await;
-    // The direct clients wait for the slow ARM node, and check its replies.
+    // The clients that bypass the gateway connect to the ARM node, so that its replies are checked.
+    // They use a long timeout, because emulation is slow.
     let address = vec![cluster.node(ARM).listen.client.to_string()];
     let target = Target { timeout: TIMEOUT, ..Target::open(address.clone()) };
     call(&mut Client::new(target.clone(), 0), &[b"FLUSHALL"]).await;
@@ -68,7 +69,7 @@ async fn send_snapshot(cluster: &mut TestCluster, sender: u32, receiver: u32) {
     const INSTALLED: &str = r#"paxos_snapshots_total{kind="install",result="ok"}"#;
     cluster.node(receiver).kill();
     trim_logs(cluster, &[sender]).await;
-    // Now the data can only come from the sender.
+    // Kill the third node, so that the snapshot can only come from `sender`.
     cluster.node(OTHER_X86).kill();
     cluster.node(receiver).start().unwrap();
     until(&format!("n{receiver} installs a snapshot from n{sender}"), async || {
@@ -79,8 +80,8 @@ async fn send_snapshot(cluster: &mut TestCluster, sender: u32, receiver: u32) {
     cluster.node(OTHER_X86).start().unwrap();
 }
 
-/// Nodes publish state hashes for only some slots, so this keeps writing until all of them have
-/// published a new one.
+/// Waits until all nodes publish the same state hash for a new slot. Keeps writing meanwhile,
+/// because nodes publish hashes for only some slots.
 async fn wait_for_equal_states(cluster: &mut TestCluster) {
     let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let slot = status_of(cluster, leader).await.chosen_slot;

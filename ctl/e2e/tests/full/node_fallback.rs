@@ -1,4 +1,5 @@
-//! Tests that `call` and `import` try the other nodes if the first one cannot help.
+//! Tests that `call` and `import` try the other nodes if the first one is unreachable or cannot
+//! serve the command.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -51,15 +52,16 @@ fn call_tries_the_next_node_only_if_the_command_was_not_executed() {
     }
     let output = paxosctl([server("127.0.0.1", NO_LEADER), server("127.0.0.2", NO_LEADER)], &set);
     output.expect(5).prints("CLUSTERDOWN").prints("the command was not executed");
-    // The first node received the command but sends no reply. It may have executed the command, so
-    // it must not be sent to another node.
+    // The first node received the command but sends no reply. That node may have executed it, so
+    // `paxosctl` must not retry on another node.
     paxosctl([server("127.0.0.1", ""), good], &set).expect(11).prints("the outcome is unknown");
 }
 
 #[test]
 fn import_uses_another_node_if_the_first_is_unreachable() {
     let empty = server("127.0.0.2", ":0\r\n");
-    // Nothing listens on port 1. The command contacts the cluster first, and then the Redis server.
+    // Nothing listens on port 1. `import` contacts the cluster before the Redis server, so an error
+    // about Redis shows that it reached the second node.
     let output = paxosctl([1, empty], &["import", "redis://127.0.0.1:1"]);
     output.expect(4).prints("cannot connect to the Redis server");
 }

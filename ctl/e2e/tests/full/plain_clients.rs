@@ -22,12 +22,14 @@ async fn transfer(cluster: &mut TestCluster) {
     cluster.wait_for_leader(TIMEOUT, |id| id == to).await.unwrap();
 }
 
-/// Each library increments a counter on a follower in a tight loop while the leader is killed. They
-/// would retry a write if its connection closed (PITFALLS 82). Each client stops at the first reply
-/// that is not the next number, and reports by how much it is too high.
+/// Each client library increments a counter through a follower in a tight loop while the leader is
+/// killed. The libraries would retry a write if their connection closed (PITFALLS 82), and so count
+/// twice. Each client stops at the first reply that is not the expected next number, and reports
+/// the difference.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn libraries_on_a_follower_count_exactly_when_the_leader_is_killed() {
-    /// The test adds this number to each counter, to stop its client.
+    /// The test finally adds this number to each counter. The jump makes the client stop, and must
+    /// be the difference that it reports.
     const JUMP: &str = "1000000000";
     let mut cluster = start_with_long_timeouts().await;
     let follower = cluster.follower_addresses().await.remove(0);

@@ -148,7 +148,9 @@ fn new_operator_has_a_cluster_within_five_minutes() {
         rows.as_array().unwrap().iter().all(caught_up).then_some(())
     });
 
-    // Three commands have changed the cluster so far. `user add` waits for only two hosts.
+    // Three commands have changed the cluster so far, so the audit log has three entries.
+    // `user add` waits for only two hosts, so its entry is exempt from the check that all three
+    // hosts have it.
     let audit = site.ctl(inventory, &["debug", "audit", "-o", "json"]).expect(0).json();
     let entries = audit["entries"].as_array().unwrap();
     assert_eq!(entries.len(), 3, "three runs changed something: {audit}");

@@ -76,7 +76,7 @@ fn args(dir: &Path, base_port: u16, more: &[&str]) -> Vec<String> {
 
 fn start(args: &[String]) -> Child {
     let mut command = Command::new(paxosctl_binary());
-    // Without PATH, this machine seems to have no redis-cli.
+    // With this `PATH`, `paxosctl` does not find redis-cli even if it is installed.
     let command = command.args(args).env("PATH", "/nowhere").stdin(Stdio::null());
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }

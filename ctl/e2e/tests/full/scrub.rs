@@ -89,7 +89,8 @@ impl Experiment {
     async fn corrupt_running_node(&mut self, id: u32, kind: &'static str, corruption: &str) {
         let before = scrub(&self.cluster, id).await;
         let (kind, path) = self.choose_file(id, kind);
-        // The end of a segment may not be fsynced yet.
+        // Corrupt only the first half of the file, because the end of a segment may not be fsynced
+        // yet.
         corrupt_file(&path, corruption, 50, &mut self.random);
         assert_eq!(
             scrub(&self.cluster, id).await,
@@ -101,8 +102,9 @@ impl Experiment {
         wait_for_writes(&self.load, 20).await;
     }
 
-    /// If the node needs a rebuild, its intact files are restored instead.
-    /// `scenarios/corrupt_disks.rs` tests real rebuilds.
+    /// Stops a node, corrupts one of its files, and restarts it. If the node then needs a rebuild,
+    /// restores a copy of its intact files instead. `scenarios/corrupt_disks.rs` tests real
+    /// rebuilds.
     async fn corrupt_stopped_node(
         &mut self,
         id: u32,
@@ -135,7 +137,8 @@ impl Experiment {
         wait_for_writes(&self.load, 20).await;
     }
 
-    /// Returns false when the node serves, and true when it exits because it needs a rebuild.
+    /// Starts a node that has a corrupt file. Returns false once it is serving, and true if it
+    /// exits because it needs a rebuild.
     async fn start_corrupt_node(&mut self, id: u32) -> bool {
         let node = self.cluster.node(id);
         node.start().unwrap();
@@ -150,7 +153,8 @@ impl Experiment {
                 return true;
             }
             let Some(status) = node.status().await else { return false };
-            // A single peer can still fence the node.
+            // Wait until all peers have accepted the node, because any one of them could still
+            // fence it.
             let is_accepted = status.peers.iter().all(|peer| peer.connected);
             is_accepted && status.cannot_serve.is_none() && status.leader.is_some()
         })

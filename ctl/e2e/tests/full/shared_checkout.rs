@@ -1,5 +1,5 @@
-//! Tests two colleagues who share one checkout. It has mode 2775 and belongs to their common group,
-//! and their umask is 002.
+//! Tests two colleagues who share one checkout. The checkout has mode 2775 and belongs to their
+//! common group, and their umask is 002.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Read};
@@ -27,7 +27,7 @@ struct Checkout {
 }
 
 impl Checkout {
-    /// Returns `None` and skips the test without root.
+    /// Creates the shared checkout. Skips the test and returns `None` unless it is run as root.
     fn new() -> Option<Checkout> {
         if !geteuid().is_root() {
             crate::skipped("only root can run commands under other accounts");
@@ -45,7 +45,7 @@ impl Checkout {
             (node_binary().into(), "paxos-node", 0o775),
         ] {
             // Copy with `cp`. If this process wrote the file, a child of another test could inherit
-            // the open descriptor, and the file could not be executed.
+            // the writable descriptor, and executing the file would then fail with `ETXTBSY`.
             assert!(
                 Command::new("cp").arg(from).arg(shared.path(name)).status().unwrap().success()
             );

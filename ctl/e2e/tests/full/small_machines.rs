@@ -48,8 +48,8 @@ impl SmallMachines {
                 return None;
             }
         };
-        // The function `spec` sets small size limits for tests. Restore the default limits, because
-        // this test checks whether a node with the default limits fits into the memory.
+        // `spec()` sets small size limits for tests. Restore the defaults, because this test checks
+        // that a node with default limits fits in the available memory.
         let shipped = config::Behaviour::default();
         spec.behaviour.command_bytes_max = shipped.command_bytes_max;
         spec.behaviour.segment_bytes = shipped.segment_bytes;
@@ -265,9 +265,9 @@ mod long_runs {
         }
     }
 
-    /// The data memory is full. Then 70 clients use as much memory as they can, each kind in its
-    /// own way. Finally, the followers get 15,000 idle clients. `GREEDY_SECONDS` makes the test
-    /// longer.
+    /// Fills the store to its memory limit. Then 70 clients make the nodes use as much memory as
+    /// possible, with several kinds of requests. Finally, 15,000 idle clients connect to the
+    /// followers. The environment variable `GREEDY_SECONDS` makes the test longer.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "long run"]
     async fn greedy_and_idle_clients_get_no_node_killed() {
@@ -287,7 +287,8 @@ mod long_runs {
             set(8_000_000)[..8_000_000].to_owned(),
             format!("MULTI\r\n{}", set(900_000).repeat(8)),
             set(900_000).repeat(8),
-            // The longest replies that this machine allows, and the longest that a large one allows.
+            // Request the largest reply allowed with this little memory, then the largest allowed
+            // on a big machine.
             format!("MGET{}\r\n", " large1".repeat(8)),
             format!("MGET{}\r\n", " large1".repeat(33)),
             format!("MULTI\r\n{}EXEC\r\n", "GET large1\r\n".repeat(33)),

@@ -97,7 +97,8 @@ fn corrupt_file(file: &Path) {
     fs::write(file, bytes).unwrap();
 }
 
-/// Checks that `node` votes again: another node is stopped, so writes need the vote of `node`.
+/// Checks that `node` is voting again, by killing another node so that writes need `node` for a
+/// quorum.
 async fn assert_node_votes(cluster: &mut TestCluster, node: u32) {
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     let other = node % 3 + 1;
@@ -137,9 +138,9 @@ async fn node_starts_from_the_older_snapshot_if_the_newest_is_corrupt() {
 }
 
 /// A node's newest snapshot came from a peer and is corrupt. The node also has an older snapshot,
-/// but not the log entries that follow it. Only a journal record shows up to which slot the node
-/// had data. Without that record, its peers would mistake its data for a stale disk and reject the
-/// node.
+/// but not the log entries that follow it. The only evidence of the highest slot that the node had
+/// reached is a record in its journal. Without that record, its peers would mistake its data for a
+/// stale disk and reject the node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_with_a_corrupt_received_snapshot_is_not_rejected() {
     let mut cluster = small_snapshots().await;
@@ -168,8 +169,8 @@ async fn node_with_a_corrupt_received_snapshot_is_not_rejected() {
     cluster.node(victim).start().unwrap();
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
     until("two files", async || snapshots(&data_dir).len() == 2).await;
-    // The peers must know up to which slot the node has data. The node reports this to them twice a
-    // second, so wait for a few reports.
+    // The node reports its highest slot to its peers twice a second. Wait for a few of those
+    // reports, so that the peers know how much data it had.
     tokio::time::sleep(Duration::from_secs(2)).await;
     cluster.node(victim).kill();
     let log = fs::read_to_string(cluster.node(victim).log_path()).unwrap();
@@ -200,8 +201,8 @@ async fn corrupt_snapshot_is_not_sent() {
     let mut client = Client::new(cluster.target(), 0);
     cluster.node(victim).kill();
     trim_entries_that_are_missing(&cluster, victim, &mut client, 50).await;
-    // All clients have stopped. Wait until no file changes, because then every node has written its
-    // last snapshot.
+    // No client is writing now. Wait until the snapshot files stop changing, which means that each
+    // node has written its last snapshot.
     let data_dirs = others.map(|id| cluster.node(id).data_dir());
     let newest = || data_dirs.clone().map(|dir| snapshots(&dir).pop().expect("a snapshot"));
     let is_writing = || {
@@ -232,8 +233,8 @@ async fn corrupt_snapshot_is_not_sent() {
     cluster.check_no_node_exited().unwrap();
 }
 
-/// PITFALLS 71: the other nodes must not keep their log for a dead node, so their disk use stays
-/// bounded. The dead node gets a snapshot when it is back.
+/// PITFALLS 71: a dead node must not prevent the other nodes from trimming their logs, so their
+/// disk use stays bounded. When the dead node restarts, it catches up from a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_is_trimmed_while_a_peer_is_dead() {
     const KEYS: usize = 100;
@@ -252,8 +253,8 @@ async fn log_is_trimmed_while_a_peer_is_dead() {
     let held = || dirs.iter().map(|dir| dir_size(dir)).max().expect("two of them");
     let before = held();
     overwrite(&mut client, KEYS, 4 * WRITTEN_MIB, b'f').await;
-    // A node keeps the log after its second newest snapshot. If a snapshot was slow, this log is
-    // long, and only further writes cause the snapshots that trim it.
+    // A node retains the log since its second-newest snapshot. After a slow snapshot that part of
+    // the log is long, so keep writing to trigger the snapshots that trim it.
     let most = before + (WRITTEN_MIB * MIB) as u64;
     until("disk usage is no higher than before", async || {
         overwrite(&mut client, KEYS, 1, b'f').await;
@@ -268,7 +269,7 @@ async fn log_is_trimmed_while_a_peer_is_dead() {
     assert!(was_sent_a_snapshot(&cluster, dead));
 }
 
-/// PITFALLS 71: after a short stop, a node must get the missed entries from the log, and no
+/// PITFALLS 71: after a short outage, a node must catch up from the log, without needing a
 /// snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_node_needs_no_snapshot() {
@@ -284,9 +285,9 @@ async fn restarted_node_needs_no_snapshot() {
         let leader = cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
         let away = leader % 3 + 1;
         cluster.node(away).kill();
-        // Write so little that no node takes two new snapshots. A node keeps the log after its
-        // second newest snapshot, so the journal still has all entries that the stopped node has
-        // missed. Only half of them are in memory.
+        // Write too little for any node to take two new snapshots. A node retains the log since its
+        // second-newest snapshot, so its journal still has all the entries that the stopped node
+        // missed. Only half of those entries are in memory.
         overwrite(&mut client, KEYS, 1, round).await;
         cluster.node(away).start().unwrap();
         cluster.wait_until_caught_up(TIMEOUT).await.unwrap();

@@ -92,7 +92,8 @@ impl Source {
         source
     }
 
-    /// Works on tokens, because a syntax tree does not show the arguments of macros.
+    /// Collects the paths, method calls and strings in `tokens`. Uses tokens because a syntax tree
+    /// does not expose macro arguments.
     fn collect(&mut self, tokens: TokenStream, prefix: &str) {
         use TokenTree::{Group, Ident, Literal, Punct};
         let tokens = Vec::from_iter(tokens);

@@ -34,7 +34,8 @@ async fn script_runs_and_reports_its_exit_status() {
     assert_eq!(output.stderr, "oops\n");
 }
 
-/// ssh exits after ten idle seconds, but a user may take longer than that to answer a prompt.
+/// The connection must stay open while idle: ssh would normally exit after ten idle seconds, but a
+/// user may take longer than that to answer a prompt.
 #[tokio::test]
 async fn idle_connection_stays_open_until_it_is_dropped() {
     let Some(sshd) = Sshd::start() else { return };
@@ -61,7 +62,8 @@ async fn new_key_is_accepted_only_if_it_is_recorded() {
     assert!(Session::connect(&host).await.unwrap_err().doing.contains("cannot record"));
 }
 
-/// ssh itself would accept the key in each of these cases.
+/// If `known_hosts` has any line for the host, an unknown key must be rejected. In each of these
+/// cases, ssh itself would accept the key as new.
 #[tokio::test]
 async fn key_is_not_new_if_the_host_has_any_line() {
     let Some(sshd) = Sshd::start() else { return };
@@ -146,7 +148,8 @@ async fn endless_response_from_a_host_is_rejected() {
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     let error = exec(&session, "yes", 60).await.unwrap_err();
     assert_eq!(error.causes, ["the command produced more than 16 MiB of output".into()]);
-    // This command writes to the connection itself, as a hostile `paxos-host` would.
+    // This command floods the stdout of `paxos-host`, which is the ssh connection, as a malicious
+    // host would.
     let error = exec(&session, "cat /dev/zero > /proc/$PPID/fd/1", 60).await.unwrap_err();
     assert_eq!(error.causes, ["the host's response exceeds 16384 KiB".into()]);
 }
@@ -188,8 +191,9 @@ async fn pitfall_95_remote_command_ends_at_its_timeout() {
         .await;
 }
 
-/// A command is killed while one of its requests is still changing the host. The next command must
-/// wait for that request to finish. Later requests from the killed command must have no effect.
+/// A `paxosctl` command is killed while one of its requests is still modifying the host. The next
+/// command must wait for that request to finish. Later requests from the killed command must have
+/// no effect.
 #[tokio::test]
 async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
     let Some(sshd) = Sshd::start() else { return };
@@ -197,7 +201,8 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
     let (_, next) = sshd.hosts(&["deploy"]).await;
     let trace = sshd.directory.path().join("said");
     let say = |word: &str| format!("echo {word} >> {}", trace.display());
-    // The first request continues until the second command waits for it.
+    // The first command's request blocks until the second command reports that it is waiting for
+    // that request.
     let waits = sshd.directory.path().join("waits");
     let (begin, end, path) = (say("begin"), say("end"), waits.display());
     let line = format!("{begin}; until [ -e {path} ]; do sleep 0.05; done; {end}");
@@ -226,7 +231,7 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
     assert_eq!(fs::read_to_string(&trace).unwrap(), "begin\nend\nsecond\n");
 }
 
-/// n2's disk is read-only. A command that skips n2 must be able to change n1.
+/// n2's deploy directory is not writable. A command that skips n2 must still be able to modify n1.
 #[tokio::test]
 async fn host_without_a_writable_directory_can_be_skipped() {
     let Some(sshd) = Sshd::start() else { return };

@@ -15,7 +15,8 @@ fn logged_changes(cluster: &LocalCluster) -> u64 {
     let mut leaders: Vec<(String, u32)> = Vec::new();
     for node in &cluster.nodes {
         let log_file = std::fs::read_to_string(node.log_path()).unwrap();
-        // Each line starts with a timestamp.
+        // Each log line starts with a timestamp, so sorting the lines puts them in chronological
+        // order.
         let lines = log_file.lines().filter(|line| line.contains("this node leads ballot="));
         leaders.extend(lines.map(|line| (line.to_owned(), node.id)));
     }
@@ -57,7 +58,8 @@ async fn all_nodes_count_leader_changes_correctly_across_partitions_and_restarts
         until_counts_agree(&mut cluster, "a partition").await;
     }
 
-    // A killed leader misses the change that it causes.
+    // A killed leader is down during the leader change that follows, but must still count that
+    // change after its restart.
     let before = logged_changes(&cluster);
     for _ in 0..3 {
         let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
@@ -95,7 +97,7 @@ async fn lag_of_a_dead_follower_equals_the_slots_since_its_death_or_is_unknown()
     .await;
     cluster.node(dead).kill();
 
-    // A client that waits for each reply needs one slot for each write.
+    // The client waits for each reply, so no writes are batched and each one takes its own slot.
     for _ in 0..50 {
         assert!(matches!(client.call(&[b"INCR", b"n"]).await, CommandResult::Done(_)));
     }

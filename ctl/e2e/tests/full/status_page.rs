@@ -146,8 +146,8 @@ async fn page_explains_its_terms_in_tooltips() {
     }
 }
 
-/// The restarted node has recorded nothing about the first leader, so its graphs depend on data
-/// from its peers.
+/// The restarted node has no history from before its restart, so the graphs on its status page need
+/// data from its peers.
 #[tokio::test(flavor = "multi_thread")]
 async fn page_of_a_restarted_leader_graphs_the_time_before_its_start() {
     let mut cluster = start(3, |_| {}).await;
@@ -168,7 +168,8 @@ async fn page_of_a_restarted_leader_graphs_the_time_before_its_start() {
     let Some(mut browser) = Browser::open(&url) else {
         return skipped("chromium is not installed (Debian: chromium)");
     };
-    // For each graph: its title, and whether its line covers a part of both axes.
+    // For each graph, returns its title and whether its line has a nonzero width and a nonzero
+    // height.
     let script = "[...document.querySelectorAll('.graph')].map((graph) => {
         const { width, height } = graph.querySelector('path').getBBox();
         return [graph.querySelector('h2').textContent, width > 0, height > 0];

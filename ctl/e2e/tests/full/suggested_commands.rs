@@ -19,8 +19,8 @@ fn is_accepted(arguments: &str) -> bool {
         return SAMPLES.iter().any(|sample| is_accepted(&format!("{before}{sample}{after}")));
     }
     let Some(mut words) = shlex::split(arguments) else { return false };
-    // `call`, and `exec` without `--`, would treat the `--help` that `parse_error` appends as an
-    // argument, and actually run.
+    // Drop the arguments of `call`, and of `exec` without `--`. These commands would otherwise
+    // treat the `--help` that `parse_error` appends as one more argument, and actually run.
     let passes_on = |word: &String| word == "call" || word == "exec" && !arguments.contains(" -- ");
     if let Some(verb) = words.iter().position(passes_on) {
         words.truncate(verb + 1);
@@ -78,8 +78,9 @@ fn paxosctl_accepts_every_verb_of_a_command_value() {
     }
 }
 
-/// The alert rule tests contain the commands with their templates expanded. The `monitoring` tests
-/// check that each alert fires there, and that Prometheus produces these commands.
+/// Reads the commands from the Prometheus alert rule tests, where their templates are already
+/// expanded. The `monitoring` tests check that every alert fires in those rule tests, and that
+/// Prometheus produces exactly these commands.
 #[test]
 fn paxosctl_accepts_the_commands_in_alerts() {
     let mut commands = BTreeSet::new();

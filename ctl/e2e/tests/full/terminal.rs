@@ -1,4 +1,4 @@
-//! Tests the live views and the progress in a real terminal, at several widths and with resizes.
+//! Tests the live views and progress bars in a real terminal, at several widths and with resizes.
 
 pub(crate) mod tmux;
 
@@ -91,8 +91,8 @@ fn run_fits_each_width_follows_resizes_and_leaves_its_last_view() {
     for columns in WIDTHS {
         terminal.resize(columns);
         terminal.until(&format!("one view in {columns} columns"), |screen| {
-            // Until tmux reports its new width, it truncates the rows of the previous view, which
-            // then also fit.
+            // Also check the last column title. Until `paxosctl` sees the new width, tmux truncates
+            // the rows of the old view, so they would appear to fit too.
             let last_title = if columns == 200 { " FSYNC p99" } else { " LAG" };
             let is_complete = |line: &str| line.starts_with("NODE ") && line.ends_with(last_title);
             fits(screen, columns, &texts)
@@ -105,8 +105,8 @@ fn run_fits_each_width_follows_resizes_and_leaves_its_last_view() {
     assert!(!screen.contains("Ctrl-C stops"), "{screen}");
 }
 
-/// After being narrowed, a terminal briefly reports its previous width. This test prolongs that
-/// state.
+/// After being narrowed, a terminal briefly reports its previous width. This test simulates that by
+/// reporting 200 columns in a 60-column terminal.
 #[test]
 fn view_for_an_outdated_width_leaves_no_line_behind() {
     let dir = tempfile::tempdir().unwrap();
@@ -147,7 +147,7 @@ fn nine_nodes_and_their_hints_fit_into_24_rows() {
         let pid = rustix::process::Pid::from_raw(pid as i32).unwrap();
         rustix::process::kill_process(pid, rustix::process::Signal::KILL).unwrap();
     }
-    // The warnings about the two nodes must not push the addresses away.
+    // The warnings about the two dead nodes must not push the node addresses off the screen.
     run.until("two dead nodes", |screen| {
         let dead = screen.lines().filter(|line| line.split_whitespace().nth(1) == Some("down"));
         dead.count() == 2 && fits(screen, 60, &texts[3..])
@@ -166,7 +166,8 @@ fn nine_nodes_and_their_hints_fit_into_24_rows() {
     }
     watch.press_ctrl_c();
     watch.until("the command exits", |screen| screen.contains("\nexit code "));
-    // The last view has all hints, so it may be taller than the terminal.
+    // The final view includes all hints and may be taller than the terminal, so search the
+    // scrollback too.
     let history = watch.history();
     let last = &history[history.rfind("cluster local").expect(&history)..];
     let terms = ["= election round", "chosen = log slots", "INSECURE = clients need no password"];
@@ -193,7 +194,7 @@ fn run_with_chaos_prints_its_faults_above_the_view() {
     assert!(screen.contains("No acknowledged write was lost."), "{screen}");
 }
 
-/// Returns the percentage and the width of each bar of `name`.
+/// Returns the percentage and the width of each progress bar labeled `name`.
 fn bars(screen: &str, name: &str) -> Vec<(u32, usize)> {
     let bar = |line: &str| {
         let (_, after) = line.strip_prefix(name)?.split_once("] ")?;

@@ -129,9 +129,10 @@ async fn reload_replaces_the_certificate_and_keeps_the_connections() {
     assert!(works(&mut site.connect_authenticated(Some(&site.tls)).await).await);
 }
 
-/// `AUTH` shares a TLS record with many requests, but the node reads only a little from an
-/// unauthenticated client. The replies do not fit in the socket buffer, and the connection closes
-/// after them.
+/// Tests two kinds of long pipeline over TLS. In the first, `AUTH` shares a TLS record with many
+/// requests, although the node reads only a small amount from an unauthenticated client. In the
+/// second, the replies overflow the socket buffer, and must all arrive before `QUIT` closes the
+/// connection.
 #[tokio::test]
 async fn long_pipeline_gets_all_replies_before_the_connection_ends() {
     let site = Encrypted::start(1).await;
@@ -146,7 +147,8 @@ async fn long_pipeline_gets_all_replies_before_the_connection_ends() {
     let mut reads = vec![command(&[b"GET", b"long"]); 12];
     reads.push(command(&[b"QUIT"]));
     connection.send_all(&reads).await.unwrap();
-    // Read nothing until another client was served, so that the socket fills up.
+    // Read no replies until another client has been served, so that this connection's socket buffer
+    // fills up.
     assert!(works(&mut site.connect_authenticated(tls).await).await);
     for _ in 0..12 {
         assert!(connection.receive().await.unwrap() == Reply::Bulk(value.clone().into()));

@@ -76,7 +76,8 @@ impl Cluster<'_> {
         self.ctl(&["user", "add", "app"]).expect(2).prints("already exists");
         self.call_as_app(old, "SET own:k v").expect(0);
         self.call_as_app(old, "SET other v").expect(4).prints("NOPERM");
-        // No process along the way may mistake the first rule for its `-c` option.
+        // The first rule, `-copy`, starts with `-c`. No process that receives the rules as an
+        // argument may mistake it for its `-c` option.
         self.ctl(&["user", "rules", "app", "-copy  ~* +get"])
             .expect(0)
             .prints("rules app '~own:* +@all'`");
@@ -126,8 +127,8 @@ impl Cluster<'_> {
         self.ctl(&["user", "remove", "app", "--allow", "lockout"]).expect(0);
     }
 
-    /// A copy of `paxosctl` finds a `paxos-node` wrapper next to it that applies the change but
-    /// never responds. The operator then presses Ctrl-C.
+    /// Runs a copy of `paxosctl` next to a `paxos-node` wrapper script that applies the change but
+    /// never responds. The operator then presses Ctrl-C, and must still be shown the new password.
     fn password_is_shown_if_the_outcome_is_unknown(&self) {
         let (copy, script) = (self.0.join("paxosctl"), self.0.join("paxos-node"));
         let node = node_binary();

@@ -1,7 +1,7 @@
 //! Tests a failover between real processes with 200 ms round trips and the `wan` preset.
 //!
-//! `node/paxos/tests/liveness.rs` checks that the leader stays stable with this timing. It uses
-//! virtual time, because a busy machine can also cause an election.
+//! `node/paxos/tests/liveness.rs` checks that the leader stays stable with this timing. That test
+//! uses virtual time, because in real time a busy machine could cause a spurious election.
 
 use std::fs;
 use std::time::Duration;

@@ -119,14 +119,14 @@ impl Injection {
     }
 }
 
-/// Changes one byte in the first group of the oldest segment, which the node would need at its next
-/// startup.
+/// Corrupts one byte in the first record group of the oldest journal segment. The node would need
+/// that data at its next startup.
 fn corrupt_journal(directory: &Path) -> io::Result<()> {
     let names = fs::read_dir(directory)?.flatten().map(|entry| entry.file_name());
     let oldest = names.filter(|name| name.to_string_lossy().starts_with("segment-")).min();
     let path = directory.join(oldest.ok_or(io::ErrorKind::NotFound)?);
     let file = match fs::File::options().read(true).write(true).open(path) {
-        // The node has just trimmed its log.
+        // The node has just trimmed its log and deleted this segment. Retry with the next oldest.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return corrupt_journal(directory),
         file => file?,
     };

@@ -118,9 +118,10 @@ pub struct Report {
     pub clients: usize,
     pub nodes: Vec<String>,
     pub seconds: f64,
-    /// Number of random commands that had an effect. Their results are not in the history.
+    /// Number of randomly generated commands that had an effect. They are not part of the history
+    /// that is checked for linearizability.
     pub random_commands: u64,
-    /// Number of elements that blocking pops received.
+    /// Number of queue elements that clients received from blocking pops.
     pub elements: u64,
     /// Number of messages that subscribers received.
     pub messages: u64,

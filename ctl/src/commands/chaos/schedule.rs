@@ -32,7 +32,7 @@ pub struct Step {
     pub at: Duration,
     pub fault: Fault,
     pub duration: Duration,
-    /// Selects the followers that the fault affects.
+    /// A random number that selects which followers the fault affects.
     pub first_follower: usize,
 }
 
@@ -60,7 +60,8 @@ impl Iterator for Schedule {
         let step = Step {
             at: self.at,
             fault,
-            // No client can write without a majority, so restart the nodes immediately.
+            // No client can write while all nodes are down, so after `KillAll` restart them
+            // immediately.
             duration: if fault == Fault::KillAll { Duration::ZERO } else { duration },
             first_follower: self.rng.random_range(0..1_000),
         };

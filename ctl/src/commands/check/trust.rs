@@ -82,7 +82,8 @@ pub async fn hosts(
     let unconfirmed = nodes_with(&[State::New, State::Changed]);
     let unsaved = nodes_with(&[State::New, State::Changed, State::TrustedLocally]);
     if !unsaved.is_empty() && !context.global.dry_run {
-        // A locally trusted key was already confirmed by the user, so it needs no prompt.
+        // A key that is already in another known_hosts file on this machine was confirmed by the
+        // user before, so it needs no prompt.
         if !unconfirmed.is_empty() {
             context.ui.confirm(&format!("Trust the keys of {}?", unconfirmed.join(", ")))?;
         }
@@ -95,8 +96,9 @@ pub async fn hosts(
     Error::merge(failures)
 }
 
-/// Returns a host whose scans found different keys, not all of them trusted. A jump host is scanned
-/// once for each node behind it, and the user might verify only one of those rows.
+/// Returns a host that presented different keys in different scans, if at least one of those keys
+/// is untrusted. This matters for a jump host: it is scanned once for each node behind it, and the
+/// user might verify only one of the resulting fingerprints.
 fn host_with_conflicting_keys(keys: &[NodeKey]) -> Option<&str> {
     let has_conflicting_scan = |untrusted: &&NodeKey| {
         keys.iter().any(|it| {
@@ -131,8 +133,9 @@ impl NodeKey {
         }
     }
 
-    /// Returns the lines that the new key replaces. A line without this host's port is kept,
-    /// because it may belong to another sshd. ssh ignores it once another line specifies the port.
+    /// Returns the known_hosts lines that the new key replaces. A line that lacks this host's port
+    /// is not replaced, because it may belong to another sshd at the same address. ssh ignores such
+    /// a line once another line specifies the port.
     fn replaced(&self) -> impl Iterator<Item = &KnownHostsLine> {
         self.found.previous.iter().filter(|old| old.host == self.host())
     }
@@ -140,8 +143,9 @@ impl NodeKey {
     /// Returns the new content of a known_hosts file. ssh allows arbitrary bytes in it, such as a
     /// Latin-1 comment, so all other lines are preserved byte for byte.
     fn updated_content(&self, file: &Path, old: &[u8]) -> Vec<u8> {
-        // Remove all of the host's previous keys, or ssh would still accept them. Keep lines with a
-        // marker: they revoke keys, or trust a certificate authority for many hosts.
+        // Remove all of the host's previous keys, or ssh would still accept them. Keep `@revoked`
+        // and `@cert-authority` lines: they revoke keys, or trust a certificate authority for many
+        // hosts.
         let is_previous = |line: &str| {
             marker(line).is_empty()
                 && self.replaced().any(|old| old.file == file && old.line == line)
@@ -149,7 +153,7 @@ impl NodeKey {
         let lines = old.split_inclusive(|byte| *byte == b'\n');
         let kept = lines.filter(|line| !String::from_utf8_lossy(line).lines().all(is_previous));
         let mut new = kept.collect::<Vec<_>>().concat();
-        // The key of a jump host is saved once for each node behind it.
+        // Avoid duplicate lines: a jump host's key is saved once for each node behind it.
         let has_line = new.split(|byte| *byte == b'\n').any(|it| it == self.found.line.as_bytes());
         if file == self.known_hosts && !has_line {
             if new.last().is_some_and(|last| *last != b'\n') {
@@ -193,8 +197,8 @@ fn fingerprint(line: &str) -> Option<String> {
 
 /// Adds the key to its known_hosts file, and removes the keys that it replaces from all files.
 fn save(key: &NodeKey) -> Result<()> {
-    // Never remove a line that covers several hosts, or their changed keys would look like new
-    // ones.
+    // Never remove a line that covers several hosts. The other hosts would lose their recorded key,
+    // so a changed key on one of them would look like the key of a new host.
     let is_shared = |line| marker(line).is_empty() && address(line).contains([',', '*', '?']);
     if let Some(KnownHostsLine { file, line, .. }) = key.replaced().find(|old| is_shared(&old.line))
     {

@@ -72,9 +72,10 @@ fn merge(logs: Vec<(String, Vec<Entry>)>) -> Vec<(Entry, Vec<String>)> {
     merged
 }
 
-/// Returns true if the command of `entry` was killed before it could write its result. `started`
-/// holds the ids of the entries read before the operator lock was read, and `holders` the ids of
-/// the commands that held the lock. `entry` was read after the lock.
+/// Returns true if the command of `entry` was killed before it could write its result. The caller
+/// reads the audit log, then the operator lock, then the log again. `started` holds the entry ids
+/// from the first read, `holders` the ids of the commands that held the lock, and `entry` comes
+/// from the second read.
 ///
 /// A command acquires the lock before it writes its first entry, and releases it after writing its
 /// result. A command that has started and does not hold the lock must therefore have exited.

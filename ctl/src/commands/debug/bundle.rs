@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn archive_can_be_read_by_tar() {
         let item = |name: &str, text: String| Item { name: name.into(), text, problem: None };
-        // The name field of a tar header has only 100 bytes.
+        // Test a name that does not fit in the 100-byte name field of a tar header.
         let long_name = "b".repeat(120);
         let items = [item("n1/a.txt", "x".repeat(513)), item(&long_name, String::new())];
         let mut command = Command::new("tar");

@@ -24,13 +24,13 @@ use crate::job::Context;
 const PRESET: &str = "preset.toml";
 const FILE_BYTES_MAX: usize = 64 << 10;
 
-/// The files of one host, after [`clean`].
+/// The inventory and settings file saved on one host, after [`clean`] has sanitized them.
 #[derive(Debug, PartialEq)]
 struct Saved {
     inventory: Table,
     /// The node settings file, if the inventory refers to one.
     preset: Option<String>,
-    /// The names of the removed settings.
+    /// The names of the settings that [`clean`] removed.
     omitted: Vec<String>,
 }
 
@@ -88,8 +88,8 @@ pub(super) async fn print(
     Ok(())
 }
 
-/// Adds the ssh options from the command line to the inventory. Hosts that the operator did not
-/// list get the options of the first of the `named` hosts.
+/// Adds the ssh options from the command line to the inventory. `named` holds the hosts listed on
+/// the command line. Any other host gets the options of the first listed host.
 fn add_logins(inventory: &mut Table, named: &[Destination]) {
     for host in tables_with_ssh(inventory).filter(|table| table.contains_key("address")) {
         let address = host.get("address").and_then(Value::as_str);
@@ -113,7 +113,8 @@ fn ssh_table(ssh: &Ssh) -> Table {
     table
 }
 
-/// Returns `[defaults]`, and the tables of all kinds of hosts.
+/// Returns the tables that can contain `ssh` settings: `[defaults]`, and the table of each node,
+/// gateway and monitor.
 fn tables_with_ssh(inventory: &mut Table) -> impl Iterator<Item = &mut Table> {
     let tables = inventory.iter_mut().flat_map(|(name, value)| match (name.as_str(), value) {
         (_, Value::Array(hosts)) => hosts.iter_mut().collect(),
@@ -132,7 +133,7 @@ fn destination(location: &str, identity_file: Option<PathBuf>) -> Result<Destina
     let ssh = Ssh::new("/dev/null".into());
     let ssh = Ssh { port, user: user.map(str::to_owned), identity_file, ..ssh };
     let (name, address) = (address.to_owned(), address.to_owned());
-    // Only the deploy directory is read.
+    // Only the deploy directory is read, so `data_dir` is just a placeholder.
     let (deploy_dir, data_dir) = (directory.into(), directory.into());
     let binary = hosts::Binary::Built;
     Ok(Destination {
@@ -193,7 +194,8 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
     for table in tables_with_ssh(&mut inventory) {
         keep_only(table.remove("ssh").as_mut(), &[]);
     }
-    // This table specifies a command that runs on all hosts, and a local file that is sent to them.
+    // Drop `[backup]`, because it specifies a command that runs on all hosts, and a local file that
+    // is sent to them.
     omitted.extend(inventory.remove("backup").map(|_| "backup".to_owned()));
     omitted.sort();
     omitted.dedup();
@@ -207,7 +209,8 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
             Some(text.parse::<Table>().map_err(|error| error.to_string())?.to_string())
         }
     };
-    // Validate it as JSON, because TOML repeats a table's name for each nested table.
+    // Serialize the inventory as JSON for validation. TOML could be much larger, because it repeats
+    // a table's name for each nested table.
     let json = serde_json::to_string(&inventory).map_err(|error| error.to_string())?;
     hosts::parse(&json, "inventory.toml", Path::new("/"))
         .map_err(|problems| problems.to_string())?;

@@ -21,8 +21,8 @@ pub(super) struct Edit {
     id: u32,
 }
 
-/// Returns the inventory with the host `name` set to the id of its new node. The edit is `None` if
-/// the file already has that id.
+/// Returns the inventory with host `name` assigned the id of its rebuilt node, and the edit to save
+/// to the file. The edit is `None` if the file already has that id.
 pub(super) async fn with_new_id(
     context: &Context,
     mut inventory: Inventory,

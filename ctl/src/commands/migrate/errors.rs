@@ -12,8 +12,8 @@ const STATUS_HINT: &str = "`paxosctl status` shows the state of the cluster";
 const CLIENT_HINT: &str = "Redis requires a client certificate by default; pass one signed by its \
                            CA with `--cert FILE --key FILE`";
 
-/// Converts an import or export failure into a user-facing error. `cluster` is the side that the
-/// cluster is on.
+/// Converts an import or export failure into a user-facing error. `cluster` says whether the
+/// cluster is the source or the target.
 pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
     let (source, target) = (&plan.source.name, &plan.target.name);
     let name_of = |side| if side == Side::Source { source } else { target };

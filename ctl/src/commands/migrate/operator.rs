@@ -1,4 +1,4 @@
-//! Displays the progress of a migration, and relays the user's answers to it.
+//! Displays the progress of a migration, and prompts the user when the migration needs a decision.
 
 use std::cell::{Cell, RefCell};
 use std::sync::mpsc::{Receiver, TryRecvError};
@@ -115,7 +115,8 @@ impl Operator for Terminal<'_> {
             }
             Event::StopApplications { expected_pause } => {
                 self.enter.replace(Some(ui.next_line()));
-                // Cutover scripts wait for the words "stop your programs" and "start your programs".
+                // Do not reword "stop your programs" or "start your programs": users' cutover
+                // scripts wait for these phrases.
                 ui.say_wrapped(format!(
                     "==> ready ({}). When convenient, stop your programs, then press Enter",
                     describe_pause(expected_pause)
@@ -169,7 +170,8 @@ impl Operator for Terminal<'_> {
         self.prompt_error.borrow().is_none()
     }
 
-    /// If only some keys are migrated, there is no prompt, and `--block-source` alone decides.
+    /// Returns whether the source should reject writes from the cutover on. If only some keys are
+    /// migrated, there is no prompt, and `--block-source` alone decides.
     fn wants_source_blocked(&self, is_partial: bool) -> bool {
         if is_partial {
             if self.blocks_source {

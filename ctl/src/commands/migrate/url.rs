@@ -81,7 +81,8 @@ impl Url {
             address_and_database.split_once(separator).unwrap_or((address_and_database, ""));
         let has_options =
             userinfo.contains('?') || address.contains('?') || database.contains(['?', '&']);
-        // Some client libraries take the password from `?password=`, and redis-cli from `PASSWORD@`.
+        // Reject anything that could be a password: some client libraries take it from
+        // `?password=`, and redis-cli from `PASSWORD@`.
         if userinfo.contains(':') || has_options || (!userinfo.is_empty() && !has_password) {
             let why = "the URL must not contain a password or options, because other users on this \
                        machine can see the arguments of every process. Put the password in the \

@@ -1,6 +1,6 @@
-//! Determines which cluster a Prometheus target list belongs to. The list's file name and the
-//! `cluster` label contain only the cluster name, so one directory cannot serve two clusters with
-//! the same name.
+//! Determines which cluster a Prometheus target list belongs to. A list's file name and its
+//! `cluster` label identify the cluster only by name, so two clusters with the same name cannot
+//! share a directory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use crate::error::{Error, Kind, Result};
 
-/// A cluster that is about to write its target list.
+/// The identity of a cluster that is about to write its Prometheus target list.
 pub(super) struct Owner<'a> {
     pub(super) name: &'a str,
     /// `None` if the nodes cannot be read.
@@ -34,7 +34,8 @@ impl Owner<'_> {
         let read = |path: &str| fs::read_to_string(directory.join(path)).ok();
         let Some(list) = read(&self.list_path()) else { return false };
         let groups: Vec<Group> = serde_json::from_str(&list).unwrap_or_default();
-        // A target's address depends on the route, so compare the ssh address and the port instead.
+        // A host can be listed under its public or its private address, so compare its ssh address
+        // (the `host` label) and the port instead.
         let is_listed = |host: &ScrapeTarget| {
             let of_host = groups.iter().filter(|it| it.labels.get("host") == Some(&host.host));
             let port = host.address.rsplit(':').next();
@@ -58,7 +59,8 @@ impl Owner<'_> {
             )))
     }
 
-    /// Returns the file next to the target list that identifies its owner. Prometheus ignores it.
+    /// Returns the file that records which cluster uuid the target list belongs to. It is stored
+    /// next to the list, and Prometheus ignores it.
     pub(super) fn uuid_file(&self) -> Option<File> {
         Some(File { path: self.list_path() + ".uuid", text: self.uuid.clone()? })
     }

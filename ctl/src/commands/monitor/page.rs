@@ -22,8 +22,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Access {
     Allowed,
-    /// Holds this machine's address as the node sees it. Behind NAT, only the node knows that
-    /// address.
+    /// The node rejected this machine. Holds this machine's IP address as the node sees it, which
+    /// this machine cannot determine by itself behind NAT.
     Forbidden(IpAddr),
     NoResponse,
 }

@@ -20,13 +20,13 @@ pub(super) struct Detached {
 }
 
 impl Detached {
-    /// Returns the directories for which a process called `name` is running.
+    /// Returns the directories that a running process called `name` was started for.
     pub(super) fn directories(name: &str) -> impl Iterator<Item = PathBuf> + use<> {
         markers::directories(&mark_name(name), name).into_iter()
     }
 
-    /// Returns the process `name` if it is running for `dir`. A running process holds its marker
-    /// file, which contains its pid.
+    /// Returns the process `name` if it is running for `dir`. A running process holds a lock on its
+    /// marker file, which contains its pid.
     pub(super) fn find(dir: &Path, name: &str) -> Option<Detached> {
         let mark = dir.join(mark_name(name));
         let pid = io::read_to_string(markers::open_held(&mark)?).ok()?;
@@ -35,7 +35,7 @@ impl Detached {
 
     /// Starts the process in its own process group, so that Ctrl-C does not kill it.
     pub(super) fn start(dir: &Path, name: &str, mut command: Command) -> io::Result<Child> {
-        // The old log may belong to another account.
+        // Delete the old log instead of truncating it, because it may belong to another account.
         let _ = std::fs::remove_file(log_file(dir, name));
         let output = File::create(log_file(dir, name))?;
         let mut mark = markers::hold(&dir.join(mark_name(name)))?;
@@ -53,8 +53,8 @@ impl Detached {
         let _ = kill_process(self.pid, Signal::HUP);
     }
 
-    /// Stops the process. Returns false if it had to be killed because it did not exit in the time
-    /// `within`.
+    /// Stops the process. Returns false if it had to be killed because it did not exit before the
+    /// timeout `within` expired.
     pub(super) async fn stop(self, within: Duration) -> io::Result<bool> {
         match kill_process(self.pid, Signal::TERM) {
             Ok(()) | Err(Errno::SRCH) => {}

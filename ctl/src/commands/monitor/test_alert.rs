@@ -11,7 +11,7 @@ use crate::cluster;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 
-/// Has the monitor send a test alert, and reports the outcome for each receiver.
+/// Asks the monitor to send a test alert, and reports the outcome for each receiver.
 pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
     let inventory = cluster::load_inventory_quietly(context)?;
     let Some(host) = inventory.monitor_host() else {
@@ -51,7 +51,8 @@ pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
             ),
         }
     }
-    // The test alert bypasses Prometheus, but real alerts depend on it.
+    // Also fail if the monitor has a problem: the test alert bypasses Prometheus, but real alerts
+    // depend on it.
     errors.extend(
         status.problem.iter().map(|it| monitor_error("the monitor is not ready").because(it)),
     );

@@ -9,7 +9,7 @@ pub(super) struct Report {
     pub(super) from: Vec<String>,
     /// The nodes that have data but are not listed in `--from`.
     pub(super) excluded: Vec<String>,
-    /// The nodes in `from` that last refused to start because their data was corrupt or stale.
+    /// The nodes in `from` whose last start attempt failed because their data was corrupt or stale.
     pub(super) unstartable: Vec<String>,
     /// The name of each node with a corrupt disk, and what could not be read from it.
     pub(super) corrupt_disks: Vec<(String, String)>,
@@ -21,7 +21,8 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Returns why the backup may be missing more than just the last writes of the lost members.
+    /// Describes the corruption or missing slots, if any, because of which the backup may lack more
+    /// than just the most recent writes.
     pub(super) fn corruption(&self) -> Option<String> {
         let corrupt = Vec::from_iter(self.corrupt_disks.iter().map(|(name, _)| name.as_str()));
         match self.merged.missing {

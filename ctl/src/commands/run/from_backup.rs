@@ -11,7 +11,7 @@ use crate::files::backup_file;
 use crate::job::Context;
 use crate::local::Spec;
 
-/// Verifies the backup and prints a summary of it. Returns the time that the nodes get to load it:
+/// Verifies the backup and prints a summary of it. Returns the timeout for the nodes to load it:
 /// one second per MiB.
 pub(super) async fn check(file: &Path, spec: &Spec, context: &Context) -> Result<Duration> {
     let bytes = file.metadata().map_err(file_error("read the backup", file))?.len();

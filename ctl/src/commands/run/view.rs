@@ -36,7 +36,8 @@ pub(super) struct ClusterInfo {
     nodes: Vec<(String, Listen)>,
     dir: String,
     has_redis_cli: bool,
-    /// The last component of `dir`. `None` if the user should not be invited to kill a node.
+    /// The last component of `dir`, used in the tip on how to kill a node. `None` if that tip
+    /// should not be shown.
     dir_to_kill: Option<String>,
 }
 
@@ -63,8 +64,8 @@ impl ClusterInfo {
         format!("connect Redis clients to the gateway: {}", self.gateway)
     }
 
-    /// Returns commands to try in another terminal. They need -i if another cluster takes
-    /// precedence.
+    /// Returns commands to try in another terminal. They include -i if `paxosctl` would otherwise
+    /// select another cluster.
     fn commands(&self) -> String {
         let has_variable = std::env::var_os("PAXOS_INVENTORY").is_some();
         let paxosctl = match has_variable || loopback::state() == State::Running {
@@ -125,7 +126,7 @@ impl ClusterInfo {
         view.empty_line();
         view.note([format!("data and logs: {}", self.dir)]);
         view.tip("in another terminal: ", self.commands());
-        // Suggest a kill only if a majority would remain.
+        // Suggest killing the leader only if a majority of the nodes would remain.
         if statuses().count() > self.nodes.len() / 2 + 1
             && let Some(tip) = leader.and_then(|leader| self.how_to_kill(&leader.name))
         {

@@ -37,7 +37,8 @@ pub(super) async fn run(
             File::create(&path).map_err(file_error("write", &path))?;
         }
         let outcome = wait_until_started(&down, within, context).await;
-        // `run --chaos` restarts its nodes automatically and does not remove the request files.
+        // Remove the request files here, because `run --chaos` restarts its nodes automatically and
+        // never removes them.
         for node in &down {
             let _ = fs::remove_file(node.start_request_path());
         }

@@ -5,8 +5,8 @@ use deploy::discovery::facts::AllFacts;
 use hosts::Inventory;
 use monitoring::sample::{Failure, Sample};
 
-/// Replaces the samples of the crashing nodes, and returns advice for the operator. `facts` covers
-/// only the hosts that were queried over ssh.
+/// Marks the sample of each crashing node as `Failure::Crashing`, and returns advice for the
+/// operator. `facts` covers only the hosts that were queried over ssh.
 pub(super) fn mark(
     inventory: &Inventory,
     samples: &mut [Sample],

@@ -16,8 +16,9 @@ pub(super) struct FailedStart<'a> {
 }
 
 impl<'a> FailedStart<'a> {
-    /// Call this only for a node whose status could not be read, because a running node reports its
-    /// own problems. The existence of a process proves nothing, because the host keeps restarting a
+    /// Returns why the node on `host` failed to start, if it did. Call this only for a node whose
+    /// status could not be read, because a running node reports its own problems. The presence of a
+    /// node process does not mean that the start succeeded, because the host keeps restarting a
     /// failing node.
     pub(super) fn of(host: &'a Host, facts: &Facts) -> Option<FailedStart<'a>> {
         let failure = StartFailure::of(host, facts)?;
@@ -27,8 +28,9 @@ impl<'a> FailedStart<'a> {
             return Some(FailedStart { host, hint: warning.hint(), is_reported: true });
         }
         let (headline, repair) = (failure.headline(host), failure.repair(host, facts));
-        // The advice for a lost majority or a lost cluster can remove these steps: a rebuild needs a
-        // quorum, and a start needs an installation.
+        // Mark the repair steps as removable, so that they are dropped if a majority or the whole
+        // cluster turns out to be lost. They would not work then: a rebuild needs a quorum, and a
+        // start needs an installed node.
         let hint = match failure.data() == DataState::Lost || facts.current.is_none() {
             true => Hint::with_up_or_start(headline, repair),
             false => message!(headline, ": ", repair).into(),
@@ -36,17 +38,20 @@ impl<'a> FailedStart<'a> {
         Some(FailedStart { host, hint, is_reported: failure.reason() == Some(Reason::Fenced) })
     }
 
-    /// Returns whether this hint is the root cause of the problems with the host's directories.
+    /// Returns whether this start failure is the root cause of the problems with the host's
+    /// directories, which then need no hints of their own.
     pub(super) fn explains_directories(&self) -> bool {
         !self.is_reported
     }
 
-    /// Adds this hint in place of the hints about its symptoms.
+    /// Adds this hint to `status`, replacing the hints that only describe symptoms of the failed
+    /// start.
     pub(super) fn add_to(self, status: &mut ClusterStatus) {
         let row = status.rows.iter().find(|row| row.id == self.host.id);
         match row.map(|row| row.state) {
             _ if self.is_reported => status.replace_start_hint(&self.host.name, self.hint),
-            // The error may come from an earlier process.
+            // Add no hint, because the recorded start error may come from an earlier run of the
+            // node.
             Some(State::Loading | State::Crashing) => {}
             Some(State::NonMember) => status.hints.push(self.hint),
             _ => status.replace_hints_about(&self.host.name, self.hint),

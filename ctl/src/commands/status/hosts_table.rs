@@ -62,7 +62,8 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
     })
 }
 
-/// Returns the name of a modified part in the JSON output, whose values must stay compatible.
+/// Maps the name of a modified part of the installation to its name in the JSON output, which keeps
+/// the old names for compatibility.
 fn json_name(part: &str) -> &str {
     match part {
         "binary" => "program",
@@ -87,7 +88,8 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
     };
     let (process, uptime, release) = match &facts.process {
         Some(process) => (
-            // If the inventory was edited, its id may differ from that of the running node.
+            // If the inventory was edited, the host's id there may differ from the id of the
+            // running node.
             match facts.status.as_ref().map(|status| status.id).filter(|id| *id != host.id) {
                 Some(id) => Cell::new(format!("pid {}, but node id {id}", process.pid), Style::Bad),
                 None => Cell::new(format!("pid {}", process.pid), Style::Good),

@@ -50,7 +50,8 @@ pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Samp
     ]);
     view.text("settings: ", settings);
     view.table(&COLUMNS, &[], rows);
-    // Hints about mismatched members and roles are already part of the main status.
+    // Only add hints about addresses. Hints about mismatched members and roles are already part of
+    // the main status.
     let hints = inventory
         .hosts
         .iter()

@@ -74,8 +74,8 @@ impl Services {
             let all = counted(gateways.len(), "gateway");
             return Some(format!("{broken_count} of {all} cannot serve"));
         }
-        // A machine that is off runs no applications, so it affects no one. But it is unlikely that
-        // all machines are off on purpose.
+        // A powered-off gateway machine runs no applications, so it affects no clients. But if all
+        // of them appear to be off, that is unlikely to be intentional.
         let is_off =
             |it: &&Reading| it.timed_out || matches!(it.report, Err(Failure::Unreachable(_)));
         if gateways.len() > 1 && gateways.iter().all(is_off) {
@@ -86,7 +86,8 @@ impl Services {
         Some(format!("alert {:.60} is firing", sanitize_word(alert)))
     }
 
-    /// Updates the verdict and the hints, which so far cover only the nodes.
+    /// Updates the verdict and the hints in `cluster`, which so far cover only the nodes, to
+    /// account for the gateways and the monitor.
     pub(super) fn evaluate(&self, inventory: &Inventory, cluster: &mut ClusterStatus) {
         if cluster.verdict == Health::Healthy && self.client_impact().is_some() {
             cluster.verdict = Health::Degraded;
@@ -149,8 +150,8 @@ fn node_name(inventory: &Inventory, address: &str) -> String {
     node.map_or_else(|| sanitize_word(address), |node| node.name.clone())
 }
 
-/// Returns the row of a group, followed by one row for each state and release of its other
-/// processes.
+/// Returns the table rows for a group of gateways: one main row, then one row for each state and
+/// release of their sibling processes, such as old processes that are draining.
 fn rows(group: &[&Reading]) -> Vec<Vec<Cell>> {
     let mut client_counts = BTreeMap::<(&str, &str), usize>::new();
     for process in group.iter().filter_map(|it| it.status()).flat_map(|status| &status.siblings) {
@@ -217,7 +218,7 @@ impl Reading {
         if self.is_ready() { Style::Plain } else { Style::Bad }
     }
 
-    /// Describes a monitor.
+    /// Returns the parts of a monitor's status line.
     fn facts(&self) -> Vec<Cell> {
         let mut facts =
             vec![Cell::new(format!("{}: {}", self.host.name, self.state()), self.style())];
@@ -282,7 +283,7 @@ impl Reading {
                 " closes all connections immediately"
             ));
         }
-        // Without a leader, the current membership is unknown.
+        // The remaining hints need the current membership, which is unknown without a leader.
         if cluster.leader.is_none() {
             return hints;
         }

@@ -29,7 +29,8 @@ impl Node for RunNode {
         &self.node.name
     }
 
-    /// A `paxosctl run` directory holds only one cluster, so its identity does not matter.
+    /// Returns an empty uuid. A `paxosctl run` directory holds only one cluster, so there is no
+    /// need to tell clusters apart.
     async fn cluster_uuid(&self) -> Result<String> {
         Ok(String::new())
     }

@@ -16,10 +16,11 @@ const TEMPLATE: &str = include_str!("../../../../hosts/inventories/loopback.toml
 pub const DEFAULT_BASE_PORT: u16 = 7500;
 const PORT_COUNT: u16 = 100;
 pub const BASE_PORTS: RangeInclusive<u32> = 1024..=65_400;
-/// The prefix that comments out the monitor's lines.
+/// The prefix that comments out the monitor's lines in the inventory when Prometheus is not
+/// installed.
 const NO_MONITOR: &str = "# without Prometheus: ";
 
-/// Returns whether the hosts can run the monitor.
+/// Returns whether Prometheus is on the hosts' `PATH`, which they need to run the monitor.
 pub fn has_prometheus() -> bool {
     std::env::split_paths(sshd::HOST_PATH)
         .any(|dir| rustix::fs::access(dir.join("prometheus"), rustix::fs::Access::EXEC_OK).is_ok())

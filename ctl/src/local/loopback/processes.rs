@@ -52,7 +52,7 @@ pub(super) async fn stop(roots: &[Process], signal: Signal) -> Result<()> {
     let all = with_descendants(roots);
     for (processes, signal) in [(roots, signal), (&all, Signal::KILL)] {
         for process in processes.iter().filter(|process| is_alive(process)) {
-            // The process may have exited since the check.
+            // Ignore errors: the process may have exited since the `is_alive` check.
             let _ = kill_process(Pid::from_raw(process.pid).expect("a pid is positive"), signal);
         }
         let deadline = Instant::now() + EXIT_TIMEOUT;
@@ -68,7 +68,8 @@ pub(super) async fn stop(roots: &[Process], signal: Signal) -> Result<()> {
         .hint("check their state with `ps`"))
 }
 
-/// A `Process` keeps its `/proc` directory open, so a reused pid is not mistaken for it.
+/// Returns whether the process exists and is not a zombie. A `Process` keeps its `/proc` directory
+/// open, so a new process that reuses the pid is not mistaken for it.
 fn is_alive(process: &Process) -> bool {
     process.stat().is_ok_and(|stat| stat.state != 'Z')
 }

@@ -22,7 +22,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn find(dir: &Path) -> Vec<Process> {
     let command = format!("{SSHD} -f {}/sshd_config", dir.display());
-    // sshd rewrites its arguments into a single string.
+    // Match on the joined arguments, because sshd rewrites its command line into a single string.
     let mut found = processes::find(|arguments| {
         arguments.join(" ").trim_start_matches("sshd: ").starts_with(&command)
     });
@@ -99,8 +99,8 @@ pub async fn start(dir: &Path, port: u16) -> Result<bool> {
 }
 
 fn config(dir: &Path, port: u16, account: &str) -> String {
-    // Without PAM, sshd rejects an account whose password is locked. Only root can see whether it
-    // is locked.
+    // Enable PAM if the account's password is locked, because sshd without PAM rejects such an
+    // account. Only root can read `/etc/shadow` to check this.
     let shadow = fs::read_to_string("/etc/shadow").unwrap_or_default();
     let is_locked = shadow.lines().any(|line| line.starts_with(&format!("{account}:!")));
     let (dir, use_pam) = (dir.display(), if is_locked { "yes" } else { "no" });

@@ -4,8 +4,8 @@
 
 use hosts::Host;
 
-/// The placeholders for each of a host's [`host_tokens`]: a control character for patterns, and a
-/// word for merged messages.
+/// Two placeholders for each of a host's [`host_tokens`]: a control character that is used when
+/// comparing messages, and a word that is shown in merged messages.
 const PLACEHOLDERS: [(&str, &str); 4] =
     [("\u{1}", "NODE"), ("\u{2}", "HOST"), ("\u{3}", "HOST"), ("\u{4}", "PORT")];
 
@@ -24,7 +24,7 @@ pub(super) fn pattern(text: &str, host: &Host) -> String {
 }
 
 /// Rewrites a `text` about the first of `hosts` so that it applies to all of them. A name, address
-/// or port in which they differ becomes `NODE`, `HOST` or `PORT`.
+/// or port that differs between the hosts becomes `NODE`, `HOST` or `PORT`.
 pub(super) fn generalize(text: &str, hosts: &[&Host]) -> String {
     let mut text = text.to_owned();
     let Some(first) = hosts.first() else { return text };

@@ -1,4 +1,5 @@
-//! The curves that `bench` plots: the measurements behind each curve, and its panels.
+//! The curves that `bench` plots: the measurements behind each curve, and the panels (individual
+//! plots) that show it.
 
 use std::time::Duration;
 
@@ -140,7 +141,8 @@ pub(super) const CURVES: [Curve; 7] = [
                 let keys = Workload::MANY_CLIENTS.keys.min((64 << 20) / bytes);
                 let workload =
                     Workload { value_bytes: bytes as usize, keys, ..Workload::MANY_CLIENTS };
-                // Each of these writes can take a second.
+                // Measure 1 MiB values for twice as long, because each such write can take a
+                // second.
                 let duration = if bytes == 1 << 20 { 2 * duration } else { duration };
                 work.extend([Work::Reset, load(MANY, bytes, workload, duration)]);
             }

@@ -14,7 +14,7 @@ const DOTS_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scale {
-    /// Starts at 0.
+    /// A linear axis that starts at 0.
     Linear,
     Log,
 }

@@ -20,10 +20,12 @@ const SCENARIOS: [(&str, Scenario); 7] = [
     ("message to 1000 subscribers", Scenario::Message),
 ];
 
-/// Replicated Redis is omitted because its workers and subscribers do not wait for the replicas.
+/// Returns the sessions for this table. Replicated Redis is omitted because its workers and
+/// subscribers do not wait for the replicas.
 pub(super) fn sessions(duration: Duration) -> [Session; 2] {
     [PAXOS, REDIS].map(|server| {
-        // The idle-worker scenario only measures log growth, so it needs a cluster.
+        // Skip the idle-worker scenario on a single server: it measures only the growth of the
+        // replicated log.
         let applies =
             |(_, it): &(_, Scenario)| server.processes > 1 || *it != Scenario::IdleWorkers;
         let step = |(name, scenario)| Step { name, work: Work::Queue(scenario, duration) };

@@ -119,7 +119,8 @@ impl Report<'_> {
                 {
                     let point = |(x, y)| Point { x, y, is_hollow: load.is_overloaded };
                     points.extend((panel.points)(load).into_iter().map(point));
-                    // Past saturation, a server only queues more requests.
+                    // End the line at the first overloaded point. Beyond it, the server only queues
+                    // more requests.
                     if load.is_overloaded {
                         break;
                     }

@@ -18,10 +18,12 @@ const VALUE_BYTES: usize = 4_000;
 /// This many values make the journal and snapshots about 2 GB in total.
 const KEYS: f64 = 260_000.0;
 
-/// Short benchmark runs use less data.
+/// Returns the session for the scrub table. The data size scales down with `duration`, so short
+/// benchmark runs use less data.
 pub(super) fn session(duration: Duration, rounds: u16) -> Session {
     let keys = (KEYS * (duration.as_secs_f64() / 2.0).clamp(0.01, 1.0)) as u32;
-    // The measured workload only writes the first keys, so it overwrites little of the data.
+    // The measured workload writes only the first 1,000 keys, so most of the filled data stays on
+    // disk for the scrub to read.
     let filling = Workload { value_bytes: VALUE_BYTES, keys, ..Workload::PIPELINED };
     let workload = Workload { keys: 1_000, ..Workload::MANY_CLIENTS };
     let mut work = vec![Work::FillWith(filling), Work::Pause(5 * duration)];

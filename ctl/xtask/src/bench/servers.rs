@@ -46,7 +46,7 @@ pub(super) enum Product {
     Baseline(Layout),
     /// Redis that fsyncs every write. Clients also wait for replicas: see [`Running::waits`].
     RedisWithDisk,
-    /// Has the same settings as [`Product::RedisWithDisk`].
+    /// Valkey, with the same settings as [`Product::RedisWithDisk`].
     Valkey,
     /// Redis without persistence. Its throughput is an upper bound for the other servers.
     Redis,
@@ -92,12 +92,12 @@ pub(super) const ETCD: Server = Server::new("etcd", Product::Etcd, 3);
 /// A running server. Its processes are killed when this value is dropped.
 #[derive(Default)]
 pub(super) struct Running {
-    /// Client addresses and process ids, each with the leader first. With a proxy, its address is
+    /// Client addresses, with the leader's first, as in `pids`. If there is a proxy, its address is
     /// the only one.
     pub(super) addresses: Vec<String>,
     pub(super) pids: Vec<u32>,
-    /// The commands a client can use to wait until a majority of the processes have its write.
-    /// Empty except for replicated Redis and Valkey.
+    /// The commands (`WAIT`, `WAITAOF`) that a client can use to wait until its write has reached a
+    /// majority of the processes. Empty except for replicated Redis and Valkey.
     pub(super) waits: Vec<Wait>,
     /// The Paxos cluster, and the id of its leader.
     paxos: Option<(LocalCluster, u32)>,
@@ -355,7 +355,7 @@ impl Server {
         })
     }
 
-    /// Uses etcd's default settings, except for addresses and directories.
+    /// Starts an etcd cluster with default settings, except for addresses and directories.
     async fn start_etcd(self, args: &Args, dir: &Path) -> Result<Running> {
         let client = |i: u16| SocketAddr::from(([127, 0, 0, 1], args.base_port + 10 * i));
         let peer = |i: u16| SocketAddr::from(([127, 0, 0, 1], args.base_port + 1 + 10 * i));

@@ -22,7 +22,8 @@ use ctl::job::Context;
 use ctl::local::setup;
 use ctl::ui::Unit;
 
-/// Free memory required per key and process. Without it, the fill is skipped.
+/// Free memory required per key and server process. If less is available, the fill and the rest of
+/// the session are skipped.
 const FREE_BYTES_PER_KEY: u64 = 400;
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -104,7 +105,7 @@ pub(super) struct Load {
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
     pub(super) p999_ms: f64,
-    /// This and `write_p99_ms` are only set for open-loop workloads.
+    /// The p99 latency of reads. Like `write_p99_ms`, it is set only for open-loop workloads.
     pub(super) read_p99_ms: Option<f64>,
     pub(super) write_p99_ms: Option<f64>,
     /// Whether the server completed significantly fewer requests than an open-loop workload
@@ -119,13 +120,15 @@ pub(super) struct Load {
     pub(super) commands_per_sync: Option<f64>,
 }
 
-/// The results, in step order. Each tuple starts with the measurement and the server.
+/// The results of all sessions, in step order. Each tuple starts with the measurement's name and
+/// the server.
 #[derive(Default)]
 pub(super) struct Results {
     pub(super) loads: Vec<Load>,
     pub(super) queues: Vec<(&'static str, Server, queues::Measured)>,
     pub(super) costs: Vec<(&'static str, &'static str, f64)>,
-    /// Unlike the others, these tuples have no measurement name.
+    /// Per-command timings, each with its server. Unlike the other tuples, these have no
+    /// measurement name.
     pub(super) commands: Vec<(&'static str, commands::Measured)>,
     /// The request rate per second for each [`Traffic::Half`], shared by all servers and rounds.
     pub(super) rates: BTreeMap<&'static str, f64>,
@@ -284,8 +287,8 @@ async fn run(
     Ok(())
 }
 
-/// Measures once with each of [`Running::waits`], and returns the best result. Only `WAITAOF` is as
-/// durable as our cluster, but with few clients it often takes a whole second.
+/// Measures once with each replica wait command in [`Running::waits`], and returns the best result.
+/// Only `WAITAOF` is as durable as our cluster, but with few clients it often takes a whole second.
 async fn measure_best_wait(
     name: &'static str,
     server: Server,

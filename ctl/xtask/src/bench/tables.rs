@@ -36,7 +36,8 @@ const HALF: [(&str, Traffic); 2] = [
     ("main: half load, 90 % reads", Traffic::Half(MOSTLY_READS)),
     ("main: half load, writes", Traffic::Half(Workload::MANY_CLIENTS)),
 ];
-/// The baseline comes first, so that it sets the rates of [`HALF`].
+/// The servers that run the main workloads. The baseline runs first, because the [`HALF`] workloads
+/// use half of its measured throughput as their request rate.
 const MAIN_SERVERS: [Server; 5] = [BASELINE_GATEWAY, GATEWAY, REPLICATED, VALKEY, SOCKET];
 
 /// The standard workloads, without their names.
@@ -83,8 +84,8 @@ pub(super) fn sessions(duration: Duration, rounds: u16) -> Vec<Session> {
     let mut sessions = main_sessions(duration, rounds);
     for round in 0..rounds {
         let mut compared = COMPARED;
-        // Alternate the order, so that no server benefits in every round if the machine slows down
-        // over a round.
+        // Reverse the order in every other round, so that a gradual slowdown of the machine does
+        // not always favor the same servers.
         if round % 2 == 1 {
             compared.reverse();
         }
@@ -313,7 +314,8 @@ fn half_load(results: &Results) -> Table {
     }
 }
 
-/// Formats how many of the `rounds` each replica wait command (`WAIT` or `WAITAOF`) won.
+/// Formats the number of `rounds` in which each replica wait command (`WAIT` or `WAITAOF`) gave the
+/// best result.
 fn waits<'a>(rounds: impl Iterator<Item = &'a Load>) -> Option<String> {
     let mut counts = BTreeMap::new();
     for round in rounds {

@@ -15,7 +15,7 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// The first process is the leader.
+    /// Reads the current counters of these processes. The first pid must be the leader's.
     pub(super) fn of(pids: &[u32]) -> Usage {
         let cpu_ns = |pid| sum_over_threads(pid, "schedstat", "");
         let switches = |pid| sum_over_threads(pid, "status", "voluntary_ctxt_switches:");

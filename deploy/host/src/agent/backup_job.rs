@@ -1,7 +1,7 @@
 //! Runs `paxos-node backup job` alongside the node while the host has backup settings.
 //!
-//! A job exits after one backup. It is killed when its node exits or its settings change. Jobs are
-//! managed on a separate thread, so that they can never delay the agent.
+//! A job exits after one backup. It is killed when the node exits or the backup settings change.
+//! Jobs are managed on a separate thread, so that they can never delay the agent.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -17,11 +17,12 @@ use crate::protocol::Deployment;
 use crate::{layout, process};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The restart delay after a job that could not even write its report, for example on a full disk.
+/// The delay before restarting a job that failed without even writing its status report, for
+/// example on a full disk.
 const RESTART_DELAY: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Jobs run until this value is dropped.
+/// A handle to the thread that runs the backup jobs. Dropping it stops them.
 pub(super) struct BackupJobs {
     stop: Sender<()>,
     /// This channel closes when the last job has exited.
@@ -34,18 +35,18 @@ struct Runner {
     output: Option<File>,
 }
 
-/// A job and all its children. They are killed together when this value is dropped.
+/// A backup job process. Dropping this value kills the job and all its children.
 struct Job(Child);
 
 impl BackupJobs {
-    /// Starts the thread that runs the jobs. They write their messages to `output`.
+    /// Starts the thread that runs the backup jobs. The jobs write their stderr to `output`.
     pub(super) fn start(deploy: &Dir, deployment: &Deployment, output: Option<File>) -> BackupJobs {
         let (stop, stopped) = mpsc::channel();
         let (end, ended) = mpsc::channel();
         let runner =
             Runner { deploy: Dir::at(&deploy.path), deployment: deployment.clone(), output };
-        // The node must run even if the thread cannot be spawned. Other hosts take over the
-        // backups.
+        // Ignore a failure to spawn the thread: the node must still run, and other hosts will take
+        // over the backups.
         let _ = std::thread::Builder::new().spawn(move || {
             runner.run_until(&stopped);
             drop(end);

@@ -18,7 +18,7 @@ pub(super) struct Node {
     pub(super) is_gateway: bool,
     pub(super) began: Instant,
     pub(super) unconfirmed: Option<TimedDeployment>,
-    /// When to kill the process, if it has been asked to exit.
+    /// When to send SIGKILL. Set once the process has been asked to exit.
     pub(super) kill_at: Option<Instant>,
     pub(super) _backups: BackupJobs,
 }
@@ -26,8 +26,8 @@ pub(super) struct Node {
 /// A gateway's old processes. None of them is ever restarted.
 #[derive(Default)]
 pub(super) struct OldProcesses {
-    /// The confirmed process, while an unconfirmed deployment runs alongside it. It keeps accepting
-    /// clients.
+    /// The process of the confirmed deployment, while an unconfirmed deployment runs alongside it.
+    /// It keeps accepting clients.
     pub(super) predecessor: Option<Node>,
     /// The processes that were asked to drain or exit.
     pub(super) leaving: Vec<Node>,

@@ -1,4 +1,5 @@
-//! The agent's control socket and its messages. Each connection carries one request and one report.
+//! The agent's control socket and its messages. Each connection carries one request and one
+//! response (a [`Report`]).
 //!
 //! The socket is in the abstract namespace, so it needs no file and disappears with its process.
 //! Only one process can bind the name, so a node never has two agents.
@@ -33,12 +34,12 @@ pub(crate) enum AgentRequest {
         #[serde(rename = "trial")]
         unconfirmed: Option<TimedDeployment>,
     },
-    /// Start an unconfirmed deployment alongside the running gateway. Any other kind of process is
-    /// restarted instead.
+    /// Start an unconfirmed deployment alongside the running gateway. If the running process is not
+    /// a gateway, restart it with the new deployment instead.
     #[serde(rename = "StartBeside")]
     StartAlongside(TimedDeployment),
-    /// Start nothing until this connection closes. Then treat the running deployment as confirmed
-    /// if the state file says so.
+    /// Start no process until this connection closes. Then reread `state.json`, and treat the
+    /// running deployment as confirmed if it is recorded there.
     AwaitConfirmation,
     Undo(UnconfirmedDeployment),
     /// Stop the node, then the agent.
@@ -52,12 +53,13 @@ pub(crate) struct TimedDeployment {
     pub(crate) seconds: u64,
 }
 
-/// The agent's state after a request. The node can forge it, because both run as the same account.
+/// The agent's state after handling a request. The node could forge this report, because it runs as
+/// the same account as the agent.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Report {
     pub(crate) node: Option<Running>,
-    /// A gateway's other processes.
+    /// For a gateway, the older processes that are still running.
     #[serde(rename = "formers")]
     pub(crate) old_processes: Vec<Running>,
     /// True if a gateway is running and the agent supports [`AgentRequest::StartAlongside`].
@@ -88,8 +90,9 @@ pub(crate) struct AgentResponse {
     _stream: UnixStream,
 }
 
-/// Returns the socket name. It also covers the identity of the root directory, because containers
-/// that share a network namespace may use the same path.
+/// Returns the socket name, which is derived from the deploy directory's path and the device and
+/// inode of `/`. The path alone is not unique, because containers that share a network namespace
+/// may use the same path.
 fn name(deploy_dir: &Path) -> String {
     let root = Path::new("/").metadata().map_or((0, 0), |root| (root.dev(), root.ino()));
     let place = format!("{root:?} {}", real_path(deploy_dir).display());

@@ -21,7 +21,7 @@ pub struct ReadSurvey {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReadStatus;
 
-/// The files in the deploy directory that `paxosctl` reads and writes in full.
+/// The files in the deploy directory that `paxosctl` always reads or replaces as a whole.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum TextFile {
     Members,
@@ -55,7 +55,8 @@ pub struct ReadAudit {
     pub lines: usize,
 }
 
-/// Streams the last `lines` lines of the node's output, then those of its log.
+/// Streams the last `lines` lines of the node's stdout and stderr, then the last `lines` lines of
+/// its log.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ReadLogs {
     pub lines: usize,
@@ -68,7 +69,7 @@ pub struct ReadLogs {
 }
 
 /// Why lines are missing from the response to [`ReadLogs`]. It is sent inline as a line of JSON,
-/// because a response with `follows` never ends.
+/// because in follow mode there is no final response that could carry it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "log_gap")]
 pub enum LogGap {
@@ -108,8 +109,8 @@ pub struct Connect(pub Vec<Target>);
 pub struct Target {
     /// In `host:port` form.
     pub address: String,
-    /// Number of attempts. The fastest is reported, because a single one can be slow on a busy
-    /// machine.
+    /// Number of connection attempts. The fastest is reported, because any single attempt can be
+    /// slow on a busy machine.
     pub attempts: usize,
     /// Whether to request `/status` over the connection.
     pub reads_status: bool,
@@ -137,8 +138,9 @@ pub struct Download {
     pub arguments: Vec<String>,
 }
 
-/// Prepares the host for an unprivileged login: creates the account, makes it the owner of both
-/// directories, and enables lingering so that its `systemd --user` runs without a login.
+/// Prepares the host for an unprivileged login: creates the account, makes it the owner of the
+/// deploy and data directories, and enables lingering so that its `systemd --user` runs without a
+/// login.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Bootstrap {
     pub account: String,
@@ -154,7 +156,8 @@ pub struct AppendAudit(pub String);
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ShowLock;
 
-/// Fails if the lock file cannot be written. Creates nothing, because the user may still cancel.
+/// Checks that the operator lock could be acquired: fails if the lock file cannot be written.
+/// Creates nothing, because the user may still cancel the command.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TestLock;
 
@@ -183,7 +186,7 @@ pub struct Put {
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum PutTarget {
-    /// A node binary. The host runs it once as a check.
+    /// A node binary. The host runs it once to check that it works there.
     Release,
     /// The initial data of a new node. The host verifies it with `paxos-node`.
     Backup,
@@ -242,23 +245,25 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// Creates the node's account, and stores this binary and its unit for a [`Deployment`]. Registers
-/// the confirmed agent with systemd or cron to start at boot. A running node is not affected.
+/// Creates the node's account, and stores the responding `paxos-host` binary and its systemd unit
+/// for a [`Deployment`]. Registers the confirmed agent with systemd or cron to start at boot. A
+/// running node is not affected.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SetUp(pub Setup);
 
-/// Makes a deployment the confirmed one directly, for a node that is down and has nothing to roll
-/// back to.
+/// Marks a deployment as confirmed without testing it first. Used for a node that is down and has
+/// nothing to roll back to.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Select(pub Deployment);
 
 /// Ensures that the node is running, and waits until its process exists.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Start {
-    /// Whether to stop a running node first. Starting an unconfirmed deployment always does.
+    /// Whether to stop a running node first. Starting an unconfirmed deployment always stops it,
+    /// regardless of this field.
     pub restarts: bool,
-    /// Whether a running gateway keeps serving alongside the unconfirmed deployment. It starts
-    /// draining at the confirmation.
+    /// Whether a running gateway keeps serving alongside the unconfirmed deployment. The old
+    /// process starts draining once the deployment is confirmed.
     pub keeps_clients: bool,
     #[serde(rename = "trial")]
     pub unconfirmed: Option<UnconfirmedDeployment>,
@@ -267,7 +272,8 @@ pub struct Start {
     pub confirm_seconds: u64,
 }
 
-/// Confirms the running unconfirmed deployment. The response is `Some` if it has already failed.
+/// Confirms the running unconfirmed deployment. If the deployment has already failed, the response
+/// describes the failure.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Confirm(pub UnconfirmedDeployment);
 

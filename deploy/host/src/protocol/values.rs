@@ -10,7 +10,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::digest;
 
-/// Everything that can only be tested by starting the node. Each part is named by its digest.
+/// The release, settings, agent and setup that a node runs with: everything that can only be tested
+/// by starting the node. Each part is identified by its digest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Deployment {
     #[serde(deserialize_with = "read_name")]
@@ -21,7 +22,7 @@ pub struct Deployment {
     #[serde(deserialize_with = "read_name")]
     #[serde(rename = "watcher")]
     pub agent: String,
-    /// The [`Setup`] from which that agent generated its unit.
+    /// The [`Setup`] from which the agent's systemd unit was generated.
     #[serde(deserialize_with = "read_name")]
     pub setup: String,
 }
@@ -90,10 +91,12 @@ pub struct Survey {
     pub user: String,
     /// The name of the init process, for example systemd.
     pub init: String,
-    /// The name of the responding `paxos-host` binary, which is the agent that `up` would install.
+    /// The digest-based name of the `paxos-host` binary that sent this response. `up` would install
+    /// this binary as the agent.
     #[serde(rename = "offered_watcher")]
     pub offered_agent: String,
-    /// The releases whose binaries match the digest in their name, oldest first.
+    /// The names of the intact releases, oldest first. A release is intact if its binary matches
+    /// the digest in its name.
     pub releases: Vec<String>,
     /// The unconfirmed deployment if there is one, otherwise the confirmed one.
     pub current: Option<Deployment>,
@@ -106,9 +109,10 @@ pub struct Survey {
     /// The store versions that the release of `previous` supports.
     #[serde(rename = "former_store_versions")]
     pub previous_store_versions: Option<StoreVersions>,
-    /// The store versions that the snapshots require. Omitted if the node reports its status.
+    /// The store versions needed to load the node's snapshots. Omitted if the node responds to
+    /// `/status`.
     pub stored_versions: Option<StoreVersions>,
-    /// The digests of the other files, by name.
+    /// The digests of the other files in the deploy directory, keyed by file name.
     pub digests: BTreeMap<String, String>,
     pub backup_job: BackupDigests,
     pub alert_secrets_digest: Option<String>,
@@ -168,8 +172,8 @@ pub struct Machine {
 pub struct Process {
     pub pid: u32,
     pub uptime_seconds: u64,
-    /// The name derived from the running binary's digest, which may differ from the name it is
-    /// stored under.
+    /// The release name computed from the running binary's digest. It may differ from the name of
+    /// the directory that the binary is stored in.
     #[serde(deserialize_with = "read_name")]
     pub release: String,
     /// The deployment with which the node was started.
@@ -182,7 +186,8 @@ pub struct SupervisorState {
     /// `None` on a new host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub setup: Option<Setup>,
-    /// True if `up` would store a different `paxos-host`, or has to finish installing this one.
+    /// True if `up` would store a different `paxos-host` binary, or has to finish installing the
+    /// one that is already stored.
     pub is_outdated: bool,
     /// True if the installed `paxos-host` was modified or deleted after installation.
     pub is_changed: bool,
@@ -226,7 +231,7 @@ pub struct DataDirectory {
     pub backup: Option<String>,
     /// The name of a backup that an interrupted run did not finish copying.
     pub missing_backup: Option<String>,
-    /// The names of the backups that replaced data on this host.
+    /// The names of the backups that were restored on this host in place of earlier data.
     pub replaced_by: Vec<String>,
     /// The paths of the directories that hold data of previous nodes.
     pub old_data: Vec<String>,
@@ -260,14 +265,16 @@ pub enum Data {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Volume {
-    /// The host has no record for this directory. Release 0.3 does not write one.
+    /// The host has not recorded which volume this directory is on. Release 0.3 does not record it.
     #[default]
     Unrecorded,
-    /// A volume is mounted at the recorded mount point. It may be a replacement.
+    /// A volume is mounted at the recorded mount point, though not necessarily the same disk as
+    /// before.
     Same,
     /// Nothing is mounted at the recorded mount point.
     NotMounted { mount_point: String },
-    /// The directory is now on another volume. The recorded one is mounted, or the data was moved.
+    /// The directory is now on a different volume than the recorded one. Either the recorded volume
+    /// is still mounted, or the data was moved.
     Other { recorded: String, present: String },
 }
 
@@ -280,8 +287,8 @@ pub struct Identity {
     pub incarnation: String,
     #[serde(deserialize_with = "read_hex")]
     pub public_key: String,
-    /// The newest store version that the node binary supports. `None` if the identity was read
-    /// without running it.
+    /// The newest store version that the node binary supports. `None` if the identity file was read
+    /// directly, without running the binary.
     pub store_version_newest: Option<u32>,
 }
 
@@ -388,7 +395,7 @@ pub struct Probe {
     #[serde(rename = "troubles")]
     pub problems: Vec<DirectoryProblem>,
     pub ports: Vec<(u16, PortUse)>,
-    /// Only root may listen on a lower port.
+    /// The lowest port that an unprivileged process may listen on.
     pub lowest_port: u16,
     /// True if the address that the node would listen on is not assigned to this host.
     #[serde(rename = "lacks_listen_address")]
@@ -433,7 +440,8 @@ pub struct Reachability {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Connection {
-    /// `response` is what the server sent after the request for `/status`.
+    /// The connection succeeded. `response` holds what the server sent in response to the `/status`
+    /// request.
     Accepted {
         took_us: u64,
         #[serde(rename = "answer")]
@@ -535,8 +543,8 @@ fn read_name<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
 }
 
 /// Deserializes hex digits, optionally separated by `-`. Identity fields end up in files and
-/// command arguments on other hosts, so a host must not be able to pass off a path or an option as
-/// one.
+/// command arguments on other hosts, so a compromised host must not be able to put a path or an
+/// option in them.
 fn read_hex<'a, D: Deserializer<'a>>(from: D) -> Result<String, D::Error> {
     let text = String::deserialize(from)?;
     if text.starts_with('-') || !text.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-') {

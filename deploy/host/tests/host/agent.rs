@@ -1,5 +1,5 @@
-//! Tests that the agent starts the node at boot and after a crash, unless that is pointless or
-//! forbidden.
+//! Tests that the agent starts the node at boot and after a crash, unless a restart would not help
+//! or the node must stay down.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -45,7 +45,8 @@ fn agent_exits_after_a_final_exit_code_or_node_removal() {
 #[test]
 fn node_restarts_after_sigterm_to_it_or_its_agent() {
     let host = Host::plain();
-    // If this machine runs systemd, the agent asks it whether the host is shutting down.
+    // Stub `systemctl`: if this machine runs systemd, the agent calls it to check whether the host
+    // is shutting down.
     host.add_tool("systemctl", "echo running");
     let (mut serve, first) = host.up();
     let agents = host.agents();
@@ -56,7 +57,7 @@ fn node_restarts_after_sigterm_to_it_or_its_agent() {
     }
     let node = host.await_node(&mut serve, &first).pid;
     assert_eq!(host.agents(), agents);
-    // This is how systemd stops the unit.
+    // systemd stops the unit with SIGINT.
     signal(agents[0], Signal::INT);
     await_exit(agents[0]);
     await_exit(node);
@@ -112,7 +113,8 @@ fn node_starts_only_after_its_disk_is_mounted() {
     host.await_node(&mut serve, &first);
 }
 
-/// Otherwise the node would start before it has its member list.
+/// Formatting must stop a waiting agent. Otherwise the agent would start the new node before it has
+/// its member list.
 #[test]
 fn agent_that_waits_for_a_lost_disk_does_not_start_a_new_node() {
     let host = Host::plain();
@@ -175,7 +177,7 @@ fn modified_node_and_agent_binaries_are_detected() {
 #[ignore = "slow"]
 fn two_clusters_under_one_account_edit_the_crontab_concurrently() {
     let mut host = Host::plain();
-    // The process exits when its stdin closes.
+    // A fake cron daemon, which exits when its stdin closes.
     let mut cron = Command::new(host.add_tool("cron", "read line"));
     let mut cron = cron.stdin(Stdio::piped()).spawn().unwrap();
     fs::write(host.path("crontab"), "@daily tidy\n").unwrap();

@@ -150,7 +150,8 @@ fn rollback_of_an_unconfirmed_deployment_never_undoes_two_changes() {
         deployment: previous(serve.ask(SURVEY)).unwrap(),
         is_rollback: true,
     };
-    // The host rolls back between planning and execution.
+    // Simulate the host rolling back automatically after `paxosctl` has planned its rollback, but
+    // before it executes the plan.
     serve.ask(Undo(third));
     serve.ask(start_unconfirmed(&rollback, 600));
     assert_eq!(serve.ask(Confirm(rollback)), None);

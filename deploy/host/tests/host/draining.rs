@@ -1,5 +1,5 @@
 //! Tests for gateway upgrades: the unconfirmed deployment runs alongside the confirmed process,
-//! which starts draining at the confirmation.
+//! which starts draining once the deployment is confirmed.
 
 use std::path::Path;
 

@@ -61,7 +61,8 @@ fn old_releases_and_settings_are_removed_unless_they_are_in_use() {
     let unconfirmed = host.deploy_unconfirmed(&mut serve, "third").deployment;
     let mut unused = Vec::new();
     for day in 1..=5 {
-        // Files written in quick succession may have the same mtime.
+        // Set distinct mtimes explicitly, because files written in quick succession may have the
+        // same one.
         serve.as_node(&format!(
             "find releases/* node-* -prune -newermt 2001-01-01 -exec touch -d 2000-01-0{day} {{}} +"
         ));

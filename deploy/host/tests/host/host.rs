@@ -18,7 +18,8 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 use crate::serve::Serve;
 use test_support::wait::blocking::eventually;
 
-/// The accounts of a host with a root login. They exist only in its mount namespace.
+/// The uids of the accounts on a simulated host with a root login. The accounts exist only in that
+/// host's mount namespace.
 pub(crate) const PAXOS: u32 = 61_001;
 pub(crate) const OPS: u32 = 61_002;
 pub(crate) const OUTSIDER: u32 = 61_003;
@@ -48,15 +49,15 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// Returns a blank host whose login is not root.
+    /// Returns a simulated host with nothing installed and a non-root login.
     pub(crate) fn plain() -> Host {
         let host = Host::new(geteuid().is_root().then_some(NOBODY));
         chown(host.path("disk"), host.login, host.login).unwrap();
         host
     }
 
-    /// Returns a blank host with a root login, or `None` if this test does not have the required
-    /// privileges.
+    /// Returns a simulated host with nothing installed and a root login, or `None` if this test
+    /// does not have the required privileges.
     #[expect(clippy::print_stderr, reason = "reports why the test is skipped")]
     pub(crate) fn with_root() -> Option<Host> {
         // SAFETY: the call takes no pointers, and affects only this thread and its children.
@@ -95,7 +96,8 @@ impl Host {
         host.sh(&format!("chmod 755 . && mkdir disk bin && cp '{binary}' bin/paxos-host"));
         host.sh("touch crontab && chmod 666 crontab");
         let table = host.path("crontab").display().to_string();
-        // The sleep gives a second writer time to read the old table, unless it waits for a lock.
+        // The sleep widens the race window: without locking, a second writer would read the old
+        // crontab.
         let crontab = format!("[ $1 = -l ] && exec cat {table}; sleep 0.1; cat > {table}");
         host.add_tool("crontab", &crontab);
         for tool in ["useradd", "systemctl", "loginctl", "reboot", "sudo"] {
@@ -155,8 +157,8 @@ impl Host {
         Setup { unit: "paxos-test.service".to_owned(), data_dir, ..Setup::default() }
     }
 
-    /// Uploads a release and its settings. Both are derived from `word`; some words make the node
-    /// misbehave.
+    /// Uploads a release and its settings. Both are derived from `word`. Some values, such as
+    /// `crashes` and `hangs`, make the simulated node misbehave.
     pub(crate) fn deployment(&self, serve: &mut Serve, word: &str) -> Deployment {
         let (executable, text) = (binary(word), format!("data_dir = {:?}\n# {word}\n", self.data));
         serve.put(PutTarget::Release, &executable).unwrap();
@@ -170,7 +172,8 @@ impl Host {
         deployment
     }
 
-    /// Does what the first `up` does. Returns the connection, which holds the lock.
+    /// Installs and starts a node, as the first `paxosctl up` does. Returns the connection, which
+    /// still holds the operator lock, and the deployment.
     pub(crate) fn up(&self) -> (Serve, Deployment) {
         let mut serve = self.locked();
         let first = self.deployment(&mut serve, "first");

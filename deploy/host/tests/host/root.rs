@@ -38,7 +38,8 @@ fn as_account<T: Send + 'static>(
     })
 }
 
-/// The name must never change, because an agent from an older release may still be running.
+/// Returns the agent's socket address. Its name must never change, because an agent from an older
+/// release may still be running.
 fn agent_socket(host: &Host) -> SocketAddr {
     let root = fs::metadata("/").unwrap();
     let place = format!("{:?} {}", (root.dev(), root.ino()), host.deploy.display());
@@ -127,7 +128,7 @@ fn forged_agent_report_cannot_access_a_root_process() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, first) = host.up();
     serve.ask(Stop);
-    // The process exits when its stdin closes.
+    // A root-owned process for the forged report to point at. It exits when its stdin closes.
     let mut of_root = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
     let node = json!({ "pid": of_root.id(), "deployment": first, "uptime_seconds": 1, "is_ending": false });
     impersonate_agent(&host, PAXOS, json!({ "node": node }));
@@ -379,7 +380,7 @@ fn restricted_parent_of_the_data_directory_is_reported_unless_the_node_has_acces
     }
     host.sh(&format!("chgrp {PAXOS} srv"));
     assert_eq!(host.connect().ask(SURVEY).problems, []);
-    // Before the first `up`, the account does not exist.
+    // Remove the node's account, as on a host before the first `up`.
     host.sh("chgrp 0 srv; grep -v ^paxos: passwd > others; cat others > passwd");
     assert_eq!(host.connect().ask(SURVEY).problems, closed);
 }

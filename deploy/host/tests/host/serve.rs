@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 pub(crate) struct Serve {
     child: Child,
     from: BufReader<ChildStdout>,
-    /// The data frames of all responses so far.
+    /// The concatenated payloads of all data frames received so far.
     pub(crate) data: Vec<u8>,
 }
 

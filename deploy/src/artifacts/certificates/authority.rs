@@ -16,7 +16,7 @@ use super::{DAY, Pair, files};
 use crate::error::{Error, Kind, Result};
 use crate::{digest, local_file};
 
-/// There is no warning before the CA expires, so it must outlive the cluster.
+/// The CA's lifetime. Nothing warns before the CA expires, so it must outlive the cluster.
 const AUTHORITY_DAYS: u32 = 100 * 365;
 const CERTIFICATE_DAYS: u32 = 365;
 /// How far a certificate's validity is backdated, in case a client's clock is behind.
@@ -43,8 +43,8 @@ impl Authority {
         params.not_before = (now - BACKDATED).into();
         params.not_after = (now + DAY * AUTHORITY_DAYS).into();
         let certificate = params.self_signed(&key).map_err(generation_error)?;
-        // Write the key first, because a certificate without its key would look like another
-        // operator's CA.
+        // Write the key first. If we were interrupted in between, a certificate without its key
+        // would be mistaken for a CA whose key another operator holds.
         write(ca_key, 0o600, &pem("PRIVATE KEY", key.serialized_der()))?;
         write(ca, 0o666, &pem("CERTIFICATE", certificate.der()))
     }

@@ -35,7 +35,8 @@ impl Trust {
         let error = Error::usage(format!("cannot read the CA certificates in {}", path.display()));
         let mut roots = RootCertStore::empty();
         for entry in std::fs::read_dir(path).map_err(|cause| error.clone().because(cause))? {
-            // The directory may also contain keys, and files that this account cannot read.
+            // Ignore entries that fail to load: the directory may also contain keys, and files that
+            // this account cannot read.
             if let Some(trust) = entry.ok().and_then(|it| Trust::of(Some(&it.path())).ok()) {
                 roots.extend(trust.0.roots);
             }

@@ -7,7 +7,7 @@ use super::{Finding, Outcome};
 use crate::artifacts::backup_job;
 use crate::remote::fleet::{Fleet, Member};
 
-/// Checks that the executable that sends backups is installed on each voter, and that its
+/// Checks that the executable that sends backups is installed on each voter, and that the backup
 /// environment file is available on this machine.
 pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> {
     let Some(backup) = &inventory.backup else { return Vec::new() };

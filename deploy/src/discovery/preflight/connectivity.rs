@@ -31,7 +31,7 @@ enum PortState {
 /// The result of connecting to one port.
 #[derive(Clone, Debug)]
 struct Attempt {
-    /// The name of the connecting host.
+    /// The name of the host that made the attempt.
     from: String,
     /// The id of the target host.
     to: u32,
@@ -45,10 +45,10 @@ struct Attempt {
 struct LocalAttempt {
     to: u32,
     port: Port,
-    /// The `host:port` that this machine's route uses.
+    /// The `host:port` that this machine connects to.
     address: String,
     state: PortState,
-    /// The result at `advertise`, which may be a different address.
+    /// The result of connecting to the host's `advertise` address, which may differ from `address`.
     advertised: PortState,
 }
 
@@ -114,7 +114,7 @@ fn targets<'a>(inventory: &'a Inventory, fleet: &Fleet) -> Vec<&'a Host> {
     inventory.hosts.iter().filter(|host| !has_failed(host)).collect()
 }
 
-/// Has each connected host probe the ports of `targets`, and merges the results.
+/// Asks each connected host to probe the ports of `targets`, and merges the results.
 async fn probe_from_hosts(targets: &[&Host], fleet: &Fleet) -> Network {
     let mut network = Network::default();
     for (member, outcome) in
@@ -135,7 +135,8 @@ async fn probe_from_hosts(targets: &[&Host], fleet: &Fleet) -> Network {
     network
 }
 
-/// Has one host probe all ports of the other `hosts` and report which ports it is listening on.
+/// Asks one host to probe all ports of the other `hosts`, and to report which of its own ports have
+/// a listener.
 async fn probe_from(member: &Member, hosts: &[&Host]) -> Result<Network> {
     let own = &member.host;
     let others = || hosts.iter().copied().filter(|other| other.id != own.id);
@@ -161,8 +162,8 @@ async fn probe_from(member: &Member, hosts: &[&Host]) -> Result<Network> {
     Ok(network)
 }
 
-/// Probes one port of each host over this machine's route, and also at `advertise` if that is a
-/// different address.
+/// Probes one port of each host at the address that this machine normally uses for it, and also at
+/// its `advertise` address if that differs.
 async fn probe_from_here(inventory: &Inventory, fleet: &Fleet, port: Port) -> Vec<LocalAttempt> {
     let routes = Routes::find(inventory, port).await;
     let attempt = async |host: &Host| {
@@ -216,8 +217,8 @@ fn finding(node: &str, result: Outcome, message: String) -> Finding {
     Finding::new(node, "reach", result, message)
 }
 
-/// Lists the source hosts of `attempts`. If there are no `others`, returns a generic phrase, so
-/// that the message is the same for every target.
+/// Lists the hosts that made `attempts`. If several did and `others` is empty, returns "the other
+/// hosts" instead, so that the message is the same for every target.
 fn sources(attempts: &[&Attempt], others: &[&Attempt]) -> String {
     if attempts.len() > 1 && others.is_empty() {
         return "the other hosts".to_owned();
@@ -226,8 +227,8 @@ fn sources(attempts: &[&Attempt], others: &[&Attempt]) -> String {
 }
 
 impl Network {
-    /// Returns true if no firewall interfered. A refused connection is normal if nothing is
-    /// listening.
+    /// Returns true if the connection attempt got through any firewalls. A refused connection
+    /// counts as getting through if nothing is listening on the port.
     fn has_reached(&self, host: &Host, port: u16, state: PortState) -> bool {
         match state {
             PortState::Open => true,
@@ -243,8 +244,8 @@ impl Network {
         attempts.partition(|attempt| self.has_reached(host, port, attempt.state))
     }
 
-    /// Reports the round-trip time between each pair of hosts. Only the longest one can be a
-    /// warning, because the fix is the same for all.
+    /// Reports the round-trip time between each pair of hosts. Only the slowest pair can get a
+    /// warning, because one inventory setting fixes all of them.
     fn round_trips(&self, hosts: &[&Host], is_wan: bool) -> Vec<Finding> {
         let mut trips = Vec::new();
         for host in hosts {
@@ -277,8 +278,8 @@ impl Network {
         (!blocked.is_empty()).then(|| finding(&host.name, Outcome::Fail, message))
     }
 
-    /// Evaluates the client and HTTP ports. A blocked port is only a warning, because the firewall
-    /// may admit clients on other machines.
+    /// Evaluates the client and HTTP ports. A blocked port is only a warning, because a firewall
+    /// that blocks this machine may still admit the real clients.
     fn public_ports(&self, host: &Host) -> Vec<Finding> {
         let attempts = self.from_here.iter().filter(|own| own.to == host.id && !is_private(host));
         attempts.map(|own| self.public_port(host, own)).collect()

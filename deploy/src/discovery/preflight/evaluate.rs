@@ -16,7 +16,7 @@ use crate::remote::diagnosis;
 const SYNC_WARN_MS: f64 = 10.0;
 const SYNC_FAIL_MS: f64 = 100.0;
 const DISK_WARN_BYTES: u64 = 2 << 30;
-/// Snapshots and the journal need this multiple of the data size in disk space.
+/// The disk space that snapshots and the journal need, as a multiple of the data size.
 const DISK_PER_DATA: u64 = 6;
 const DISK_FAIL_BYTES: u64 = 256 << 20;
 /// A release and two copies of `paxos-host` need about this much space in `deploy_dir`.
@@ -25,7 +25,8 @@ const INODES_FAIL: u64 = 1_000;
 const CLOCK_WARN_MS: i64 = 500;
 const CLOCK_FAIL_MS: i64 = 30_000;
 const NOFILE_WARN: u64 = 65_536;
-/// The node refuses to start with a lower limit (`LIMIT_MIN` in `node/src/os/descriptors.rs`).
+/// The node refuses to start if its open file limit is below this value (`LIMIT_MIN` in
+/// `node/src/os/descriptors.rs`).
 const NOFILE_FAIL: u64 = 512;
 
 type CheckResult = (Outcome, Message);
@@ -94,7 +95,7 @@ fn login(host: &Host, facts: &Facts) -> CheckResult {
     }
 }
 
-/// Checks the open file limit, both for a new login session and for the running process.
+/// Checks the open file limit, both for a new login session and for the running node or service.
 fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> CheckResult {
     let role = host.role();
     let needed = host.limits.nofile.unwrap_or(NOFILE_WARN);
@@ -139,7 +140,8 @@ fn clock(inspection: &Inspection) -> CheckResult {
     )
 }
 
-/// Warns if logging out would kill the process. systemd services are not affected.
+/// Warns if logind would kill the node or service when the user logs out. systemd services are not
+/// affected.
 fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<CheckResult> {
     let role = host.role();
     let user = &facts.user;
@@ -209,7 +211,7 @@ fn storage(host: &Host, inspection: &Inspection, allows_volatile: bool) -> Vec<C
     found
 }
 
-/// Checks whether the process starts automatically after a reboot.
+/// Checks whether the node or service starts automatically after a reboot.
 fn boot(host: &Host, facts: &Facts, probe: &Probe) -> CheckResult {
     let role = host.role();
     let wants_autostart = host.supervisor != hosts::Supervisor::None;
@@ -325,7 +327,8 @@ fn sorted(times: &[f64]) -> Vec<f64> {
 
 /// Checks the fsync latency of the data disk. Reports nothing if no disk was measured.
 fn sync_latency(host: &Host, facts: &Facts, probe: &Probe) -> Vec<CheckResult> {
-    // Here fsync never reaches a disk, which the `storage` check reports.
+    // On these file systems fsync never reaches a disk, so its latency is meaningless. The
+    // `storage` check reports the problem.
     if matches!(facts.volatile_data_dir, Some(Volatile::InMemory | Volatile::NeverSynced)) {
         return Vec::new();
     }

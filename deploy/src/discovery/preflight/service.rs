@@ -21,7 +21,7 @@ pub async fn check_service(
     let fleet = connect(inventory, host).await?;
     let member = &fleet.members[0];
     let inspection = inspect(member.clone()).await?;
-    // A service stores no cluster data.
+    // Volatile storage is acceptable, because a gateway or monitor stores no cluster data.
     let allows_volatile = true;
     let mut findings = evaluate::host(host, architectures, allows_volatile, &inspection);
     findings.retain(|finding| applies_to_service(finding.check, host, &inspection.facts));
@@ -41,7 +41,8 @@ fn applies_to_service(check: &str, host: &Host, facts: &Facts) -> bool {
     match check {
         "clock" => is_monitor,
         "nofile" => !is_monitor,
-        // A running monitor's ports are held by its child processes.
+        // Skip the port check while the monitor is running: its child processes hold its ports,
+        // which would look like a conflict.
         "ports" if is_monitor => facts.process.is_none(),
         _ => true,
     }
@@ -49,8 +50,9 @@ fn applies_to_service(check: &str, host: &Host, facts: &Facts) -> bool {
 
 /// Fails if the service would not be able to listen on one of its ports.
 ///
-/// Call this before starting the service. Otherwise the agent would retry forever and grab the port
-/// when its current owner restarts, and that process's clients would then write to this cluster.
+/// Call this before starting the service. Otherwise the host agent would retry forever, and take
+/// over the port as soon as the process that holds it restarts. That process's clients would then
+/// write to this cluster by mistake.
 pub async fn ensure_ports_available(member: &Member) -> Result<()> {
     let host = &member.host;
     let ports = host.ports().into_iter().map(|(_, port)| port).collect();
@@ -118,7 +120,8 @@ async fn check_alerts(
     alerts::secrets_differ(&inventory.monitoring.alerts, facts)?;
     alerts::check_custom_config(member, facts).await?;
     let reported = facts.service_status.as_ref().and_then(|status| status.alerts.as_ref());
-    // Failing deliveries are not a `Fail`, because `check && up` must be able to repair them.
+    // Failing alert deliveries are only a warning. A failure would stop
+    // `paxosctl check && paxosctl up` before `up` could repair them.
     let warning = if !has_receivers(inventory, monitor) && monitor.alertmanagers.is_empty() {
         "alerts are not sent anywhere: configure a receiver under [monitoring.alerts]"
     } else if reported.is_some_and(|alerts| !alerts.failing.is_empty()) {
@@ -134,8 +137,8 @@ async fn check_alerts(
 }
 
 /// Checks that a gateway can reach the client ports, or that the monitor can reach the HTTP ports.
-/// The ports are closed before `up`, so only a missing response indicates a firewall (or a machine
-/// that is powered off).
+/// A refused connection is normal, because nothing listens on these ports before `up`. Only a
+/// missing response indicates a firewall (or a machine that is powered off).
 async fn check_firewalls(inventory: &Inventory, member: &Member) -> Result<Finding> {
     let nodes = inventory.hosts.iter();
     let addresses: Vec<String> = match member.host.monitor() {

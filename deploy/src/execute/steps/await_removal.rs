@@ -3,9 +3,9 @@
 //! If the node does not exit on its own, this step stops it, which is safe because a removed node
 //! no longer votes.
 //!
-//! Before that, a quorum of the remaining voters must report the new configuration. Until then they
-//! may still need the removed node: they may be waiting for its promise, or it may be the only node
-//! that knows the new configuration.
+//! Before this step does either, a quorum of the remaining voters must report the new
+//! configuration. Until then they may still need the removed node: they may be waiting for its
+//! promise, or it may be the only node that knows the new configuration.
 //!
 //! The host may already belong to another node, so the tombstone is written only to a disk that has
 //! the removed node's identity.
@@ -114,8 +114,8 @@ mod tests {
     }
 
     /// The cluster had two voters, and the leader, n2, was removed. Only n2 knows the new
-    /// configuration. If n2 stopped now, n1 would wait forever for its promise, so `unaware_voters`
-    /// must return n1 until n1 knows the new configuration.
+    /// configuration. If n2 stopped now, n1 would wait forever for n2's promise, so
+    /// `unaware_voters` must return n1 until n1 knows the new configuration.
     #[test]
     fn removed_node_runs_until_a_quorum_knows_of_the_removal() {
         let removed = knows(2, 7, &[1]);

@@ -18,8 +18,8 @@ use crate::remote::fleet::Member;
 const DOING: &str = "send a backup with the new settings";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const START_TIMEOUT: Duration = Duration::from_secs(90);
-/// The backup job has its own, shorter timeout. This one guards against a host that falsely reports
-/// a running job.
+/// Maximum time to wait for a test backup. The backup job has its own, shorter timeout, so this one
+/// only guards against a host that falsely reports a running job.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(48 * 3600);
 
 /// Writes the inventory's backup settings, or removes them from the host if the inventory has none.
@@ -37,8 +37,8 @@ async fn write_with(run: &Run<'_>, member: &Member, test_id: Option<String>) -> 
     member.call("write the backup settings", request).await
 }
 
-/// Has the host send a backup now. Its agent starts the job, so the test runs in the same sandbox
-/// as all later backups.
+/// Asks the host to send a backup now. The host agent starts the job, so this test runs in the same
+/// sandbox as all later backups.
 pub(crate) async fn send_test_backup(
     run: &Run<'_>,
     member: &Member,

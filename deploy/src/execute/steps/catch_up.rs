@@ -14,7 +14,7 @@ use crate::plan::{HostPlan, Step};
 
 /// Interval between progress lines when the output is not a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// A node that is seen down again this long after it was first seen down has failed.
+/// If the learner is seen stopped again this long after it was first seen stopped, the step fails.
 const DOWN_TIMEOUT: Duration = Duration::from_millis(250);
 /// A lost ssh connection is not reestablished, so the step fails if no poll succeeds for this long.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
         let obstacle = match learner {
             None => "the host is unreachable over ssh".to_owned(),
             Some((member, NodeReport::Stopped)) => {
-                // The host may restart the node after a crash.
+                // Do not fail immediately, because the host may restart the node after a crash.
                 if stopped_at.get_or_insert_with(Instant::now).elapsed() > DOWN_TIMEOUT {
                     return Err(exited(member).await);
                 }

@@ -42,8 +42,8 @@ pub(crate) async fn add_learner(run: &Run<'_>, member: &Member, plan: &HostPlan)
             http: host.http_endpoint(),
         },
     };
-    // Identify the voter that this node replaces. Otherwise the leader rejects a new node with the
-    // same name or address.
+    // Identify the voter that this node replaces. Otherwise the leader would reject the new node if
+    // it has the same name or address as that voter.
     let in_place_of = plan.steps.iter().find_map(|step| match step {
         Step::ReplaceVoter { old, .. } => Some(old.to_string()),
         _ => None,
@@ -53,7 +53,7 @@ pub(crate) async fn add_learner(run: &Run<'_>, member: &Member, plan: &HostPlan)
     let change = MemberChange::Add { node, in_place_of, store_version_newest };
     let is_done = |c: &Configuration| c.member(plan.id).is_some();
     let leader = request_change(run, doing, is_done, change).await?;
-    // Another run may have added a member with the same id but a different disk, which is an error.
+    // Fail if another command has added a member with the same id but a different disk.
     if let Some(leader) = run.fleet.member(leader.id) {
         let list = admin::members(leader).await?;
         let added = list.members.iter().find(|entry| entry.id == plan.id);
@@ -96,8 +96,8 @@ pub(crate) async fn raise_store_version(run: &Run<'_>, to: u32) -> Result<()> {
     Ok(())
 }
 
-/// Updates a member's addresses in the log to the ones it currently has. If there is no leader,
-/// first sends each member the new addresses of all the others so that they can elect one.
+/// Updates a member's addresses in the replicated log to its current addresses. If there is no
+/// leader, first sends each member the new addresses of all the others so that they can elect one.
 pub(crate) async fn change_addresses(
     run: &Run<'_>,
     plan: &HostPlan,
@@ -167,8 +167,8 @@ pub(crate) async fn remove_member(run: &Run<'_>, plan: &HostPlan) -> Result<()> 
 }
 
 /// If the member being removed is the leader, transfers leadership first so that clients do not
-/// have to wait for an election. If no other node can take over, it remains the leader until it is
-/// removed.
+/// have to wait for an election. If no other node can take over, the member remains the leader
+/// until it is removed.
 async fn transfer_leadership_from(run: &Run<'_>, id: u32, name: &str) -> Result<()> {
     let now = cluster_state::read(run.fleet).await;
     let leads = now.leader().is_some_and(|(_, status)| status.id == id);

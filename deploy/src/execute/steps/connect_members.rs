@@ -16,7 +16,8 @@ use api::admin::{Addresses, Node, Request};
 use api::status::{Ballot, NodeStatus, Role};
 
 /// Reconnects *lost* nodes: running nodes with an outdated membership and no contact with a leader.
-/// Sends them the address of the leader or, if there is none, of a node with the newest membership.
+/// Sends them the leader's address or, if there is no leader, the address of a node with the newest
+/// membership.
 pub(super) async fn connect_lost(run: &Run<'_>, readings: &[(Member, NodeReport)]) -> Result<()> {
     let statuses =
         || readings.iter().filter_map(|(member, report)| Some((member, report.status()?)));
@@ -48,9 +49,9 @@ pub(super) async fn connect_lost(run: &Run<'_>, readings: &[(Member, NodeReport)
     Ok(())
 }
 
-/// Ranks the node on host `host_id` as a contact for lost nodes; higher is better. Returns `None`
-/// if the node reports a different id, because lost nodes would trust its key under that id even
-/// after the host is removed.
+/// Ranks the node on host `host_id` as a contact for nodes that cannot find the leader; higher is
+/// better. Returns `None` if the node reports an id other than `host_id`. Those nodes would trust
+/// its key under the false id, even after its host is removed from the cluster.
 fn rank(host_id: u32, status: &NodeStatus) -> Option<(Option<Ballot>, u32)> {
     let ballot = (status.role == Role::Leader).then_some(status.ballot);
     (status.id == host_id).then_some((ballot, status.configuration.number))
@@ -103,8 +104,8 @@ pub(super) async fn announce_addresses(
     }
 }
 
-/// Sends the `address` of `peer` to the node on `to`. Returns `Ok(Err(reason))` if the node rejects
-/// it.
+/// Sends the `address` of `peer` to the node on the host `to`. Returns `Ok(Err(reason))` if the
+/// node rejects it.
 async fn introduce(to: &Member, peer: &MemberConfig, address: &str) -> Result<Result<(), String>> {
     let meet = Request::Meet(Node {
         id: peer.id,

@@ -41,7 +41,7 @@ pub(crate) async fn record(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
 }
 
 /// Writes the new settings to the hosts without activating them. They take effect at the next start
-/// or restart, so this does not count as a completed step.
+/// or restart, so this changes no node and does not count as a completed step.
 pub(crate) async fn stage_deployment(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let plan_of = |host: &Host| hosts.iter().find(|plan| plan.id == host.id);
     let write = async |member: Member| {

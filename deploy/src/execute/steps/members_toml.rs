@@ -52,8 +52,8 @@ pub(crate) async fn write_current(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<
     let members = admin::members(&leader).await?;
     let write = async |_: &Run<'_>, member: &Member, _: &_| {
         let mut members = members.clone();
-        // Omit the member with this host's address, which is either the new node itself or a
-        // previous node.
+        // Omit the member with this host's address, which is either the new node itself or a node
+        // that previously ran on this host.
         members.members.retain(|known| known.peer != member.host.peer_endpoint());
         member.write_file(TextFile::Members, Some(members.to_toml())).await
     };

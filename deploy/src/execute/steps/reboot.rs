@@ -33,7 +33,8 @@ struct Rebooted<'a> {
     member: &'a Member,
     machine: Machine,
     holder: Holder,
-    /// True for the one host that receives the reboot request. It stops its node before rebooting.
+    /// True for the one host that receives the reboot request. That host stops its node before
+    /// rebooting.
     receives_request: bool,
 }
 
@@ -65,9 +66,9 @@ pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     reboot_and_wait.await.map_err(|error| with_remaining_hosts(run, hosts[0], error))
 }
 
-/// Sends the reboot request to the first host. While a host is down, an `SuspendedSession` blocks
-/// other requests on its session. Returns once all hosts on the machine have booted and this
-/// command has reacquired their locks.
+/// Sends the reboot request to the first host. While a host is down, a `SuspendedSession` blocks
+/// other requests to that host. Returns once all hosts on the machine have booted and this command
+/// has reacquired their locks.
 async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result<()> {
     let mut absences = join_all(hosts.iter().map(|host| host.member.session.suspend())).await;
     run.progress.step(&hosts[0].member.host.name, "rebooting");
@@ -122,16 +123,18 @@ async fn await_boot(
 }
 
 enum LoginOutcome {
-    /// The new connection holds the operator lock.
+    /// The host has booted. Holds the new connection, which has reacquired the operator lock.
     Booted(Box<Member>),
     /// The node is still running, so the host never received the reboot request.
     RequestLost,
 }
 
-/// Reconnects and checks whether the host has booted. An error means that it is not back yet.
+/// Reconnects and checks whether the host has booted. An error means that the host is not back
+/// online yet.
 async fn log_in(host: &Rebooted<'_>, absence: &SuspendedSession<'_>) -> Result<LoginOutcome> {
     let member = Member { host: host.member.host.clone(), session: absence.connect().await? };
-    // A host holds the previous lock for as long as it is handling the reboot request.
+    // While the host is still handling the reboot request, the old connection holds the lock, so
+    // this call fails.
     member.call("reacquire the operator lock", TakeLock(host.holder.clone())).await?;
     let found = facts::read(&member).await?;
     if machine::has_booted(&host.machine, &found.machine) {

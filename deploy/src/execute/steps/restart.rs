@@ -7,9 +7,9 @@
 //! If the cluster does not become healthy in time, another node may be the cause, so the outcome
 //! depends only on the restarted node:
 //!
-//! - If it is unhealthy, the step rolls it back. A node with no known leader counts as unhealthy,
-//!   because the restart may be the cause. So does a node that was below its memory limit before
-//!   the restart and is now at the limit.
+//! - If the node is unhealthy, the step rolls it back. A node that has no leader counts as
+//!   unhealthy, because the restart may be the cause. So does a node that was below its memory
+//!   limit before the restart and is now at the limit.
 //! - If it is healthy, the step confirms the deployment.
 //! - If its state is unknown, for example because the connection was lost, the deployment stays
 //!   unconfirmed and the next run can still confirm it. The same applies if this run was asked to
@@ -126,8 +126,8 @@ async fn restart_unconfirmed_and_wait(
             }
         }
     };
-    // A node that was already at its memory limit must not be rolled back for that, or a full
-    // cluster could never be upgraded.
+    // Roll back only if the node was below its memory limit before the restart. Otherwise a cluster
+    // whose memory is full could never be upgraded.
     if let Some(own) = statuses.iter().find(|status| status.id == plan.id)
         && own.is_memory_full()
         && !was_at_memory_limit
@@ -200,7 +200,8 @@ pub(crate) async fn await_started(run: &Run<'_>) -> Result<()> {
     let steady_for = if unconfirmed_hosts.is_empty() { Duration::ZERO } else { MIN_HEALTHY_TIME };
     let Err(mut error) = wait_healthy::wait_for_all(run, steady_for).await else { return Ok(()) };
     for plan in unconfirmed_hosts {
-        // Such an error means that the node exited or that its agent is hung.
+        // A `Kind::Remote` error for this host means that its node exited or that its agent is
+        // hung.
         let shows_node_failure =
             |it: &Error| it.kind == Kind::Remote && it.host.as_deref() == Some(&plan.name);
         if (shows_node_failure(&error) || error.others.iter().any(shows_node_failure))
@@ -220,16 +221,17 @@ fn deployment_to_confirm(plan: &HostPlan) -> UnconfirmedDeployment {
     unconfirmed.expect("a plan with a Confirm step has an unconfirmed deployment")
 }
 
-/// Confirms a deployment begun by a start or left by an interrupted run. Rolls it back instead if
-/// it appears to have put the node at its memory limit.
+/// Confirms a deployment that an earlier start step began, or that an interrupted run left
+/// unconfirmed. Rolls the deployment back instead if it appears to have pushed the node to its
+/// memory limit.
 pub(crate) async fn confirm_deployment(
     run: &Run<'_>,
     member: &Member,
     plan: &HostPlan,
 ) -> Result<()> {
     let unconfirmed = deployment_to_confirm(plan);
-    // Whether the node was at its limit before the deployment is unknown, so use the other nodes as
-    // the baseline.
+    // We do not know whether the node was at its memory limit before the deployment, so blame the
+    // deployment only if every node at the limit has an unconfirmed deployment.
     let is_unconfirmed =
         |id| run.plan.hosts.iter().any(|it| it.id == id && it.steps.contains(&Step::Confirm));
     let state = cluster_state::read(run.fleet).await;

@@ -17,8 +17,8 @@ use crate::role::report::{self, Report};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) async fn claim(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
-    // For a gateway that is already installed, the plan shows the path as a changed setting
-    // instead.
+    // Print the socket path on first installation. For a gateway that is already installed, the
+    // plan shows the path as a changed setting instead.
     if let Some(path) = member.host.socket() {
         run.progress
             .step(&member.host.name, format!("will listen on the Unix socket {}", path.display()));

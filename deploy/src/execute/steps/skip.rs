@@ -12,7 +12,8 @@ use crate::plan::HostPlan;
 use crate::remote::fleet::Member;
 
 /// Fails if a member may have applied the request at `position`. Members in `unchecked` are exempt.
-/// The planner made the same check, but the nodes were still running then.
+/// The planner made the same check, but the nodes were still running then and may have applied the
+/// request since.
 pub(crate) async fn check(
     run: &Run<'_>,
     hosts: &[&HostPlan],

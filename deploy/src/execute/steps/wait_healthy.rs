@@ -14,9 +14,11 @@ use crate::plan::{HostPlan, Step};
 use crate::remote::fleet::Member;
 
 /// How long a new release or new settings must stay healthy before they are confirmed. This is the
-/// only fixed wait: a release that crashes later stays installed and needs a manual `rollback`.
+/// only observation period: a release that crashes after it stays installed and needs a manual
+/// `rollback`.
 pub(crate) const MIN_HEALTHY_TIME: Duration = Duration::from_secs(2);
-/// Interval between calls to `connect_lost`, which reconnects nodes that know no current member.
+/// Interval between calls to `connect_lost`, which reconnects nodes that cannot reach any current
+/// member.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(2);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -98,8 +100,9 @@ pub(crate) async fn wait(
                 printed_at = Instant::now();
             }
         }
-        // Under load, even a healthy node needs a moment to apply the slots seen at the last poll.
-        // Frequent polling would eventually catch it lagging and reset its timer.
+        // Poll less often once all nodes are healthy. Under load, even a healthy node needs a
+        // moment to apply the slots seen at the last poll, so frequent polling would eventually
+        // catch it lagging and reset `healthy_since`.
         let pause =
             if healthy_since.is_some() { steady_for / 2 } else { cluster_state::POLL_INTERVAL };
         tokio::time::sleep(pause).await;
@@ -127,8 +130,8 @@ fn unmet_conditions(readings: &[(Member, NodeReport)], goal: u64) -> Vec<String>
     for (member, report) in readings {
         let name = &member.host.name;
         match evaluate(report, goal, 0, true) {
-            // Waiting cannot bring back a lost data directory. The quorum guard does not count such
-            // a node.
+            // Do not wait for a node that has lost its data directory, because waiting cannot bring
+            // it back. The quorum guard does not count such a node.
             NodeState::CaughtUp | NodeState::LostData => {}
             NodeState::Unresponsive => unmet.push(format!("{name} is not responding yet")),
             NodeState::Partitioned => unmet.push(format!("{name} has no leader yet")),

@@ -52,7 +52,7 @@ impl Change {
         matches!(self.edit, Edit::Remove | Edit::DropOldPassword)
     }
 
-    /// Returns the command for the audit log.
+    /// Returns the command line that describes this change in the audit log.
     pub fn command(&self) -> String {
         let name = &self.name;
         match &self.edit {

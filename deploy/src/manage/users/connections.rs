@@ -22,8 +22,7 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Connections {
     /// The number of connections by password fingerprint, summed over all nodes that were counted.
     counts: BTreeMap<String, u64>,
-    /// The nodes that could not be counted and may have more connections, by name, each with the
-    /// reason.
+    /// The nodes whose connections could not be counted, as a map from node name to the reason.
     pub uncounted: BTreeMap<String, String>,
 }
 
@@ -97,7 +96,7 @@ impl Connections {
     }
 
     /// Returns the risk that a change locks clients out, which applies only to removing a user or a
-    /// password. A node that could not be counted is also treated as a risk.
+    /// password. If some node's connections could not be counted, that is also treated as a risk.
     pub fn risk_of(&self, change: &Change) -> Option<Risk> {
         let (name, counts) = (&change.name, self.of(change.before.as_ref()?));
         let (count, credential, remedy) = match change.edit {

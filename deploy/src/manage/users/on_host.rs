@@ -52,7 +52,7 @@ impl Login {
 }
 
 impl HostNode {
-    /// Returns the nodes of these hosts. At most `parallel` ssh logins run concurrently.
+    /// Returns a `HostNode` for each of `hosts`. At most `parallel` ssh logins run concurrently.
     pub fn all(inventory: &Inventory, hosts: &[&Host], parallel: usize) -> Vec<HostNode> {
         let permits = Arc::new(Semaphore::new(parallel.max(1)));
         let node = |&host: &&Host| HostNode {
@@ -132,7 +132,8 @@ impl Nodes<HostNode> {
     }
 
     /// Writes an entry to the audit logs of the hosts that responded. Returns false if no host
-    /// wrote it. Once the first hosts have written it, the others get only `AUDIT_GRACE`.
+    /// wrote it. Once the required number of hosts has written it, waits at most `AUDIT_GRACE` for
+    /// the others.
     pub async fn audit(&self, users: &Users, entry: &audit::Entry) -> bool {
         let write =
             async |node: &HostNode| audit::append_on(&node.login.member().await?, entry).await;

@@ -18,8 +18,8 @@ use crate::plan::{DesiredState, Plan, Step, guard, replaced_data};
 const NO_QUORUM_HINT: &str = "start the other nodes first. If a majority of the disks is lost, run \
                               `paxosctl recover`, which may need this node's old data";
 
-/// Returns the id that the host must have in the inventory for [`rebuild`]. The host keeps its id
-/// if an interrupted run already assigned it, or if its node is healthy.
+/// Returns the id that the host must have in the inventory for [`rebuild`]. This is a new id,
+/// unless an interrupted run already assigned one or the host's node is healthy.
 pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<u32> {
     let planner = planner(desired, facts, name)?;
     let host = planner.host(name)?;
@@ -74,8 +74,8 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
     new_node
         .steps
         .extend(found.process.as_ref().map(|process| Step::StopPrevious { pid: process.pid }));
-    // Any files in a new data_dir belong to another application, so they are not set aside.
-    // `format` rejects them.
+    // Set files aside only if they belong to the old node. Any files in a newly configured data_dir
+    // belong to another application, and `format` rejects them.
     new_node.steps.extend(
         (found.has_data_dir_of(host) || found.identity().is_some())
             .then_some(Step::SetAsidePrevious),
@@ -93,14 +93,15 @@ fn planner<'a>(
 }
 
 /// Adds hints to `error` for the repairs that would bring voters back. Suggests `recover` only if
-/// there are none.
+/// there are no such repairs.
 fn with_no_quorum_hints(error: Error, desired: &DesiredState<'_>, facts: &AllFacts) -> Error {
     let mut repairs = replaced_data::repairs(desired.inventory, facts).into_iter();
     let error = error.hint(repairs.next().unwrap_or_else(|| NO_QUORUM_HINT.into()));
     repairs.fold(error, Error::and_hint)
 }
 
-/// Returns the voter that has the host's name but a different id.
+/// Returns the id of the voter being replaced: it has the host's name, but an id that is no longer
+/// in the inventory.
 fn previous_id(planner: &MembershipPlanner<'_>, host: &Host) -> Option<u32> {
     let named = planner.live.voters().filter(|voter| voter.name == host.name);
     named.map(|voter| voter.id).find(|id| planner.desired.inventory.host_by_id(*id).is_none())
@@ -133,8 +134,8 @@ fn ensure_no_foreign_data(
     })
 }
 
-/// Fails unless the healthy voters form a quorum without the node being replaced, because they have
-/// to add the new node.
+/// Fails unless the healthy voters form a quorum without the node being replaced, because adding
+/// the new node requires a quorum.
 fn ensure_quorum_without(planner: &MembershipPlanner<'_>, name: &str, previous: u32) -> Result<()> {
     let voters = guard::voters_in_facts(planner.desired.inventory, planner.facts);
     let count =

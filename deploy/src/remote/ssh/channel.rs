@@ -26,7 +26,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Size limit for responses that are parsed. Parsed TOML can take several hundred times its length
 /// in memory.
 const PARSED_BYTES_MAX: u64 = 384 << 10;
-/// Size limit for a node's JSON output. The largest lists 1,000 users with 4 KiB of rules each.
+/// Size limit for a node's JSON output. The largest possible output is a list of 1,000 users with 4
+/// KiB of rules each.
 const NODE_BYTES_MAX: u64 = 5 << 20;
 /// Size limit for responses that are only displayed or saved, and for the total data that one
 /// request collects.
@@ -125,7 +126,7 @@ impl Channel {
                         STALL_TIMEOUT + Duration::from_secs(received / BYTES_PER_SECOND_MIN);
                     allowed.saturating_sub(waited).min(STALL_TIMEOUT)
                 }
-                // The session enforces the request's timeout.
+                // No timeout is needed here, because `Session` enforces the request's timeout.
                 _ => Duration::MAX,
             };
             let began = Instant::now();
@@ -150,7 +151,8 @@ impl Channel {
     }
 
     /// Reads one response frame: a line of JSON, plus the bytes that follow a `Frame::Data`. Raw
-    /// output is only displayed or saved, so it may be longer and keeps its backticks.
+    /// command output is only displayed or saved, so it has a higher size limit and its backticks
+    /// are not replaced.
     async fn read_frame<T: DeserializeOwned>(
         &mut self,
         request: &AnyRequest,

@@ -11,10 +11,10 @@ use super::destination::{Destination, is_safe_in_config, validate_destination};
 use super::login_errors::{cannot_run, explain};
 use crate::error::Result;
 
-/// Returns the contents of the file for ssh's `-F` flag. This flag replaces the user and system
-/// configuration, so the file includes both. Our options come first, because ssh uses the first
-/// value it finds for a setting. They must be in a file, because ssh does not apply command-line
-/// options to jump hosts.
+/// Returns the contents of the file for ssh's `-F` flag. This flag makes ssh ignore the user and
+/// system configuration files, so the generated file includes both. Our options come first, because
+/// ssh uses the first value it finds for a setting. They must be in a file, because ssh does not
+/// apply command-line options to jump hosts.
 pub(super) fn configuration(ssh: &Ssh, key_files: &str, host_keys: HostKeys) -> String {
     let strict = match host_keys {
         HostKeys::Strict => "yes",
@@ -135,8 +135,8 @@ impl Options {
     }
 
     /// Returns the configuration line that makes ssh read the inventory's known_hosts file in
-    /// addition to its own. It extends the global files, because ssh never writes to those, and
-    /// because each jump host must keep its own `UserKnownHostsFile`.
+    /// addition to its own. The line extends `GlobalKnownHostsFile`, because ssh never writes to
+    /// those files, and because each jump host must keep its own `UserKnownHostsFile`.
     pub(super) fn key_files_with(&self, inventory_file: &Path) -> String {
         let mut line = format!("GlobalKnownHostsFile \"{}\"", inventory_file.display());
         for file in self.files("globalknownhostsfile").iter().filter(|file| is_safe_in_config(file))

@@ -28,7 +28,8 @@ const LOG_IN_ONCE: &str =
 pub struct KnownHostsLine {
     pub file: PathBuf,
     pub line: String,
-    /// The name under which the line was found. The line itself may contain a pattern or a hash.
+    /// The host name under which the line was found. The line itself may contain a pattern or a
+    /// hash instead of that name.
     pub host: String,
 }
 
@@ -73,7 +74,8 @@ impl HostKey {
                 Some(old) if old.file == inventory_file => State::Trusted,
                 Some(_) => State::TrustedLocally,
                 None if previous.is_empty() => State::New,
-                // The key type does not matter, because the host chooses which type it presents.
+                // A different key counts as changed even if it has a different type, because the
+                // host chooses which type it presents.
                 None => State::Changed,
             };
         previous.retain(|old| state == State::Changed && !has_same_key(old));
@@ -85,7 +87,8 @@ impl HostKey {
     }
 }
 
-/// Returns false for a line that revokes a key for all hosts.
+/// Returns whether the line applies to specific hosts, which is true unless it revokes a key for
+/// all hosts.
 fn is_host_specific(old: &KnownHostsLine) -> bool {
     (marker(&old.line), address(&old.line)) != ("@revoked", "*")
 }
@@ -231,8 +234,8 @@ fn recorded(hops: &[Options], inventory_file: &Path, line: &str) -> Result<Vec<K
     if state_given(&recorded) != State::New {
         return Ok(recorded);
     }
-    // The configuration might not list ~/.ssh/known_hosts. Its keys are then not trusted, but can
-    // still reveal a changed key.
+    // The ssh configuration might not list ~/.ssh/known_hosts. In that case the keys in that file
+    // are not trusted, but they can still reveal that a key has changed.
     let in_default_files = search(&DEFAULTS.files("userknownhostsfile"))?;
     if matches!(state_given(&in_default_files), State::Changed | State::Revoked) {
         return Ok(in_default_files);

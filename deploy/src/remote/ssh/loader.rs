@@ -29,13 +29,13 @@ const LINES_FOR_PROFILE: usize = 8;
 /// Timeout for a response from the host. Some hosts take seconds to start a shell.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const LINE_BYTES_MAX: u64 = 256 << 10;
-/// Maximum number of responses in one dialog. A well-behaved host asks for root, for a few
-/// passwords, and for the binary once per temporary directory.
+/// Maximum number of responses from the host while `paxos-host` is being started. A well-behaved
+/// host asks for root, for a few passwords, and for the binary once per temporary directory.
 const RESPONSES_MAX: usize = 14;
 
-/// Returns the command that ssh passes to the login shell. It runs the first line of stdin that
-/// starts with `marker` and never reads another, because the rest of stdin is data, which must not
-/// be executed if `paxos-host` is killed. It also repairs the environment, because some profiles
+/// Returns the command that ssh passes to the login shell. The command runs the first line of stdin
+/// that starts with `marker`, and then exits. The rest of stdin is data, which the shell must not
+/// execute even if `paxos-host` is killed. It also repairs the environment, because some profiles
 /// remove the system directories from `PATH` or set startup files for every shell.
 ///
 /// The command must not contain `!`, `\` or line breaks, because login shells treat them
@@ -49,7 +49,7 @@ pub(super) fn login_command(marker: &str) -> String {
     format!("/bin/sh -c {read_commands} || sh -c {read_commands}")
 }
 
-/// The dialog with the shell that [`login_command`] starts.
+/// Drives the exchange of messages with the shell that [`login_command`] starts.
 pub(super) struct Loader<'a, To, From> {
     destination: &'a Destination,
     marker: &'a str,
@@ -59,7 +59,7 @@ pub(super) struct Loader<'a, To, From> {
     output: String,
     has_responded: bool,
     uses_sudo: bool,
-    /// Held while sudo checks passwords.
+    /// Exclusive permission to try sudo passwords. Held while sudo checks them.
     password_session: Option<PasswordSession<'a>>,
 }
 
@@ -143,7 +143,8 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         })
     }
 
-    /// Lets the shell retry sudo, if sudo only needs a password and the user has typed one.
+    /// Tells the shell to retry sudo, provided that sudo failed only for lack of a password and the
+    /// user has entered one.
     async fn start_password_session(&mut self) -> Result<()> {
         let password_session = match SudoFailure::of(&std::mem::take(&mut self.output)) {
             SudoFailure::NeedsPassword => PasswordSession::acquire(self.destination).await,
@@ -154,9 +155,9 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         self.send(b"\n").await
     }
 
-    /// Returns the line that runs the script, reruns it with sudo if necessary, and then reports
-    /// that it exited. If sudo does not work without a prompt, the shell first waits for an empty
-    /// line.
+    /// Returns the shell command line that runs the loader script, reruns it with sudo if
+    /// necessary, and then reports that the script exited. If sudo needs a password, the shell
+    /// waits for an empty line from us before it runs sudo.
     fn command(&self, sudo: &str) -> String {
         let Destination { privileges, deploy_dir, data_dir, .. } = self.destination;
         let lines = SCRIPT.lines().filter(|line| !line.starts_with('#'));
@@ -179,8 +180,8 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         )
     }
 
-    /// A failed write is not treated as an error, because the host's response explains the failure
-    /// better.
+    /// Writes `bytes` to the shell. A failed write is not treated as an error, because the host's
+    /// response explains the failure better.
     async fn send(&mut self, bytes: &[u8]) -> Result<()> {
         let within =
             RESPONSE_TIMEOUT + Duration::from_secs(bytes.len() as u64 / BYTES_PER_SECOND_MIN);

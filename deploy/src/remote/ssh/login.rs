@@ -27,7 +27,8 @@ use crate::error::{Error, Kind, LoginFailure, Result};
 const IDLE_SECONDS: NonZeroUsize = NonZeroUsize::new(10).expect("it is not zero");
 /// Extra time for the login, because some hosts look up the account in a slow directory service.
 const HANDSHAKE_GRACE: Duration = Duration::from_secs(25);
-/// The kernel limits a socket path to 107 bytes, of which this module, `openssh` and ssh use 62.
+/// Maximum length of the temporary directory's path. The kernel limits a socket path to 107 bytes,
+/// of which this module, `openssh` and ssh use 62.
 const TMPDIR_BYTES_MAX: usize = 45;
 
 /// A logged-in background `ssh` process.

@@ -14,7 +14,8 @@ const LOG_CHARS_MAX: usize = 4 << 10;
 /// Returns ssh's error output, or the reason why it could not be run.
 pub(super) fn reason(error: &openssh::Error) -> String {
     let output = std::error::Error::source(error).unwrap_or(error).to_string();
-    // Backticks mark the commands that `paxosctl` suggests, and this text may come from the host.
+    // Replace backticks, because they mark the commands that `paxosctl` suggests, and this text may
+    // come from the host.
     output.chars().take(LOG_CHARS_MAX).collect::<String>().replace('`', "'")
 }
 
@@ -98,7 +99,8 @@ pub(super) fn explain(destination: &Destination, output: &str) -> Error {
                  file")
         }
         LoginFailure::Unreachable if !destination.ssh.jump.is_empty() => {
-            // The log of the ssh process for a jump host is not available.
+            // A jump host's key may be the cause, but we cannot tell, because the log of its ssh
+            // process is not available.
             let keys = message!(Verb::Trust.on(name), " checks the keys of the jump hosts");
             error.hint(unreachable_hint(destination)).and_hint(keys)
         }

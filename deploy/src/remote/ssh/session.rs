@@ -42,8 +42,8 @@ struct Shared {
 }
 
 struct Transport {
-    /// `None` after an interrupted request. The next request starts a new `paxos-host`, which does
-    /// not hold the operator lock.
+    /// The channel to `paxos-host`, or `None` after an interrupted request. In that case the next
+    /// request starts a new `paxos-host`, which does not hold the operator lock.
     channel: Option<Channel>,
     connection: Connection,
 }
@@ -77,7 +77,7 @@ impl SuspendedSession<'_> {
         Session::connect(&self.session.0.destination).await
     }
 
-    /// Resumes the session on the connection of `new`.
+    /// Resumes the session, using the connection of the session `new`.
     pub(crate) async fn resume(mut self, new: Session) {
         std::mem::swap(&mut *self.transport, &mut *new.0.transport.lock().await);
     }
@@ -95,7 +95,8 @@ impl Session {
         let options = Options::of(destination).await?;
         let key_files = options.key_files_with(&destination.ssh.known_hosts);
         let log_in = || Connection::open(destination, &key_files, HostKeys::Strict);
-        // ssh does not report why a login to a jump host failed.
+        // ssh does not report why a login to a jump host failed, so with a jump host any failure
+        // may be due to a new key.
         let has_jump_host = options.get("proxyjump").is_some();
         let accepts_new = destination.ssh.host_keys == HostKeys::AcceptNew;
         let may_be_new =
@@ -304,7 +305,7 @@ struct Collector {
 }
 
 impl Collector {
-    /// For a request whose response must not contain data frames.
+    /// Returns a collector for a request whose response must not contain data frames.
     fn expecting_no_data() -> Collector {
         Collector::new(0)
     }

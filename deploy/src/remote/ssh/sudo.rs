@@ -2,7 +2,7 @@
 //!
 //! PAM counts every wrong password and every unanswered sudo prompt, and may eventually lock the
 //! account. sudo is therefore started only when a password is available, and on one host at a time.
-//! After a wrong password, the user answers the next prompt of the same sudo process.
+//! After a wrong password, the user is prompted again and the answer goes to the same sudo process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, OnceLock};
@@ -21,7 +21,8 @@ static PASSWORDS: LazyLock<Mutex<Passwords>> = LazyLock::new(Mutex::default);
 
 #[derive(Default)]
 struct Passwords {
-    /// The password to try first on a new host. It is fixed once any host has accepted it.
+    /// The password to try first on a new host. It no longer changes once any host has accepted a
+    /// password.
     default_password: Option<String>,
     /// The password that sudo accepted, by host name.
     accepted: BTreeMap<String, String>,
@@ -38,7 +39,7 @@ pub fn set_prompt(prompt: Prompt) {
 }
 
 /// Waits for pending prompts, and returns whether the user has typed a password. If so, a command
-/// with a short timeout should start over.
+/// with a short timeout should start over, because typing may have used up that time.
 pub async fn was_typed() -> bool {
     PASSWORDS.lock().await.default_password.is_some()
 }
@@ -69,9 +70,10 @@ pub(super) struct PasswordSession<'a> {
 }
 
 impl<'a> PasswordSession<'a> {
-    /// Waits for the other hosts, then chooses the first password to try: a known one, or one
-    /// entered by the user. Fails if this host has rejected a password, or if another host has and
-    /// none has accepted one, because further attempts could lock the account.
+    /// Waits until no other host is trying passwords, then chooses the first password to try: a
+    /// known one, or one entered by the user. To avoid locking the account, fails if this host has
+    /// already rejected a password, or if another host has rejected one and no host has accepted
+    /// any.
     pub(super) async fn acquire(
         destination: &'a Destination,
     ) -> Result<PasswordSession<'a>, SudoFailure> {

@@ -109,7 +109,8 @@ fn directories_are_found_in_each_kind_of_installation() {
     }
 }
 
-/// The user's directories start with `/srv/grafana` here, which is also the string being replaced.
+/// The test deliberately uses directories under `/srv/grafana`, which is also the placeholder in
+/// the templates, to check that nothing is replaced twice.
 #[test]
 fn settings_are_rendered_into_the_files() {
     let directories =

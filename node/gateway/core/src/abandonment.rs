@@ -10,19 +10,20 @@ use rules::rule;
 use crate::events::Event;
 use crate::sockets::Sockets;
 
-/// The shortest pause that counts as a stall. It equals the shortest default timeout of any known
-/// client library.
+/// If the gateway process does not run for at least this long, that counts as a stall. It equals
+/// the shortest default timeout of any known client library.
 const STALL_US: u64 = 500_000;
 /// After a stall, the gateway needs at most this many ticks to read the input that accumulated.
 const CATCH_UP_TICKS: u64 = 5;
 
-/// The most recent period during which the gateway did not run. After a stall, the gateway reads a
-/// command and a disconnect together and cannot tell how long the client waited. It therefore
-/// executes the command and reports it as in doubt.
+/// The most recent period during which the gateway process did not run. After a stall, the gateway
+/// reads a client's command and its disconnect together, and cannot tell whether the client timed
+/// out in between. It therefore executes the command, but reports [`Event::LeftInDoubt`].
 #[derive(Debug, Default)]
 pub(crate) struct Stall {
     began_us: u64,
-    /// Until this reaches 0, a disconnect may have happened during the stall.
+    /// Ticks left until the gateway has caught up on its input. Until then, any disconnect that it
+    /// sees may have happened during the stall.
     remaining_ticks: u64,
 }
 
@@ -58,8 +59,9 @@ impl AbandonmentDetector {
         self.last_input_us = now_us;
     }
 
-    /// The gateway cannot see a disconnect while reading is paused, so the wait restarts after such
-    /// a pause.
+    /// Call this whenever reading from the client is allowed or paused. The gateway cannot see a
+    /// disconnect while reading is paused, so paused time does not count toward the client's
+    /// waiting time.
     pub(crate) fn note_reading(&mut self, may_read: bool, now_us: u64) {
         if rule!(ReadPauseIsNotATimeout, self.is_paused) && self.hung_up_us.is_none() {
             self.last_input_us = now_us;
@@ -68,8 +70,8 @@ impl AbandonmentDetector {
         self.is_paused = !may_read;
     }
 
-    /// Call this when another command becomes the oldest pending one, and while a bulk load is
-    /// arriving.
+    /// Restarts the client's waiting time. Call this when another command becomes the oldest
+    /// pending one, and while the client is still sending a large pipeline.
     pub(crate) fn begin_wait(&mut self, now_us: u64) {
         if self.hung_up_us.is_none() {
             self.waits_since_us = now_us;
@@ -82,15 +84,16 @@ impl AbandonmentDetector {
         }
         self.hung_up_us = Some(now_us);
         self.may_have_left_in_stall = rule!(HangUpInStallIsInDoubt, stall.remaining_ticks > 0);
-        // The gateway may have read the node's reply first, and forwarded it to a client that was
-        // already gone.
+        // If a write was pending when the stall began, the client may have disconnected during the
+        // stall, before the gateway forwarded the reply.
         let has_waited = self.last_write_us.as_ref().is_some_and(|it| it.contains(&stall.began_us));
         if self.may_have_left_in_stall && has_waited {
             self.report_in_doubt(sockets);
         }
     }
 
-    /// Whether the client disconnected long after its last input.
+    /// Whether the client appears to have timed out, because it disconnected long after its last
+    /// input.
     pub(crate) fn has_timed_out(&self) -> bool {
         self.has_closed_long_after(self.last_input_us)
     }

@@ -22,7 +22,7 @@ use crate::state::{Effect, State, is_error};
 use crate::upstream::{Awaited, Upstream};
 
 /// Backpressure threshold. The gateway stops reading from a client that has this many bytes of
-/// pending commands, and stops reading from the upstream connection if the client has this many
+/// pending commands. It also stops reading from the upstream connection if the client has this many
 /// bytes of unread replies.
 const PAUSE_BYTES: usize = 1 << 20;
 /// Maximum command length until a node has reported the cluster's limit.
@@ -38,7 +38,8 @@ pub(crate) struct Shared {
     pub(crate) stall: Stall,
     /// Whether memory usage is below half of the limit.
     pub(crate) has_spare_memory: bool,
-    /// The offers that clients have made to the shared upstream connections since the last flush.
+    /// The clients that have offered commands for batching on a shared upstream connection since
+    /// the last flush, each with the key of the connection that it needs.
     pub(crate) offers: Vec<(Key, Socket)>,
     pub(crate) reply_count: u64,
     /// Number of commands sent on shared upstream connections.
@@ -52,22 +53,24 @@ pub(crate) struct Client {
     requests: Requests,
     state: State,
     upstream: Option<Upstream>,
-    /// The in-flight chunk, whose outcome is not known yet. It outlives a broken upstream
-    /// connection, so that the next one can settle it.
+    /// The in-flight chunk (a numbered group of commands), whose outcome is not known yet. It is
+    /// retained when the upstream connection breaks, so that the gateway can ask for the outcome on
+    /// the next connection.
     chunk: Option<SentChunk>,
     /// When the oldest pending command was first sent in a chunk.
     first_sent_us: Option<u64>,
-    /// Maximum number of commands after the first one in the next chunk. It shrinks when a node
-    /// ends a chunk early, because the gateway then has to resend the rest.
+    /// Maximum number of pipelined commands that may follow the first one in the next chunk. The
+    /// limit shrinks when a node executes only part of a chunk, because the gateway then has to
+    /// resend the rest.
     further_count_max: usize,
     sharing: Sharing,
     /// The client does not use shared upstream connections before this time.
     shares_from_us: u64,
-    /// Whether the last blocking pop blocked. If so, the next one will probably block too, and is
-    /// not offered to a shared upstream connection.
+    /// Whether this client's last blocking pop (such as `BLPOP`) actually had to wait. If so, the
+    /// next one will probably wait too, so it is not sent on a shared upstream connection.
     last_pop_blocked: bool,
-    /// Whether a node declined to run the oldest transaction as one chunk. Its commands are then
-    /// sent and queued individually.
+    /// Whether a node declined to run the oldest pending transaction as a single chunk. The gateway
+    /// then sends its commands one by one, and the node queues them until `EXEC`.
     is_declined: bool,
     search: Search,
     abandonment: AbandonmentDetector,
@@ -81,8 +84,9 @@ enum Phase {
     Open,
     /// The gateway accepts no new commands, but still executes those it has received.
     Draining,
-    /// The gateway sends no more commands and only settles the in-flight chunk. Without settling,
-    /// an unreachable node could still pop a job for a client that is gone.
+    /// The gateway sends no more commands. It only settles the in-flight chunk, which cancels the
+    /// chunk unless it was already executed. Otherwise an unreachable node could still pop a job
+    /// for a client that is gone.
     Leaving,
     /// The upstream connection is closed. The gateway flushes the remaining replies and then closes
     /// the client.
@@ -156,7 +160,8 @@ impl Client {
         let is_urgent = self.is_urgent() && self.state.can_reroute();
         let Some(upstream) = &self.upstream else { return };
         // Keep a connection that is still delivering a chunk's replies, even if its node is
-        // shutting down. The replies may be too large for the other nodes to cache.
+        // shutting down. The replies may be too large for the other nodes to have cached, and would
+        // then be lost in a reroute.
         let is_active =
             upstream.input_tick.is_some_and(|tick| tick + 1 >= shared.nodes.current_tick());
         let gets_replies = is_active && self.chunk.is_some();
@@ -172,7 +177,8 @@ impl Client {
         let is_postponed = self.delay() == Some(Delay::Postponed);
         let is_idle = self.requests.is_empty() && self.chunk.is_none();
         // A client that timed out may send newer writes on another connection. Drop its old
-        // commands, which would otherwise run once a node is serving again or a dry run completes.
+        // commands, which could otherwise run after those writes, once a node is serving again or
+        // the dry run of a postponed write completes.
         let is_too_late = (self.abandonment.has_timed_out()
             && self.has_no_serving_node(&shared.nodes))
             || (rule!(HangUpVoidsPostponedChunk, is_postponed)
@@ -196,16 +202,17 @@ impl Client {
             shared.sockets.close(self.socket);
             return false;
         }
-        // Keep reading from a client with many unread replies. Many libraries write a whole
-        // pipeline before they read the first reply, and would deadlock.
+        // Keep reading from a client with many unread replies. Many client libraries write a whole
+        // pipeline before they read the first reply, and would deadlock if we stopped reading.
         let has_room = self.requests.pending_bytes() < PAUSE_BYTES || unread_bytes >= PAUSE_BYTES;
-        // Read ahead to detect a disconnect, which is visible only after all of the client's input
-        // has been read.
+        // While a write is postponed, keep reading from the client in order to detect a disconnect.
+        // EOF is visible only after all earlier input has been read.
         let reads_ahead = rule!(PostponedClientIsRead, is_postponed && shared.has_spare_memory);
         shared.sockets.set_may_read(self.socket, has_room || reads_ahead);
         self.abandonment.note_reading(has_room || reads_ahead, shared.now_us);
         if let Some(upstream) = &self.upstream {
-            // Always read a chunk's replies, because nodes cache them only briefly.
+            // Never pause reading while a chunk is in flight. If the connection broke, we would
+            // need the nodes' cached copy of its replies, which they keep only briefly.
             let may_read = unread_bytes < PAUSE_BYTES || self.chunk.is_some();
             shared.sockets.set_may_read(upstream.socket, may_read);
         }
@@ -274,8 +281,9 @@ impl Client {
             {
                 shared.sessions.put_back(self.chunk.take().expect("a chunk is in flight").id);
                 self.is_declined = true;
-                // On a shared upstream connection, such a transaction would cut short a chunk that
-                // other clients are part of.
+                // Stop batching this client's commands for a while. On a shared upstream
+                // connection, a declined transaction would end the chunk early for the other
+                // clients too.
                 self.stop_sharing(shared);
             }
             (Some(Awaited::Chunk(Form::Command)), Frame::Reply(reply)) => {
@@ -300,8 +308,9 @@ impl Client {
             (Some(Awaited::Replayed { has_failed }), Frame::Reply(reply))
                 if is_error(reply) == has_failed =>
             {
-                // The new connection missed any invalidations before its `CLIENT TRACKING`, so the
-                // client must flush its cache once the state is fully restored.
+                // The client missed any invalidations sent before `CLIENT TRACKING` was replayed on
+                // the new connection. Once the last replayed command has its reply, tell the client
+                // to flush its cache.
                 let is_last = !matches!(upstream.awaited.front(), Some(Awaited::Replayed { .. }));
                 if is_last && upstream.has_state {
                     shared.sockets.send(self.socket, self.state.invalidate_cache());
@@ -378,10 +387,11 @@ impl Client {
         if is_settled {
             shared.sockets.report(Event::Settled { was_executed });
         } else if !was_executed {
-            // The store evicted this session, and probably the older ones too.
+            // The node executed nothing, which means that the store has evicted this chunk's
+            // session. It has probably evicted the older sessions too, so discard the whole pool.
             shared.sessions.forget_all();
-            // The `EXEC` ended the transaction on the node. Reconnect, so that the queued commands
-            // are replayed.
+            // Even though it was not executed, the `EXEC` discarded the transaction on the node.
+            // Reconnect, so that the queued commands are replayed.
             if rule!(VoidTransactionIsQueuedAgain, self.state.is_in_transaction()) {
                 self.on_upstream_lost(shared);
             }
@@ -407,8 +417,8 @@ impl Client {
         }
     }
 
-    /// Leaves a node that cannot serve this client. Closes the client if there is no other node to
-    /// try.
+    /// Disconnects from a node that cannot serve this client, so that another node is tried. Closes
+    /// the client if there is none left.
     fn try_other_node(&mut self, error: &[u8], reason: Reason, shared: &mut Shared) {
         let node =
             self.upstream.as_ref().expect("the node replied on the upstream connection").node;
@@ -419,7 +429,8 @@ impl Client {
     }
 
     fn close_upstream(&mut self, shared: &mut Shared) -> Option<NodeKey> {
-        // A shared connection to the same node has probably failed too, so stop waiting for it.
+        // If the client is waiting on a shared connection to the same node, that connection has
+        // probably failed too, so stop waiting for it.
         if self.is_sharing() {
             self.sharing = Sharing::Returned;
         }
@@ -428,8 +439,9 @@ impl Client {
         Some(upstream.node)
     }
 
-    /// Closes the client, and sends `error` if a command is pending. A command in a chunk gets no
-    /// error: it may have been executed, and an error reply means "not executed".
+    /// Closes the client, and sends `error` if a command is pending. No error is sent while a chunk
+    /// is in flight: its commands may have been executed, and an error reply would tell the client
+    /// that they were not.
     fn abort(&mut self, error: &[u8], reason: Reason, shared: &mut Shared) {
         if self.chunk.is_none() && !self.requests.is_empty() {
             shared.sockets.send(self.socket, error);
@@ -440,8 +452,8 @@ impl Client {
         self.close(Some(reason), shared);
     }
 
-    /// Closes the upstream connection and stops sending this client's commands. An in-flight chunk
-    /// is still settled.
+    /// Closes the upstream connection and stops sending this client's commands. If a chunk is in
+    /// flight, the gateway still determines its outcome before closing the client.
     pub(crate) fn leave(&mut self, shared: &mut Shared) {
         if let (Some(node), Phase::Leaving) = (self.close_upstream(shared), self.phase) {
             self.search.note_broken_upstream(node, &shared.nodes);
@@ -485,8 +497,8 @@ impl Client {
         if upstream.has_better_node(nodes) && self.state.takes_part_in_redirect() {
             return upstream.awaited.is_empty();
         }
-        // An in-flight write waits for its reply first, because the reply may be too large for the
-        // other nodes to cache.
+        // Reroute away from a lossy path, but let an in-flight write get its reply first, because
+        // the reply may be too large for the other nodes to have cached.
         rule!(WaitingClientLeavesLossyPath, upstream.has_become_lossy(nodes))
             && (self.chunk.is_none() || self.delay() == Some(Delay::Blocked))
             && self.state.can_reroute()

@@ -27,8 +27,8 @@ impl Clients {
         self.by_socket.get(&socket).map(|counted| &counted.client)
     }
 
-    /// Use this only for changes that give the client no new work. Otherwise use
-    /// [`Clients::change`].
+    /// Returns a client without calling [`Client::advance`] afterward. Use this only for changes
+    /// that give the client no new work. Otherwise use [`Clients::change`].
     pub(crate) fn get_mut(&mut self, socket: Socket) -> Option<&mut Client> {
         self.by_socket.get_mut(&socket).map(|counted| &mut counted.client)
     }

@@ -22,7 +22,7 @@ pub struct Settings {
     /// `host:port` addresses of some of the nodes. The gateway discovers the other members through
     /// them.
     pub seeds: Vec<String>,
-    /// How long a client waits for a node that can serve.
+    /// How long a client may wait for a node to become available before the gateway closes it.
     pub hold_us: u64,
     /// Memory limit for the buffered commands and replies of all clients. When it is exceeded, the
     /// client that uses the most memory is closed.
@@ -164,6 +164,7 @@ impl Gateway {
                 {
                     client.on_upstream_lost(shared);
                 } else if client.skips_next_reply() {
+                    // The incoming reply belongs to another client, so discard it as it arrives.
                     // Otherwise every client of the shared chunk would buffer the same large reply.
                     shared.sockets.drop_partial_reply(socket);
                 }
@@ -268,7 +269,7 @@ impl Gateway {
         }
     }
 
-    /// Whether at least one node can serve.
+    /// Whether at least one node can serve requests.
     pub fn is_ready(&self) -> bool {
         self.shared.nodes.any_serves()
     }
@@ -329,7 +330,8 @@ impl Gateway {
     }
 }
 
-/// See [`Buffer::read_with`].
+/// Passes the socket's buffered input, followed by `received`, to `read`. See
+/// [`Buffer::read_with`].
 fn read(
     shared: &mut Shared,
     socket: Socket,

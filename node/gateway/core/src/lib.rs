@@ -18,8 +18,8 @@
 //!    new connection.
 //! 5. The gateway closes the client if it cannot determine the outcome of a chunk, or if a
 //!    subscriber would miss messages.
-//! 6. If a client disconnects while its chunk is blocked or postponed, the gateway settles the
-//!    chunk immediately.
+//! 6. If a client disconnects while its chunk is blocked (as in `BLPOP`) or postponed (a long write
+//!    awaiting a dry run), the gateway settles the chunk immediately.
 //!
 //! `client.rs` implements these rules, and `nodes.rs` decides which node to use. Under load, short
 //! commands from many clients are batched together (`shared_upstreams.rs`). [`Gateway`] is the

@@ -9,11 +9,12 @@ use std::collections::VecDeque;
 
 use rules::rule;
 
-/// A path becomes lossy after this many losses within [`RECENT_TICKS`], if another path has none.
+/// A network path is classified as lossy after this many heartbeat retransmissions within
+/// [`RECENT_TICKS`], provided that another path had none.
 const LOSSES_MIN: usize = 4;
 const RECENT_TICKS: u64 = 100;
-/// How long a loss is remembered. Clients therefore return to a path one minute after its last
-/// loss.
+/// How long a packet loss is remembered. Clients therefore return to a lossy network path one
+/// minute after its last loss.
 const KEPT_TICKS: u64 = 600;
 
 #[derive(Debug, Default)]

@@ -10,9 +10,11 @@ use crate::state::Effect;
 /// The request that carries a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// [`Request::Chunk`]: the node may delay or reject the first command.
+    /// [`Request::Chunk`]: the first command follows the request as an ordinary command, which the
+    /// node may delay or reject.
     Command,
-    /// [`Request::Blocks`]: the node may decline the chunk.
+    /// [`Request::Blocks`]: all commands are inside the request, and the node may decline the whole
+    /// chunk.
     Blocks,
 }
 

@@ -20,26 +20,28 @@ use crate::sockets::{Role, Socket, Sockets};
 /// interval.
 pub const TICK_US: u64 = 100_000;
 const SILENT_TICKS: u64 = 4;
-/// Clients leave a node that has not been serving for this many ticks while another node has. They
-/// do not leave immediately, because followers start serving slightly later than a new leader.
+/// Clients are rerouted away from a node once it has not been serving for this many ticks while
+/// another node has. The delay is needed because followers start serving slightly later than a new
+/// leader.
 const LOST_TICKS: u64 = 3;
-/// Like [`LOST_TICKS`], for a client whose application is waiting for a reply. Some libraries retry
-/// a write after one second. The shorter delay also lets these clients reconnect ahead of the many
-/// idle ones.
+/// Like [`LOST_TICKS`], for a client whose application is waiting for a reply. The delay is shorter
+/// because some libraries time out and retry a write after one second. It also lets these clients
+/// reconnect ahead of the many idle ones.
 const URGENT_LOST_TICKS: u64 = 1;
-/// How long a client waits for a failed node to come back if no other node has its replies or
-/// Pub/Sub messages.
+/// How long a client waits for a failed node to come back, if no other node has the replies or
+/// Pub/Sub messages that the client missed.
 const RETURN_TICKS: u64 = 20;
 /// A heartbeat connection is replaced after this long without a reply. A new connection recovers
 /// sooner, because TCP doubles its timeout after each retransmission.
 const REPLACE_TICKS: u64 = 30;
 /// Delay before retrying a failed connection attempt.
 const RETRY_TICKS: u64 = 3;
-/// Maximum length of `command|subcommand`. A command with a longer name is treated as not
-/// repeatable.
+/// Maximum length of `command|subcommand`. A command with a longer name is assumed to be unsafe to
+/// retry.
 const NAME_BYTES_MAX: usize = 48;
 
-/// Identifies an address in [`Nodes`]. Unlike the node id, it is known before the first reply.
+/// Identifies an address in [`Nodes`]. Unlike the node id, the key is available before the node has
+/// replied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NodeKey(u64);
 
@@ -223,8 +225,8 @@ impl Nodes {
             (true, false) => Condition::Follows,
             (false, _) => Condition::CannotServe,
         };
-        // The node that most recently became leader wins. A frozen previous leader may still have
-        // the condition `Leads`.
+        // If several nodes claim to lead, prefer the one that started claiming it most recently. A
+        // frozen previous leader may still have the condition `Leads`.
         if condition == Condition::Leads && (node.condition != condition || self.leader.is_none()) {
             self.leader = Some(*key);
         }
@@ -237,9 +239,9 @@ impl Nodes {
         self.forget_previous_leader();
     }
 
-    /// Marks a previous leader with an overdue heartbeat as unresponsive as soon as another node
-    /// leads, because the cluster has evidently lost contact with it too. Returns true if there was
-    /// such a node.
+    /// Once a new leader is known, immediately marks the previous leader as unresponsive if its
+    /// heartbeat reply is overdue. The election shows that the cluster has lost contact with that
+    /// node too. Returns true if a node was marked.
     pub(crate) fn suspect_deposed_leader(&mut self, sockets: &mut Sockets) -> bool {
         let Some(leader) = self.leader else { return false };
         let mut has_found = false;
@@ -282,8 +284,8 @@ impl Nodes {
             node.condition.is_responding()
                 || matches!(node.condition, Condition::OtherCluster { .. })
         });
-        // At least one of these addresses must have belonged to our cluster, or be a newly added
-        // seed. Otherwise the user may simply have passed a wrong address at startup.
+        // Require that at least one responding address used to belong to our cluster, or is a seed
+        // added at runtime. Otherwise the user may simply have passed a wrong address at startup.
         let is_replaced = responding.clone().any(|node| node.id.is_some() || node.is_new_seed)
             && responding.all(|node| node.condition == successor);
         if is_replaced {
@@ -324,8 +326,9 @@ impl Nodes {
         (self.is_lossy(key), Some(key) != self.leader)
     }
 
-    /// Returns the node that clients switch to between commands. Without a leader there is none,
-    /// and clients stay where they are.
+    /// Returns the node to which clients are rerouted between commands: the leader, unless the path
+    /// to it is lossy. Returns `None` if there is no leader, and clients then stay on their current
+    /// nodes.
     pub(crate) fn preferred(&self) -> Option<NodeKey> {
         match self.leader? {
             leader if self.is_lossy(leader) => self.serving().min_by_key(|key| self.rank(*key)),
@@ -360,8 +363,8 @@ impl Nodes {
         self.by_key.iter().any(|(key, node)| node.condition.is_responding() && !keys.contains(key))
     }
 
-    /// Whether no node has been serving for more than `hold_ticks`, the timeout for waiting
-    /// clients.
+    /// Whether the cluster has had no serving node for more than `hold_ticks`, the timeout for
+    /// waiting clients.
     pub(crate) fn is_down(&self) -> bool {
         self.is_overdue(self.served_at_tick)
     }
@@ -387,8 +390,9 @@ impl Nodes {
         self.by_key.get(&key).is_some_and(|node| node.condition == Condition::Silent)
     }
 
-    /// Whether a client must leave this node. The timeout quadruples for each node that the client
-    /// has already left, because its own slow command may be what makes the nodes unresponsive.
+    /// Whether a client must be rerouted away from this node. The timeout quadruples each time the
+    /// client has been rerouted for this reason (`suspicion_count`), because the client's slow
+    /// command may be what makes each node unresponsive.
     pub(crate) fn is_lost(&self, key: NodeKey, suspicion_count: u32, is_urgent: bool) -> bool {
         let ticks = match suspicion_count {
             0 if is_urgent => URGENT_LOST_TICKS,
@@ -401,8 +405,9 @@ impl Nodes {
         self.cluster.as_ref()
     }
 
-    /// Returns the size limit for a chunk's further commands. They are sent as a single argument,
-    /// so they must stay below the nodes' maximum command length.
+    /// Returns the size limit for the commands that follow the first one in a chunk. They are
+    /// packed into a single argument, so their total must stay below the nodes' maximum command
+    /// length.
     pub(crate) fn further_bytes_max(&self) -> usize {
         let half_command_bytes = self.cluster.as_ref().map_or(0, |it| it.command_bytes_max / 2);
         FURTHER_BYTES_MAX.min(half_command_bytes as usize)

@@ -10,7 +10,8 @@ use crate::nodes::{NodeKey, Nodes};
 use crate::requests::Requests;
 use crate::state::{Effect, Mode};
 
-/// Size limits for an offer. A longer pipeline is large enough to be sent on its own.
+/// Limits on the commands that one client can contribute to a batch. A longer pipeline gains little
+/// from batching, and is sent on the client's dedicated connection.
 const BYTES_MAX: usize = 4 << 10;
 const COUNT_MAX: usize = 32;
 /// Replies above this size noticeably delay the other clients in the batch.
@@ -19,7 +20,7 @@ pub(crate) const REPLY_BYTES_MAX: usize = 64 << 10;
 /// The properties that all commands on a shared connection must have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
-    /// The node that the clients' own upstream connections go to.
+    /// The node to which the clients' dedicated upstream connections are connected.
     pub(crate) node: NodeKey,
     pub(crate) kind: Kind,
     pub(crate) mode: Arc<Mode>,
@@ -32,8 +33,8 @@ pub(crate) enum Kind {
     Read,
     /// A write or transaction, and the commands pipelined after it.
     Write,
-    /// A single blocking pop. Pops are not batched with writes, because a pop on an empty key ends
-    /// the chunk.
+    /// A single blocking pop, such as `BLPOP`. Pops are not batched with writes, because a pop on
+    /// an empty key ends the chunk early, and the commands after it must be resent.
     Pop,
 }
 
@@ -41,7 +42,7 @@ pub(crate) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Offer {
     pub(crate) kind: Kind,
-    /// The form of a chunk that starts with these commands.
+    /// The request type to use if these commands are the first in a chunk.
     pub(crate) form: Form,
     pub(crate) count: usize,
     pub(crate) bytes: usize,

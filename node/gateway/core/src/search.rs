@@ -4,9 +4,9 @@
 use crate::events::Reason;
 use crate::nodes::{NodeKey, Nodes};
 
-/// During a long outage, a client is closed after this many ticks. Closing it immediately would
-/// cause thousands of connections per second, because redis-rb retries a blocking command without
-/// backoff.
+/// Once the cluster has been down for a long time, a newly waiting client is closed after this many
+/// ticks. Closing it immediately would cause thousands of reconnects per second, because redis-rb
+/// retries a blocking command without backoff.
 const OUTAGE_TICKS: u64 = 3;
 
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(crate) struct Search {
     /// The nodes that rejected the connection, or do not have the replies or messages that the
     /// client needs.
     ruled_out: Vec<NodeKey>,
-    /// How many times the client has left a node that it suspected of being lost.
+    /// How many times the client has been rerouted because its node appeared to have failed.
     suspicion_count: u32,
 }
 
@@ -36,8 +36,8 @@ impl Search {
         self.since_tick.is_some()
     }
 
-    /// Restarts the timeout while the client is not reading its replies, because the delay is then
-    /// its own doing.
+    /// Call this on every tick. Restarts the search timeout while the client is not reading its
+    /// replies, because the client itself is then causing the delay.
     pub(crate) fn tick(&mut self, has_unread_replies: bool, nodes: &Nodes) {
         self.broken.clear();
         if self.is_active() && has_unread_replies {
@@ -59,7 +59,7 @@ impl Search {
         self.broken.push(node);
     }
 
-    /// Returns true if the client must leave this node because it appears to be lost.
+    /// Returns true if the client must be rerouted because this node appears to have failed.
     pub(crate) fn suspect(&mut self, node: NodeKey, is_urgent: bool, nodes: &Nodes) -> bool {
         let is_lost = nodes.is_lost(node, self.suspicion_count, is_urgent);
         self.suspicion_count += u32::from(is_lost);
@@ -75,7 +75,7 @@ impl Search {
         }
         let may_wait = reason != Reason::Rejected && nodes.any_may_return_except(&self.ruled_out);
         if may_wait {
-            // Retry this node after the next tick, and reevaluate then.
+            // Do not rule this node out yet. Retry it after the next tick, and decide again then.
             self.ruled_out.pop();
         }
         may_wait

@@ -16,8 +16,8 @@ pub(crate) struct SentChunk {
     /// Number of leading replies that the client does not need: it already has them, or they belong
     /// to earlier clients in a shared chunk.
     handled_count: usize,
-    /// Index of the command whose reply comes next. It is rewound when settling, because the node
-    /// resends the replies.
+    /// Index of the command whose reply comes next. It is rewound when the gateway asks for the
+    /// chunk's outcome after a broken connection, because the node then resends the replies.
     next_index: usize,
     was_executed: bool,
     is_shared: bool,
@@ -64,7 +64,8 @@ impl SentChunk {
         }
     }
 
-    /// Returns the request that asks a node for the outcome.
+    /// Returns the request that asks a node whether this chunk was executed, and for its replies if
+    /// so.
     pub(crate) fn begin_settle(&mut self, node_settles_part: bool) -> Request {
         if rule!(ClientSettlesOnlyItsCommand, self.is_shared && node_settles_part) {
             self.next_index = self.handled_count;
@@ -93,7 +94,8 @@ impl SentChunk {
         ReplyStatus::New
     }
 
-    /// Whether the next reply belongs to another client. Nodes of release 0.2 send such replies.
+    /// Whether the next reply belongs to another client of a shared chunk. Nodes of release 0.2
+    /// resend all of a chunk's replies, not just this client's.
     pub(crate) fn skips_next_reply(&self) -> bool {
         self.is_shared && !(self.handled_count..self.command_count).contains(&self.next_index)
     }
@@ -109,13 +111,14 @@ impl SentChunk {
     }
 
     /// Whether the chunk was sent on a shared upstream connection, in which case other clients may
-    /// settle it too.
+    /// ask for its outcome too.
     pub(crate) fn is_shared(&self) -> bool {
         self.is_shared
     }
 
-    /// Returns the maximum number of further commands for the next chunk, given that this completed
-    /// chunk had the limit `count_max`.
+    /// Returns how many commands may follow the first one in the next chunk. `count_max` is the
+    /// limit that applied to this completed chunk. If the node ended this chunk early, the new
+    /// limit is based on how many commands it executed.
     pub(crate) fn next_further_count_max(&self, count_max: usize) -> usize {
         let is_cut = self.handled_count < self.command_count;
         let count = if is_cut { self.handled_count } else { count_max };

@@ -1,4 +1,5 @@
-//! The pool of free sessions. All clients share it, because opening a session costs a log entry.
+//! The pool of free sessions. A session numbers its chunks, so that the cluster executes each at
+//! most once. All clients share the pool, because opening a session costs a log entry.
 
 use resp::gateway::{ChunkId, SessionId};
 
@@ -19,8 +20,8 @@ impl Sessions {
         SessionId(self.last_id)
     }
 
-    /// Takes the most recently used session, because a full store evicts the least recently used
-    /// ones.
+    /// Takes the most recently used free session. It is the most likely to still exist, because the
+    /// store evicts the least recently used sessions when it has too many.
     pub(crate) fn take(&mut self) -> Option<ChunkId> {
         self.free.pop()
     }

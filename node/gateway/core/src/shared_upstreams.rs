@@ -9,8 +9,9 @@
 //!    happens, each command without a reply is returned to its client. If the command may have been
 //!    executed, the client first settles the chunk on its own connection, and takes only its own
 //!    replies.
-//! 4. A postponed write keeps the connection to itself, so that it does not have to start over. The
-//!    other commands are returned to their clients, and no offer waits for this connection.
+//! 4. If the node postpones a long write for a dry run, that write gets exclusive use of the
+//!    connection, so that the dry run does not have to restart. The other commands are returned to
+//!    their clients, and no offer waits for this connection.
 //!
 //! Each client also keeps its own upstream connection, so the node can still authenticate it, list
 //! it and close it.
@@ -28,26 +29,26 @@ use crate::sent_chunk::Delay;
 use crate::sockets::{Role, Socket};
 use crate::state::{Mode, is_error};
 
-/// Maximum number of shared connections per key. If all are busy, offers wait for one to become
-/// free.
+/// Maximum number of shared connections per [`Key`]. If all are busy, commands wait for one to
+/// become free.
 const UPSTREAMS_PER_KEY_MAX: usize = 4;
 /// Maximum number of shared upstream connections per gateway.
 pub const SHARED_UPSTREAMS_MAX: usize = 64;
 /// Batch size limits. They are below the limits at which a node ends a chunk early.
 const BATCH_COUNT_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 48 << 10;
-/// A connection that is waiting for input is closed after this many ticks without any.
+/// A connection that is waiting for a reply is closed if it receives nothing for this many ticks.
 const STALLED_TICKS: u64 = 3;
 /// An idle connection is closed after this many ticks.
 const IDLE_TICKS: u64 = 20;
-/// After a connection fails, no new one is opened for its key for this many ticks.
+/// After a shared connection fails, no new one with the same [`Key`] is opened for this many ticks.
 const PAUSE_TICKS: u64 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct SharedUpstreams {
     upstreams: BTreeMap<Socket, SharedUpstream>,
-    /// The clients that have offered commands, oldest first. Some may have withdrawn their offer
-    /// since.
+    /// The clients whose commands are waiting to be batched, oldest first. Some of them may have
+    /// withdrawn their commands since.
     offers: BTreeMap<Key, VecDeque<Socket>>,
     /// The keys whose connection failed, each with the tick at which its backoff ends.
     paused: BTreeMap<Key, u64>,
@@ -85,17 +86,19 @@ enum Work {
         id: ChunkId,
         form: Form,
         was_executed: bool,
-        /// Whether a client is settling this chunk on its own. If so, the session must not advance
-        /// past this number.
+        /// Whether a client has left the batch and is asking for this chunk's outcome on its
+        /// dedicated connection. If so, the session must not be reused for a later chunk.
         is_settled: bool,
         is_postponed: bool,
     },
 }
 
 impl SharedUpstreams {
-    /// Sends or declines all offers, except those that are waiting for a busy connection.
+    /// Sends the commands that clients have offered for batching, or returns them to their clients.
+    /// Commands that are waiting for a busy connection stay queued.
     pub(crate) fn flush(&mut self, clients: &mut Clients, shared: &mut Shared) {
-        // Close abandoned connections: the node cancels a dry run when its connection closes.
+        // Close each connection whose postponed write no client is waiting for anymore. Closing it
+        // makes the node cancel the write's dry run.
         let abandoned = self.upstreams.iter().filter(|(socket, upstream)| {
             upstream.is_postponed() && upstream.is_abandoned(**socket, clients)
         });
@@ -117,8 +120,9 @@ impl SharedUpstreams {
         }
     }
 
-    /// Sends as many offers as possible. Returns true if the rest must wait, and false if they
-    /// should be returned to their clients.
+    /// Sends as many of the queued `offers` as possible. Returns true if the remaining ones must
+    /// wait for a busy connection, and false if their clients should send them on their dedicated
+    /// connections.
     fn send_offers(
         &mut self,
         key: &Key,
@@ -133,7 +137,8 @@ impl SharedUpstreams {
                     .filter(|(_, upstream)| upstream.key == *key && !upstream.is_postponed())
             };
             let busy_count = upstreams().filter(|(_, upstream)| upstream.has_batch()).count();
-            // Sharing does not speed up a single offer.
+            // With only one client waiting there is nothing to batch, so a shared connection would
+            // be no faster.
             if offers.len() == 1 && busy_count == 0 {
                 return false;
             }
@@ -223,8 +228,9 @@ impl SharedUpstreams {
         if upstream.work == Work::Reads {
             return self.close(socket, clients, shared);
         }
-        // A large reply to a write is read to the end, because it may be too large for the nodes to
-        // cache. Its clients must stay on this node in the meantime.
+        // Keep reading a large reply to a write, because it may be too large for the nodes to cache
+        // and resend. Mark the batch's clients as active, so that they are not rerouted in the
+        // meantime.
         for BatchMember { client, .. } in &upstream.clients {
             if let Some(client) = clients.get_mut(*client).filter(|it| it.is_in_batch_on(socket)) {
                 client.note_upstream_input(shared);
@@ -238,8 +244,8 @@ impl SharedUpstreams {
         let is_over = |socket: Socket, upstream: &SharedUpstream| {
             match upstream.work {
                 Work::Idle => tick >= upstream.active_at_tick + IDLE_TICKS,
-                // A write would be no faster on another connection. If the node is lost, the
-                // clients leave it on their own.
+                // Do not time out a write: it would be no faster on another connection. If the node
+                // has failed, each client detects that separately and is rerouted.
                 Work::Chunk { .. } if !upstream.is_abandoned(socket, clients) => false,
                 _ => tick >= upstream.active_at_tick + STALLED_TICKS,
             }
@@ -262,7 +268,8 @@ impl SharedUpstreams {
         let Some(upstream) = self.upstreams.remove(&socket) else { return };
         shared.sockets.close(socket);
         self.memory_bytes -= upstream.bytes;
-        // The first command may have caused this, for example with a long reply.
+        // The first unanswered command may be why the connection is being closed, for example
+        // because of a large reply. Bar its client from shared connections for a while.
         if let Some(first) = upstream.clients.front() {
             clients.change(first.client, shared, |client, shared| client.stop_sharing(shared));
         }
@@ -303,8 +310,8 @@ impl SharedUpstream {
         !self.clients.iter().any(waits)
     }
 
-    /// Sends the oldest offers as a batch. If they are writes and no session is free, opens a
-    /// session instead.
+    /// Sends the oldest offered commands as a batch. If they are writes and no session is free,
+    /// asks the node to open a session instead.
     fn send_batch(
         &mut self,
         socket: Socket,
@@ -408,7 +415,8 @@ impl SharedUpstream {
                 if let Some(next) = self.clients.front().and_then(|it| clients.get_mut(it.client)) {
                     next.note_chunk_ended_early(shared);
                 }
-                // If the chunk got no replies, its session may have been evicted.
+                // Reuse the session only if the chunk got a reply. Otherwise the store may have
+                // evicted the session.
                 self.end_chunk(socket, was_executed, clients, shared);
             }
             _ => return false,

@@ -120,7 +120,8 @@ pub(crate) struct State {
     /// can add prefixes.
     tracking: Commands,
     has_redirect: bool,
-    /// Whether the client must flush its cache and has not been notified yet.
+    /// Whether the client must flush its client-side cache, and has not been sent the invalidation
+    /// message yet.
     has_pending_invalidation: bool,
     /// The `CLIENT CACHING` that applies to the next command.
     caching: Option<Replayed>,
@@ -143,8 +144,8 @@ pub(crate) fn is_error(reply: &[u8]) -> bool {
     reply.starts_with(b"-")
 }
 
-/// Whether a queued command is a `SELECT` that will succeed. The gateway validates the index
-/// itself, because it does not parse the reply to `EXEC`.
+/// Whether a queued command is a `SELECT` that will succeed. The gateway validates the database
+/// index itself, because it does not parse the reply to `EXEC`.
 fn selects_database(command: Command<'_>) -> bool {
     Effect::of(command) == Effect::Select
         && command.words_after(1).integer().is_ok_and(|index| (0..DATABASES).contains(&index))
@@ -165,7 +166,8 @@ impl State {
             Effect::Exec if self.is_in_transaction() => self.end_transaction(reply),
             Effect::Discard if !has_failed => self.end_transaction(reply),
             _ if self.is_in_transaction() => self.transaction.push(command, has_failed),
-            // A failed `WATCH` can abort the next transaction too.
+            // Record even a failed `WATCH`, because it can still cause the next transaction to
+            // abort.
             Effect::Watch => self.is_watching = true,
             _ if has_failed => {}
             Effect::Unwatch => self.is_watching = false,
@@ -197,8 +199,8 @@ impl State {
         *self = State { settings, ..State::default() };
     }
 
-    /// Records a setting. A default value is not replayed, because the user may lose permission to
-    /// run the command.
+    /// Records a setting, to be replayed after a reroute. A setting with its default value is
+    /// dropped instead, because the user may have lost permission to run the command by then.
     fn set(&mut self, setting: Setting, command: CommandBuf) {
         let value = command.as_command().words().last().unwrap_or_default();
         let is_default = match setting {
@@ -346,8 +348,8 @@ impl State {
         self.take_invalidation().unwrap_or_default()
     }
 
-    /// Returns the message that invalidates all keys, if one is pending. A RESP2 client receives it
-    /// after `HELLO 3`.
+    /// Returns the message that invalidates all keys, if one is pending. For a RESP2 client, the
+    /// message stays pending until the client sends `HELLO 3`.
     pub(crate) fn take_invalidation(&mut self) -> Option<&'static [u8]> {
         (self.has_cache() && std::mem::take(&mut self.has_pending_invalidation))
             .then_some(INVALIDATE_ALL)
@@ -376,7 +378,8 @@ impl State {
 
     /// Whether the client can be rerouted without noticing anything but a new `CLIENT ID`.
     pub(crate) fn reroutes_transparently(&self) -> bool {
-        // The node tracks reads in RESP2 too, because `HELLO 3` may follow.
+        // Tracking counts even for a RESP2 client. The node tracks its reads too, because the
+        // client may switch to RESP3 with `HELLO 3` later.
         let has_keys =
             rule!(TrackingClientUsesItsOwnUpstream, self.is_tracking()) || self.is_watching;
         self.can_reroute() && !self.listens() && !has_keys && !self.is_in_transaction()
@@ -386,8 +389,9 @@ impl State {
         self.settings.get(&Setting::Auth).map(CommandBuf::as_command)
     }
 
-    /// Returns the first commands for a new upstream connection. `AUTH` comes last, because
-    /// `CLIENT SETINFO` needs no permission before authentication.
+    /// Returns the first commands for a new upstream connection. `CLIENT SETINFO` comes before
+    /// `AUTH`, because it is always allowed before authentication, whereas the user may lack
+    /// permission to run it.
     pub(crate) fn handshake(&self) -> impl Iterator<Item = Command<'_>> {
         let order = rule!(
             LibraryInfoPrecedesAuth,
@@ -398,7 +402,8 @@ impl State {
     }
 
     /// Returns the commands to replay after authentication, each with a flag for whether it
-    /// originally failed. If the new node produces a different outcome, the connection is not used.
+    /// originally failed. If a command has a different outcome on the new node, the gateway
+    /// abandons that connection.
     pub(crate) fn commands_to_replay(&self) -> impl Iterator<Item = (Command<'_>, bool)> {
         let settings = self.settings.range(Setting::Name..).map(|(_, it)| (it.as_command(), false));
         let queued_count = rule!(RerouteReplaysQueuedCommands, usize::MAX, instead_of = 1);

@@ -15,8 +15,8 @@ use crate::state::State;
 pub(crate) struct Upstream {
     pub(crate) socket: Socket,
     pub(crate) node: NodeKey,
-    /// The preferred node at the time this connection was opened. It ensures that the client is
-    /// rerouted only once per change of the preferred node.
+    /// The preferred node at the time this connection was opened. Remembering it ensures that the
+    /// client is rerouted at most once each time the preferred node changes.
     preferred: Option<NodeKey>,
     /// Whether the path was already lossy when this connection was opened, which means that there
     /// was no better node.

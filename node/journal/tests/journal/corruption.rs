@@ -305,7 +305,8 @@ fn corrupt_length_reads_no_more_than_a_segment() {
     }
 }
 
-/// Spare files hold no data, so an operator who needs disk space may well remove them.
+/// Spare files hold no data, so an operator who needs disk space may remove them. The running
+/// journal must replace them.
 #[test]
 fn open_journal_replaces_removed_or_truncated_spare_files() {
     let faults: [fn(&FaultyDisk, &str); 2] =

@@ -6,8 +6,8 @@ use journal::{Entry, Error, Group, Journal};
 
 use crate::support::{SMALL, append, checkpoint, create, open, shared};
 
-/// How far a scenario got before the disk stopped. Each field is the id of the first group that was
-/// not yet synced, appended or trimmed.
+/// How far a scenario got before the simulated disk started failing all writes. Each field is the
+/// ID of the first group of records that was not yet synced, appended or trimmed, respectively.
 #[derive(Clone, Copy, Debug)]
 struct Progress {
     synced: u64,
@@ -15,7 +15,7 @@ struct Progress {
     trimmed_below: u64,
 }
 
-/// Exercises every journal operation (append, sync, seal, trim, new segment) until the disk stops
+/// Exercises every journal operation (append, sync, seal, trim, new segment) on a disk that fails
 /// after `changes` disk operations. Returns how far the scenario got, and whether it finished.
 fn scenario(disk: &FaultyDisk, changes: u64) -> (Progress, bool) {
     let mut journal = create(disk);

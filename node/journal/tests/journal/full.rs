@@ -121,9 +121,9 @@ fn full_disk_accepts_promises_and_trimming_frees_space() {
     }
     journal.sync().unwrap();
     assert!(journal.stats().spares >= 2);
-    // Fill the disk in two steps. The first uses up the space set aside for requests that were
-    // accepted before `can_grow` became false (`urgent_bytes`). The second uses up the space set
-    // aside for records that help free space.
+    // Fill the disk in two steps. The first step uses up `urgent_bytes`, the space set aside for
+    // requests that were accepted before `can_grow` became false. The second step uses up the space
+    // set aside for requests that free space, such as deletions.
     for is_left in [true, false] {
         let warned_at = id;
         while (journal.headroom().urgent_bytes > 0) == is_left
@@ -153,7 +153,7 @@ fn full_disk_accepts_promises_and_trimming_frees_space() {
     crashed.crash_keeping_nothing();
     assert_eq!(open(&crashed).unwrap().1.next_id(), id);
 
-    // The disk is still full. Trim the segments that the snapshot covers.
+    // The disk is still full. Trim the old segments, as a node does after a snapshot.
     assert!(!journal.can_grow());
     assert!(journal.trim(id - 1).unwrap() > 4);
     assert!(journal.can_grow() && journal.stats().spares >= 2);
@@ -161,8 +161,9 @@ fn full_disk_accepts_promises_and_trimming_frees_space() {
     assert!(!full);
 }
 
-// The disk fills up while the reserve has no file. The journal then accepts no new requests, but
-// the records of earlier requests must still fit in the active segment.
+// The disk fills up while the journal has no spare file in reserve. The journal then has no room
+// for new requests, but the records of requests that were already accepted must still fit in the
+// active segment.
 #[test]
 fn full_disk_without_reserve_accepts_records_of_earlier_requests() {
     for first_segment in [true, false] {
@@ -170,8 +171,9 @@ fn full_disk_without_reserve_accepts_records_of_earlier_requests() {
         let mut journal = create(&disk);
         let mut id = 1;
         if !first_segment {
-            // The next segment takes the reserve's file, because the disk reports enough space for
-            // a replacement. But another process takes that space first.
+            // The disk reports enough space to replace the reserved spare file, so the next segment
+            // takes that file. Another process then uses up the space before the replacement is
+            // created.
             assert!(journal.prepare(SMALL.segment_bytes).unwrap());
             disk.set_capacity(Some(disk.used_bytes()));
             disk.claim_free(Some(1 << 30));
@@ -195,7 +197,8 @@ fn full_disk_without_reserve_accepts_records_of_earlier_requests() {
         assert!(urgent_bytes > 0, "no space for earlier requests after a restart, {stats:?}");
         append(&mut journal, id, 1, urgent_bytes as usize).unwrap();
         journal.sync().unwrap();
-        // The rest of the segment is left for deletions.
+        // The rest of the segment is set aside for requests that delete keys, so a small record
+        // must still fit.
         assert_eq!(journal.headroom().urgent_bytes, 0);
         append(&mut journal, id + 1, 1, 1_000).unwrap();
         journal.sync().unwrap();

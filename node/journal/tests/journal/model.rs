@@ -23,7 +23,7 @@ struct Simulation {
     next_id: u64,
     /// All groups below this id are durable.
     synced: u64,
-    /// Groups from this id on must not be trimmed.
+    /// Groups with this id or a higher one must not be trimmed.
     needed_from: u64,
     /// True if the disk failed during the last append, so the journal may or may not contain that
     /// group.
@@ -31,8 +31,8 @@ struct Simulation {
     coverage: Coverage,
 }
 
-/// Event counts across all runs. The test fails if any kind of event is too rare, because its
-/// coverage would be too low.
+/// How often each kind of event occurred. The test sums these counts over all runs, and fails if
+/// any kind was too rare to be properly covered.
 #[derive(Debug, Default)]
 struct Coverage {
     openings: u64,

@@ -40,7 +40,8 @@ fn reader_finds_all_synced_records_of_a_label_in_order() {
     assert_eq!(journal.reader().run_from(3), None);
 }
 
-/// Creating a file slows down fsyncs, and deleting many files at once would delay one.
+/// Trimmed files must be reused or deleted gradually, because creating a file slows down fsyncs,
+/// and deleting many files at once would stall the next fsync.
 #[test]
 fn files_of_a_long_journal_are_reused_or_deleted_one_by_one() {
     let disk = FaultyDisk::new(1);

@@ -112,8 +112,8 @@ pub(crate) fn corrupt_segment_stays_until_its_lost_labels_are_trimmed() {
     journal::read(&disk, &mut |_| Ok(())).unwrap();
 }
 
-/// Only the headers of the incomplete groups c and d prove that b was synced, and opening the
-/// journal erases such headers.
+/// Groups c and d are incomplete, and their headers are the only evidence that the corrupt group b
+/// was synced. A successful open would erase those headers, so opening must fail.
 #[test]
 pub(crate) fn corruption_just_before_an_incomplete_write_is_rejected() {
     let disk = FaultyDisk::new(1);
@@ -166,8 +166,8 @@ pub(crate) fn unreadable_sector_loses_no_more_than_an_overwritten_one() {
             unreadable.fail_reads_at(name, offset);
             assert_eq!(salvaged(&unreadable), salvaged(&changed), "{name} at {offset}");
             let replayed = |disk| open(disk, 0).ok().map(|(_, lenient)| lenient.labels);
-            // An overwritten tail is indistinguishable from an incomplete write. An unreadable tail
-            // must not be treated as one.
+            // If the end of the journal is overwritten, replay cannot tell that from an incomplete
+            // write and discards it. If the end is unreadable, opening must fail instead.
             let expected = replayed(&changed).filter(|labels| labels.contains(&11));
             assert_eq!(replayed(&unreadable), expected, "{name} at {offset}");
         }

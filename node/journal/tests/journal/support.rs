@@ -39,7 +39,8 @@ pub(crate) fn append_by(
     how(journal, Group { records: &records, checkpoint: &checkpoint(id) })
 }
 
-/// Returns the checkpoint that these tests store before group `next_id`: this id and some padding.
+/// Returns the checkpoint that these tests store before group `next_id`. It consists of `next_id`
+/// and some padding.
 pub(crate) fn checkpoint(next_id: u64) -> Vec<u8> {
     let mut bytes = next_id.to_le_bytes().to_vec();
     bytes.resize(8 + (next_id % 40) as usize, 0xcc);

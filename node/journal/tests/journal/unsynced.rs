@@ -20,8 +20,9 @@ fn journal_with_a_tail(block_bytes: usize, sealed: bool, unsynced: &[usize]) -> 
         append(&mut journal, id, 1, 100).unwrap();
         journal.sync().unwrap();
     }
-    // Without a seal, the next open writes one over the first unsynced group. With a seal it writes
-    // nothing, so the next new group starts exactly where the first unsynced group started.
+    // If the journal is not sealed here, reopening it writes a seal over the first unsynced group.
+    // If it is sealed, reopening writes nothing, so the next new group starts exactly where the
+    // first unsynced group started.
     if sealed {
         journal.seal().unwrap();
     }

@@ -29,7 +29,7 @@ pub(crate) fn describe<'a>(lua: Lua<'a>, value: Value<'a>) -> &'a [u8] {
     text.finish()
 }
 
-/// `tostring(value)`. Lua's own version would print addresses.
+/// `tostring(value)`. The standard version would print addresses.
 fn tostring(lua: Lua) -> usize {
     let value = lua.argument(1);
     let has_method =
@@ -63,14 +63,14 @@ fn setmetatable(lua: Lua) -> usize {
     lua.call_original()
 }
 
-/// `loadstring(text [, name])`. Lua's own version would accept bytecode.
+/// `loadstring(text [, name])`. Unlike the standard version, it rejects bytecode.
 fn loadstring(lua: Lua) -> usize {
     let text = lua.text(1);
     let name = if lua.argument(2).is_nil() { text } else { lua.text(2) };
     push_compiled(lua, text.bytes(), name)
 }
 
-/// `load(reader [, name])`. Lua's own version would accept bytecode.
+/// `load(reader [, name])`. Unlike the standard version, it rejects bytecode.
 fn load(lua: Lua) -> usize {
     let name = if lua.argument(2).is_nil() { lua.new_text(b"=(load)") } else { lua.text(2) };
     if lua.argument(1).type_name() != "function" {

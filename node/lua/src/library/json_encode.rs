@@ -15,7 +15,7 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
         set_flag(lua, |settings| &mut settings.marks_decoded_arrays)
     }),
     ("encode_number_precision", set_digits),
-    // This setting never changes a result.
+    // This setting never affects the output, so it is accepted and ignored.
     ("encode_keep_buffer", |lua| lua.push(lua.argument(1))),
 ];
 

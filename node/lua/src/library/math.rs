@@ -32,7 +32,7 @@ fn unary(lua: Lua, function: fn(f64) -> f64) -> usize {
     lua.push(Value::Number(function(lua.number(1))))
 }
 
-/// Checks the second argument first, as Redis does on x86.
+/// Applies a two-argument math function. Validates the second argument first, as Redis does on x86.
 fn binary(lua: Lua, function: fn(f64, f64) -> f64) -> usize {
     lua.spend(FUNCTION_STEPS);
     let second = lua.number(2);

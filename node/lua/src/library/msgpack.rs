@@ -101,8 +101,9 @@ impl<'a> Packer<'a> {
     }
 }
 
-/// Returns all values to the script if `limit` and `offset` are 0. Otherwise, the first result is
-/// the next offset, or -1 at the end of the input.
+/// Unpacks up to `limit` values, starting at byte `offset`. If both are 0, returns all values to
+/// the script. Otherwise, the values are preceded by the next offset, or by -1 at the end of the
+/// input.
 fn unpack(lua: Lua, limit: i64, offset: i64) -> usize {
     let bytes = lua.text(1).bytes();
     let length = bytes.len();

@@ -141,8 +141,8 @@ fn setting(lua: Lua) -> i64 {
     if lua.is_number(1) { lua.integer(1) } else { 0 }
 }
 
-/// `redis.log(level, message, ...)`. Discards the message, because each replay would print it
-/// again.
+/// `redis.log(level, message, ...)`. Discards the message, because it would be printed again
+/// whenever the replicated log is replayed.
 fn log(lua: Lua) -> usize {
     if lua.argument_count() < 2 {
         raise(lua, "ERR redis.log() requires two arguments or more.");

@@ -12,9 +12,11 @@ use crate::vm::{Lua, Table, Value};
 // Keys in the Lua registry, which scripts cannot access.
 /// A library's global environment.
 const ENVIRONMENT: &str = "environment";
-/// The metatable that the environment gets once the body has run.
+/// The metatable that forwards a library's global lookups to the script globals. It is set once the
+/// library's body has run.
 const FORWARDER: &str = "forwarder";
-/// The registered functions, keyed by lowercase name. Holds a table only while the body runs.
+/// The registered functions, keyed by lowercase name. This entry holds a table only while a
+/// library's body runs.
 const REGISTERED: &str = "registered";
 
 /// The Redis error for an invalid library name. Redis also uses it for function names.
@@ -92,7 +94,8 @@ pub(super) fn install<'a>(lua: Lua<'a>, redis: Table<'a>, guard: Table<'a>) {
     lua.set_field(registry, REGISTERED, Value::Boolean(false));
 }
 
-/// Prepares `body`, a compiled library, to run. The returned table is filled in as it runs.
+/// Prepares `body`, a compiled library, to run. The returned table collects the functions that the
+/// body registers.
 pub(crate) fn begin_registration<'a>(lua: Lua<'a>, body: Value<'a>) -> Registered<'a> {
     let registered = lua.table(0);
     lua.set_field(lua.registry(), REGISTERED, Value::Table(registered));

@@ -12,7 +12,8 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("format", format),
 ];
 
-/// Lua's matcher recurses once for each repetition and each parenthesis in a pattern.
+/// The maximum number of repetitions and parentheses in a pattern. Lua's matcher recurses once for
+/// each.
 const PATTERN_DEPTH_MAX: usize = 500;
 
 /// `string.find(text, pattern [, start [, is_plain]])`

@@ -9,7 +9,7 @@ use super::ffi::{self, Scratch, State};
 /// garbage collection frees it.
 pub(crate) struct Buffer<'a, T: Copy = u8> {
     state: *mut State,
-    /// The first item, which follows a `Scratch`. It is dangling while the capacity is 0.
+    /// Points to the first item, which follows a `Scratch` header. Dangling while the capacity is 0.
     start: *mut T,
     length: usize,
     capacity: usize,
@@ -50,7 +50,8 @@ impl<'a, T: Copy> Buffer<'a, T> {
     }
 
     fn grow(&mut self, length: usize) {
-        // SAFETY: The script is running. The allocator does not return if the block is full.
+        // SAFETY: The script is running. If memory is exhausted, the allocator aborts the script
+        // instead of returning null.
         unsafe {
             let old = match self.capacity {
                 0 => ptr::null_mut(),
@@ -68,7 +69,8 @@ impl<'a, T: Copy> Buffer<'a, T> {
     }
 
     pub(crate) fn finish(self) -> &'a [T] {
-        // SAFETY: The items no longer move, and no caller keeps them across a collection.
+        // SAFETY: The buffer is consumed, so the items can no longer move, and no caller holds them
+        // across a garbage collection.
         unsafe { slice::from_raw_parts(self.start, self.length) }
     }
 }

@@ -36,7 +36,7 @@ pub(super) struct State {
     pub(super) base: *mut Slot,
 }
 
-/// `TValue`
+/// Mirrors Lua's `TValue`.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub(super) struct Slot {
@@ -52,28 +52,28 @@ pub(super) union Content {
     pub(super) boolean: c_int,
 }
 
-/// `TString`. It is followed by the bytes and a NUL terminator.
+/// Mirrors Lua's `TString` header, which is followed by the string's bytes and a NUL terminator.
 #[repr(C)]
 pub(super) struct RawText {
     header: [usize; 2],
     pub(super) length: usize,
 }
 
-/// `Udata`. The bytes follow it.
+/// Mirrors Lua's `Udata` header, which is followed by the userdata's bytes.
 #[repr(C)]
 pub(super) struct Scratch {
     header: [usize; 4],
     pub(super) capacity_bytes: usize,
 }
 
-/// `struct sandbox_limits`
+/// Mirrors the C `struct sandbox_limits`.
 #[repr(C)]
 pub(super) struct Limits {
     pub(super) steps_left: i64,
     pub(super) steps_min: *const i64,
     pub(super) block: *mut u8,
     pub(super) sealed_bytes: usize,
-    /// The `Heap`.
+    /// Points to the script's allocator, a `Heap`.
     pub(super) heap: *mut c_void,
     pub(super) object_count: i64,
     pub(super) is_collection_due: bool,
@@ -177,8 +177,8 @@ pub(super) fn limits() -> *mut Limits {
     LIMITS.get()
 }
 
-/// Formats a number like C's `%.*g` and returns the length. All C libraries round this correctly,
-/// but are slow for integers.
+/// Formats a number like C's `%.*g` and returns the length. `snprintf` rounds correctly in all C
+/// libraries but is slow for integers, so those take a fast path.
 ///
 /// # Safety
 /// `text` must have room for 32 bytes, and `digits` must be at most 17.
@@ -193,7 +193,7 @@ pub(super) unsafe extern "C" fn sandbox_print_number(
     let plain = buffer.format(integer);
     // SAFETY: Both representations are shorter than 32 bytes.
     unsafe {
-        // Comparing bits also sends -0 to `snprintf`.
+        // Compare bits instead of values, so that -0 also goes to `snprintf`.
         if (integer as f64).to_bits() != number.to_bits() || plain.len() as c_int > digits {
             return libc::snprintf(text.cast(), 32, c"%.*g".as_ptr(), digits, number);
         }
@@ -230,7 +230,7 @@ pub(super) unsafe fn stop(reason: Stop) -> ! {
         Stop::OutOfSteps => OUT_OF_STEPS,
         Stop::OutOfMemory => OUT_OF_MEMORY,
     };
-    // SAFETY: See above.
+    // SAFETY: The caller guarantees that we are inside `sandbox_enter`.
     unsafe { sandbox_stop(code) }
 }
 

@@ -1,7 +1,8 @@
 //! `Lua`, the handle through which Rust functions access the interpreter.
 //!
-//! A `Lua` only exists inside `sandbox_enter`, and its state is that of the running function. All
-//! unsafe blocks in this module rely on that. Any method may jump out of the calling function.
+//! A `Lua` only exists inside `sandbox_enter`, and its `lua_State` is that of the running function.
+//! All unsafe blocks in this module rely on that. Any method may `longjmp` out of the calling
+//! function.
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_int, c_void};
@@ -187,7 +188,8 @@ impl<'a> Lua<'a> {
         }
     }
 
-    /// Pushes a result onto the stack. Returns 1, so that callers can add up their results.
+    /// Pushes a result onto the stack. Returns 1, so that callers can sum the return values to get
+    /// their result count.
     pub(crate) fn push(self, value: Value<'a>) -> usize {
         self.reserve_stack();
         unsafe { ffi::luaA_pushobject(self.state, &value.to_slot()) };
@@ -196,8 +198,8 @@ impl<'a> Lua<'a> {
 
     /// Ensures that the stack has two free slots.
     fn reserve_stack(self) {
-        // Lua does not grow a frame beyond 8,000 slots, but a function may have more arguments than
-        // that.
+        // Lua refuses to grow a frame beyond 8,000 slots, but a function may receive more arguments
+        // than that. Only ask for more once the guaranteed free slots run out.
         if self.height() + 2 > self.argument_count + ffi::FREE_SLOTS {
             unsafe { ffi::luaL_checkstack(self.state, 2, c"too many results".as_ptr()) };
         }
@@ -275,7 +277,7 @@ impl<'a> Lua<'a> {
         self.special_table(ffi::REGISTRY)
     }
 
-    /// Returns a table that the libraries stored in the registry.
+    /// Returns the table that library setup stored in the Lua registry under `name`.
     pub(crate) fn installed(self, name: &str) -> Table<'a> {
         match self.field(self.registry(), name) {
             Value::Table(table) => table,
@@ -382,7 +384,8 @@ impl<'a> Lua<'a> {
         self.pop();
     }
 
-    /// Runs the C function that the running function replaced. The original must not have upvalues.
+    /// Calls the standard C function that the currently running Rust function replaces. That C
+    /// function must not have upvalues.
     pub(crate) fn call_original(self) -> usize {
         match unsafe { ffi::lua_tocfunction(self.state, ffi::SECOND_UPVALUE) } {
             Some(original) => unsafe { original(self.state) as usize },

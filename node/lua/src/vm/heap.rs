@@ -11,7 +11,8 @@ use std::ptr;
 type Cell = usize;
 
 // Field offsets within a cell. Each field is 32 bits.
-/// The size of the cell below, or 0 for the lowest cell. This field also exists at the top.
+/// The size of the preceding cell, or 0 for the first cell. This field is also stored at `top`,
+/// just past the last cell.
 const BYTES_BELOW: usize = 0;
 /// The size of the cell including its header, ORed with `IS_FREE`.
 const BYTES: usize = 4;
@@ -24,7 +25,7 @@ const NO_CELL: Cell = u32::MAX as usize;
 const HEADER_BYTES: usize = 8;
 const CELL_BYTES_MIN: usize = 16;
 
-/// A script with little live memory may allocate this much between two collections.
+/// A script with little live memory may allocate this much between two garbage collections.
 const GARBAGE_BYTES_MIN: usize = 512 << 10;
 
 pub(super) struct Heap {
@@ -92,7 +93,7 @@ impl Heap {
         self.top
     }
 
-    /// The block is still zero from this offset on.
+    /// The number of bytes ever used. The rest of the block is still zero.
     pub(super) fn touched_bytes(&self) -> usize {
         self.highest_top + HEADER_BYTES
     }
@@ -104,7 +105,7 @@ impl Heap {
     /// Schedules the next garbage collection. Call it when the heap has no garbage. The next
     /// collection is due once used memory has doubled, or earlier if the heap is nearly full,
     /// because an allocation cannot wait for a collection. Only the largest free range counts as
-    /// free, since the others may be too small.
+    /// free, since the other ranges may be too small for the next allocation.
     pub(super) fn plan_collection(&mut self) {
         let mut free_bytes = self.end - self.top;
         if let Some(class) = self.nonempty_lists.checked_ilog2() {
@@ -219,7 +220,8 @@ impl Heap {
         (larger != 0).then(|| self.lists[class + larger.trailing_zeros() as usize] as Cell)
     }
 
-    /// Allocates the start of a range as a cell, and frees the rest.
+    /// Allocates the first `bytes` of the range at `cell`, and frees the rest if it is large enough
+    /// to form a cell.
     fn occupy(&mut self, cell: Cell, bytes: usize, range_bytes: usize) {
         if range_bytes - bytes < CELL_BYTES_MIN {
             self.set_size(cell, range_bytes);
@@ -229,7 +231,8 @@ impl Heap {
         }
     }
 
-    /// Makes `cell` the last cell.
+    /// Allocates `cell` as the last cell and moves `top` to its end. Returns `None` if it does not
+    /// fit in the heap.
     fn occupy_top(&mut self, cell: Cell, bytes: usize) -> Option<()> {
         if cell + bytes + HEADER_BYTES > self.end {
             return None;
@@ -240,7 +243,7 @@ impl Heap {
         Some(())
     }
 
-    /// Frees a range. The cell below it must not be free.
+    /// Frees a range. The preceding cell must not be free.
     fn release(&mut self, cell: Cell, mut bytes: usize) {
         if cell + bytes == self.top {
             self.top = cell;

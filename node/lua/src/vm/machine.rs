@@ -22,21 +22,23 @@ pub struct Budget {
     pub memory_bytes: usize,
 }
 
-/// This part of the block stays resident between scripts. It is a multiple of every page size.
+/// The size of the block's prefix that stays resident in RAM between scripts. It is a multiple of
+/// every supported page size.
 const RESIDENT_BYTES: usize = 1 << 20;
 
 /// The cost of allocating or freeing an object.
 const ALLOCATION_STEPS: usize = 6;
 const MOVED_BYTES_PER_STEP: usize = 64;
-/// The cost of fresh pages, which the kernel must fault in and then reclaim after the script.
+/// Fresh pages cost one step per this many bytes, because the kernel must fault them in and reclaim
+/// them after the script.
 const FRESH_BYTES_PER_STEP: usize = 8;
 
-/// An image's string table has room for one extra string per object, up to this number. Otherwise,
-/// every call might have to rehash all strings into a larger table. Changing this number changes
-/// script results.
+/// The string table in an image (memory snapshot) reserves one spare slot per object, up to this
+/// number. Without spare slots, every call might have to rehash all strings into a larger table.
+/// Changing this number changes script results.
 const SPARE_STRINGS_MAX: i64 = 128;
 
-/// `Limits::steps_min` for a script that cannot be canceled.
+/// The value behind `Limits::steps_min` for a script that cannot be canceled.
 static NO_STEPS: i64 = 0;
 
 /// A Lua interpreter. Only one can run on a thread at a time.
@@ -55,8 +57,8 @@ pub(crate) struct Machine {
 
 /// A snapshot of a machine at the end of a run. Later runs can start from a copy of it.
 pub(crate) struct Image {
-    /// The block that the image was taken from. The content contains pointers, so it is only valid
-    /// there.
+    /// The memory block that the image was taken from. `content` holds absolute pointers, so it can
+    /// only be restored into that block.
     block: *mut u8,
     /// A copy of the start of the block. The rest was zero.
     content: Vec<u8>,
@@ -223,7 +225,8 @@ impl Machine {
     }
 
     /// Makes the first `bytes` of the block accessible. This is done on demand because, without
-    /// overcommit, the kernel counts all accessible pages even if they are never used.
+    /// overcommit, the kernel charges all accessible pages against its commit limit even if they
+    /// are never used.
     fn make_accessible(&mut self, bytes: usize) {
         if bytes <= self.accessible_bytes {
             return;
@@ -291,7 +294,7 @@ unsafe extern "C" fn sandbox_allocate(
             limits.object_count += 1;
             heap.allocate(new_bytes)
         } else if new_bytes == 0 {
-            // The sealed objects were not counted.
+            // Clamp at 0, because the sealed (built-in library) objects were never counted.
             limits.object_count = (limits.object_count - 1).max(0);
             heap.free(old);
             Some(ptr::null_mut())
@@ -335,7 +338,7 @@ fn map_block() -> *mut u8 {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        // SAFETY: No value of a script outlives the script.
+        // SAFETY: No Lua value outlives its script, so nothing points into the block anymore.
         unsafe { libc::munmap(self.block.cast(), MEMORY_BYTES) };
     }
 }

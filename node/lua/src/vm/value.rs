@@ -103,7 +103,7 @@ impl Value<'_> {
     }
 
     pub(super) fn to_slot(self) -> Slot {
-        /// The only NaN that Lua stores; see `c/patches.h`.
+        /// The canonical NaN. Lua values never hold any other NaN bit pattern; see `c/patches.h`.
         const NAN: f64 = f64::from_bits(0xfff8 << 48);
         let (kind, content) = match self {
             Value::Nil => (ffi::NIL, Content { pointer: ptr::null_mut() }),

@@ -30,9 +30,10 @@ const CASES: &[[&str; 3]] = &[
     ["", "local t = {} for i = 1, 9000 do t[i] = 's' .. i end return t[9000]", "s9000"],
     ["", "while true do end", "OutOfSteps"],
     ["", "local s = 'x' while true do s = s .. s end", "OutOfMemory"],
-    // The collector runs while this library is loaded.
+    // Loading this library triggers a garbage collection.
     ["local s = 'x' for i = 1, 17 do s = s .. s end", "return #s", ":131072"],
-    // These libraries cannot have an image.
+    // These libraries get no image, because loading them fails or exceeds the budget for capturing
+    // one.
     ["local n = 0 for i = 1, 1e5 do n = n + 1 end", "n = n + 1 return n", ":100001"],
     ["local s = 'x' for i = 1, 20 do s = s .. s end", "return #s", ":1048576"],
     ["while true do end", "", "OutOfSteps"],

@@ -9,7 +9,8 @@ use rand::{Rng, SeedableRng};
 use crate::repeat::RepeatHint;
 use crate::support::{COLLECT_ALWAYS, run_in_two_processes};
 
-/// Collects all functions in `F`, so that new functions are tested too.
+/// A script prefix that collects every library function in the table `F`, so that newly added
+/// functions are tested automatically.
 const START: &str = "local F, R, a, b, c = {}, {}, {3, 1, 2}, 'text', 2 \
     for _, library in pairs(_G) do \
       if type(library) == 'function' then F[#F + 1] = library \

@@ -65,9 +65,9 @@ impl Election {
         own_vote + others >= configuration.quorum_size()
     }
 
-    /// True if this node cannot form a quorum without nodes whose disks are nearly full. Those
-    /// nodes count even if they currently reject proposals, because they will accept them if the
-    /// cluster needs them.
+    /// True if this node can form a quorum only with the help of nodes whose disks are nearly full.
+    /// Such nodes count toward the quorum even if they currently reject proposals, because they
+    /// resume accepting when the cluster needs them.
     pub(crate) fn needs_full_disks(&self, now_us: u64, configuration: &Configuration) -> bool {
         let own = (self.settings.id, self.health.can_accept, self.health.disk_full);
         let others = self.connected(now_us).map(|(id, peer)| {
@@ -104,8 +104,8 @@ impl Election {
     }
 
     /// Returns whether the leader needs nodes with nearly full disks for its quorum, according to
-    /// its heartbeats. Returns `None` if there is no recent heartbeat for its ballot, or if the
-    /// leader cannot reach a quorum but does not ask for those nodes.
+    /// its last heartbeat. Returns `None` if this is unknown: either no heartbeat for the leader's
+    /// ballot has arrived recently, or the leader has no quorum but has not asked for those nodes.
     pub(crate) fn leader_needs_full_disks(&self, now_us: u64) -> Option<bool> {
         let (node, ballot) = self.followed()?;
         let heartbeat = &self.peers.get(&node)?.heartbeat;
@@ -117,9 +117,9 @@ impl Election {
         }
     }
 
-    /// True if this leader can reach a quorum. Also true right after the election, while the
-    /// replies to its first heartbeats are still in transit, because its followers would otherwise
-    /// start another election.
+    /// True if this leader can reach a quorum. A newly elected leader is assumed to reach one until
+    /// the replies to its first heartbeats have had time to arrive. Otherwise it would report that
+    /// it has no quorum, and its followers would start another election.
     pub(crate) fn leader_reaches_quorum(&self, now_us: u64, configuration: &Configuration) -> bool {
         self.is_newly_elected(now_us) || self.is_quorum_connected(now_us, configuration)
     }

@@ -10,9 +10,10 @@ use crate::output::Deposed;
 use crate::settings::ElectionStrategy;
 
 impl Election {
-    /// Returns what this node should do now. `stalled` means that none of this leader's entries has
-    /// been chosen for too long. `is_blocked` means that this node cannot start a ballot yet,
-    /// because it has granted a lease or has to catch up first.
+    /// Returns what this node should do now. `stalled` means that this node is the leader but has
+    /// gone too long without getting an entry chosen. `is_blocked` means that this node cannot
+    /// start a ballot yet, because it has granted a lease to another leader or has to catch up
+    /// first.
     pub(crate) fn decide(
         &mut self,
         now_us: u64,
@@ -104,8 +105,9 @@ impl Election {
         }
         let is_recent =
             |peer: &Peer| peer.received_us.is_some_and(|at| now_us.saturating_sub(at) < timeout_us);
-        // A peer could become leader if it can accept proposals, can reach a quorum, knows from the
-        // newest configuration that it is a voter, and has sent a heartbeat recently.
+        // A peer could become leader if it can accept proposals, can reach a quorum, has learned
+        // the newest configuration (and thus knows that it is a voter), and has sent a heartbeat
+        // recently.
         let could_lead = |peer: &Peer| {
             let heartbeat = &peer.heartbeat;
             heartbeat.can_accept
@@ -114,18 +116,21 @@ impl Election {
                 && is_recent(peer)
         };
         let is_higher = |node: NodeId| node > self.settings.id && configuration.is_voter(node);
-        // Defer to a node with a higher id if it could become leader, or if a peer already follows
-        // it. That leader's heartbeats may be reaching the peer but not this node.
+        // Defer to a node with a higher id if that node could become leader, or if a peer already
+        // follows it. In the second case, the higher node's heartbeats may be reaching the peer but
+        // not this node.
         let waits_for_higher = |(node, peer): (&NodeId, &Peer)| {
             let follows_higher = peer.heartbeat.working_leader.is_some_and(is_higher);
             is_higher(*node) && could_lead(peer) || follows_higher && is_recent(peer)
         };
         let higher = rule!(HigherIdLeads, self.peers.iter().any(waits_for_higher));
-        // A leader with a lease immediately preempts every candidate, so the elections would never
-        // end. Such a leader exists only while other nodes use the `Ballot` strategy.
+        // Do not challenge a leader that uses leases: it would immediately preempt every candidate,
+        // so the elections would never end. Such a leader exists only while other nodes use the
+        // `Ballot` strategy.
         let leader = self.working_leader(now_us).and_then(|leader| self.peers.get(&leader));
         let leader_uses_leases = leader.is_some_and(|leader| leader.heartbeat.lease_us > 0);
-        // A new leader's first Accept may arrive before any heartbeat that shows it could lead.
+        // Also defer to the current leader if it has a higher id. The check above can miss a new
+        // leader, whose first Accept may arrive before any heartbeat that shows it is able to lead.
         let leader_is_higher = rule!(
             HigherLeaderIsKept,
             self.working_leader(now_us).is_some_and(is_higher)

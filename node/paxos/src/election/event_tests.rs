@@ -72,8 +72,8 @@ fn each_event_updates_the_followed_leader() {
     }
 }
 
-/// Checks how long a node backs off before its next election. The backoff depends on why its last
-/// ballot ended, and on the number of attempts since the last election.
+/// Checks how long a node backs off before its next election. The backoff depends on why the node
+/// stopped being the leader or a candidate, and on the number of attempts since the last election.
 #[test]
 fn backoff_depends_on_why_the_ballot_ended() {
     let Timing { silence_us, takeover_rank_us: rank_us, phase1_us, .. } = Timing::LAN;
@@ -141,8 +141,8 @@ fn leader_with_same_or_higher_ballot_ends_the_wait_for_a_candidate() {
 }
 
 /// A node counts an election when it hears from a leader with a new ballot, or is elected itself.
-/// It does not count one when a leader continues in a new configuration, or when it hears from the
-/// same leader again.
+/// Neither a leader that continues in a new configuration nor a repeated message from the same
+/// leader counts as an election.
 #[test]
 fn three_elections_within_a_minute_double_the_election_timeout() {
     let mut election = following(None);
@@ -158,7 +158,8 @@ fn three_elections_within_a_minute_double_the_election_timeout() {
     let other = Ballot { configuration: 1, round: 4, node: LOWER };
     election.on_leader_message(other, NOW_US);
     assert_eq!(silence_us(&election, NOW_US), 2 * base_us);
-    // There has been no Accept for a minute, so the leader sends heartbeats less often.
+    // A minute later, the elections no longer count. There has been no Accept in that time, so the
+    // timeout allows for the longer heartbeat interval of an idle leader.
     let heartbeat_us = election.settings.timing.heartbeat_us;
     assert_eq!(silence_us(&election, NOW_US + MINUTE_US), base_us + heartbeat_us);
 }
@@ -221,7 +222,7 @@ fn three_node_election(
 }
 
 /// PITFALLS 59, 103: nodes with full disks must help form a quorum if too few nodes have free disk
-/// space. They are not needed if a quorum is impossible even with them.
+/// space. If no quorum is possible even with their help, they are not considered needed.
 #[test]
 fn nodes_with_full_disks_are_needed_if_too_few_have_space() {
     let combinations = DISKS
@@ -263,8 +264,8 @@ fn leader_reports_whether_it_needs_nodes_with_full_disks() {
             None,
             "no recent heartbeat"
         );
-        // The leader n3 now reports that it cannot reach a quorum. Unless it asks for nodes with
-        // full disks, there is no way to tell whether it needs this node.
+        // The leader n3 now reports that it cannot reach a quorum. Unless its heartbeat also sets
+        // `full`, this node cannot tell whether n3 needs it.
         receive_heartbeat(&mut election, 2, false);
         assert_eq!(election.leader_needs_full_disks(NOW_US), full.then_some(true));
         election.on_leader_message(ballot(3, HIGHER), NOW_US);

@@ -9,7 +9,7 @@ use crate::settings::transmit_us;
 pub(crate) struct Sent<T> {
     pub(crate) content: T,
     sent_us: u64,
-    /// The time that a message of this size may take to transmit.
+    /// The maximum expected transmission time for a message of this size.
     transmit_us: u64,
 }
 
@@ -38,9 +38,11 @@ pub(crate) struct Peer {
     pub(super) round_trips_us: u64,
     pub(super) round_trip_count: u64,
     /// One bit for each of the last eight seconds, with the most recent in the lowest bit. A bit is
-    /// set if this node was slow and the peer was much faster.
+    /// set if, in that second, this node was slow and the peer's round-trip time to a quorum was
+    /// much shorter.
     pub(super) faster_seconds: u8,
-    /// The peer's first unchosen slot, according to its last report.
+    /// The first slot that the peer does not know to be chosen, according to the last message in
+    /// which it reported this.
     pub(crate) first_unchosen: Slot,
     /// The last `Chosen` message sent to the peer. `content` is the first slot after its entries.
     pub(crate) sent_chosen: Option<Sent<Slot>>,
@@ -73,8 +75,8 @@ impl Peer {
         self.sent_promise = None;
     }
 
-    /// Records the first slot that the peer is missing. This slot can decrease if the peer
-    /// restarts.
+    /// Handles a catch-up request by recording the first slot that the peer is missing. The slot
+    /// may be lower than the one recorded before, if the peer has restarted.
     pub(crate) fn on_catch_up_request(&mut self, first_unchosen: Slot) {
         self.first_unchosen = first_unchosen;
         // The last `Chosen` message may have been lost. If it was small, forget it so that its

@@ -17,21 +17,22 @@ use crate::configuration::Configuration;
 use crate::message::Pace;
 
 const SECOND_US: u64 = 1_000_000;
-/// One round trip is "much longer" than another if it exceeds this multiple of the other plus a
-/// margin.
+/// One round trip counts as "much longer" than another if it exceeds `SLOWER_FACTOR` times the
+/// other, plus a fixed margin.
 const SLOWER_FACTOR: u64 = 4;
-/// The margin is `silence_us` divided by this number: 10 ms by default.
+/// The margin for comparing round-trip times is the election timeout (`silence_us`) divided by this
+/// number: 10 ms by default.
 const MARGINS_PER_SILENCE: u64 = 15;
 /// A peer should take over if it was faster in at least this many of the last eight seconds.
 const SLOW_SECONDS_MIN: u32 = 5;
-/// If a node reaches either of these amounts in one second, its own load may be what is slowing it
-/// down.
+/// A node that uses this much CPU time or network traffic in one second counts as busy. If a busy
+/// node is slow, the load may be the cause, so it keeps its leadership.
 const BUSY: ResourceUsage = ResourceUsage { cpu_us: 200_000, network_bytes: 1 << 20 };
-/// How long a replaced leader keeps being evaluated, because an election may replace a slow leader
-/// before it is detected as slow.
+/// How long a node keeps checking whether it is slow after losing leadership. An election may
+/// replace a slow leader before the slowness has been detected.
 const EVALUATION_US: u64 = 10 * SECOND_US;
 /// How long a leader that resigned for being slow is passed over as a successor. With N voters,
-/// this limits such transfers to fewer than N per period.
+/// slowness therefore causes fewer than N leadership transfers within this period.
 const RESIGNED_US: u64 = 3_600 * SECOND_US;
 
 /// The resources that a node's entire process has used.
@@ -49,12 +50,15 @@ pub(crate) struct Slowness {
     /// The start of the current second, and the value of `usage` at that time.
     started_us: u64,
     usage_before: ResourceUsage,
-    /// The quorum round trip in the last second. `None` if no quorum replied.
+    /// The mean time that a quorum took to reply to this node in the last second. `None` if no
+    /// quorum replied.
     pub(crate) last_us: Option<u64>,
-    /// The longer of the quorum round trips in the last two seconds. Peers compare against this
-    /// value, because their one-second intervals are not aligned with this node's.
+    /// The longer of the quorum round-trip times in the last two seconds. This is the value
+    /// reported to peers. It covers two seconds because their one-second measurement intervals are
+    /// not aligned with this node's.
     recent_us: Option<u64>,
-    /// The lowest `recent_us` since this process started or was last asked to become leader.
+    /// The baseline for detecting a slowdown: the lowest `recent_us` since this process started or
+    /// was last asked to become leader.
     shortest_us: Option<u64>,
     /// When this node was last the leader.
     pub(crate) led_us: Option<u64>,
@@ -85,7 +89,8 @@ impl Slowness {
 }
 
 impl Election {
-    /// Called on every tick. Once per second, compares this node with each peer.
+    /// Called on every tick. Once per second, compares this node's round-trip time to a quorum with
+    /// the one that each peer reports.
     pub(crate) fn compare_paces(&mut self, now_us: u64, configuration: &Configuration) {
         if now_us < self.slowness.started_us + SECOND_US {
             return;
@@ -145,8 +150,9 @@ impl Election {
         })
     }
 
-    /// Called when this node is too slow to lead. Even a failed transfer delays clients, so another
-    /// attempt requires two more slow seconds.
+    /// Called when this node resigns because it is too slow to lead. Even a failed leadership
+    /// transfer delays clients, so this clears enough history that the node must be slow for two
+    /// more seconds before it tries again.
     pub(crate) fn on_resigning(&mut self, now_us: u64) {
         self.slowness.resigned_us = Some(now_us);
         for peer in self.peers.values_mut() {

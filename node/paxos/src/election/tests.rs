@@ -59,8 +59,8 @@ struct Case {
     has_just_started: bool,
     /// This node has waited long enough for higher-ranked candidates, and may start an election.
     has_waited: bool,
-    /// The node had been unable to reach a quorum for at least `silence_us` before this decision. A
-    /// leader in this state steps down if it still cannot reach one.
+    /// True if the node had already been unable to reach a quorum for at least `silence_us`. If it
+    /// is the leader and still cannot reach one, it steps down.
     was_without_quorum: bool,
     is_stalled: bool,
     is_blocked: bool,

@@ -17,10 +17,11 @@ use crate::settings::{Limits, transmit_us};
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Leading {
     pub(crate) ballot: Ballot,
-    /// Only this configuration's voters can vote. It never changes during a ballot.
+    /// The configuration whose voters can vote on this ballot. It stays the same for the life of
+    /// the ballot.
     pub(crate) configuration: Configuration,
     /// A new configuration that the leader will propose once no slot is in flight. The leader
-    /// proposes nothing else until it is chosen.
+    /// proposes nothing else until that configuration is chosen.
     pub(crate) next_configuration: Option<(BatchId, Configuration)>,
     pub(crate) next_slot: Slot,
     /// Every slot below this one is chosen. Accepts and heartbeats report it to the followers.
@@ -111,7 +112,8 @@ impl Leading {
     // ---- proposals ----------------------------------------------------------------------------
 
     /// True if the leader may propose a value of `bytes` bytes now. Any size is allowed if no slot
-    /// is in flight, because a value above the limit could otherwise never be proposed.
+    /// is in flight, because a value larger than `limits.window_bytes` could otherwise never be
+    /// proposed.
     pub(crate) fn has_room_for(&self, bytes: usize, limits: Limits) -> bool {
         if self.transfer.is_some() {
             return false;
@@ -198,8 +200,9 @@ impl Leading {
         let mut unacknowledged = Vec::new();
         let mut bytes = 0;
         for (&slot, proposal) in &mut self.in_flight {
-            // Values are sent sequentially, so a reply may take as long as transmitting all values
-            // up to this one. Resending it any earlier would only delay the others.
+            // Values are sent one after another, so the reply for this slot may take as long as
+            // transmitting all values up to and including this one. Resending the value any earlier
+            // would only delay the other values.
             bytes += proposal.value.len_bytes();
             if now_us.saturating_sub(proposal.sent_us) < resend_us + transmit_us(bytes) {
                 continue;
@@ -217,8 +220,8 @@ impl Leading {
     }
 
     /// True if slots are in flight but none has been chosen for too long. The timeout is
-    /// `stalled_us` plus the time to transmit the lowest slot's value three times, because two
-    /// older messages with the same value may still be in the send queue.
+    /// `stalled_us` plus the time to transmit the lowest slot's value three times, because the
+    /// Accept may be queued behind two older messages that carry the same value.
     pub(crate) fn is_stalled(&self, now_us: u64, stalled_us: u64) -> bool {
         let Some((_, next)) = self.in_flight.first_key_value() else { return false };
         let timeout_us = stalled_us + transmit_us(3 * next.value.len_bytes());
@@ -274,9 +277,9 @@ impl Leading {
             && later.all(|chosen| chosen.tally.contains(peer))
     }
 
-    /// True if the leader must send the value of the chosen `slot` to `peer`. False if the peer
-    /// accepted it under this ballot, or if the Accept may still be in transit, so that a slow
-    /// follower does not receive the value twice.
+    /// True if the leader must send `peer` the value that was chosen in `slot`. False if the peer
+    /// has accepted that value under this ballot, or if the Accept may still be in transit. The
+    /// latter avoids sending the value twice to a slow follower.
     pub(crate) fn must_send_chosen(
         &self,
         peer: NodeId,

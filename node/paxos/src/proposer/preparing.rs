@@ -15,7 +15,8 @@ pub(crate) struct Preparing {
     pub(crate) ballot: Ballot,
     /// The ballot that the previous leader released when it transferred leadership to this node.
     pub(crate) release: Option<Ballot>,
-    /// Only this configuration's voters can vote. It never changes during a ballot.
+    /// The configuration whose voters can vote on this ballot. It stays the same for the life of
+    /// the ballot.
     pub(crate) configuration: Configuration,
     pub(crate) from_slot: Slot,
     pub(crate) started_us: u64,
@@ -25,15 +26,15 @@ pub(crate) struct Preparing {
     pub(crate) replies: BTreeMap<NodeId, Reply>,
     /// For each slot, the reported entry with the highest ballot.
     pub(crate) highest: BTreeMap<Slot, (Accepted, Value)>,
-    /// The large values that each acceptor reported. The new leader does not send them back to that
-    /// acceptor.
+    /// The large values that each acceptor listed in its promise. The new leader sends that
+    /// acceptor only their ids, because it already has the values.
     pub(crate) held: BTreeSet<(NodeId, Slot, BatchId)>,
 }
 
 /// Values above this size are considered large.
 const SMALL_VALUE_BYTES_MAX: usize = 64 << 10;
 
-/// The end of the last Promise chunk in a reply. That chunk is unbounded: it covers all higher
+/// The end slot of the last chunk of a Promise. That chunk is unbounded: it covers all higher
 /// slots.
 const END: Slot = Slot(u64::MAX);
 
@@ -56,7 +57,8 @@ impl Reply {
 }
 
 impl Preparing {
-    /// Processes one chunk of a promise. `own` looks up the values that the promise omits.
+    /// Processes one chunk of a promise. The promise omits values that this node already has, and
+    /// `own` looks them up in this node's log.
     pub(crate) fn on_promise(
         &mut self,
         from: NodeId,
@@ -71,9 +73,9 @@ impl Preparing {
                 Accepted::Chosen => None,
             });
             // The promise omits values that this node had when it sent its Prepare. If this node no
-            // longer has the value, ignore the report. Either the slot has been chosen since and
-            // this node knows the chosen value, or an entry with a higher ballot replaced the value
-            // and this candidacy will fail.
+            // longer has such a value, it is safe to skip the entry. Either this node has since
+            // learned the slot's chosen value, or it has accepted a value under a higher ballot, in
+            // which case this candidacy will fail.
             let Some(value) = value else { continue };
             if value.len_bytes() > SMALL_VALUE_BYTES_MAX {
                 self.held.extend(value.batch_id().map(|id| (from, slot, id)));
@@ -113,9 +115,9 @@ impl Preparing {
         self.highest.last_key_value().map(|(slot, _)| *slot)
     }
 
-    /// Returns the lower median of the wall-clock times in the replies. A single clock that is
-    /// ahead cannot affect the result. With only two replies, a single clock that is behind can, so
-    /// the caller must limit that effect (PITFALLS 107).
+    /// Returns the lower median of the wall-clock times in the replies, so that a single clock that
+    /// runs ahead cannot affect the result. If there are only two replies, a single clock that runs
+    /// behind does affect it, so the caller must limit that effect (PITFALLS 107).
     pub(crate) fn wall_ms_median(&self) -> u64 {
         let complete = self.replies.values().filter(|reply| reply.is_complete(self.from_slot));
         let mut clocks: Vec<u64> = complete.map(|reply| reply.wall_ms).collect();

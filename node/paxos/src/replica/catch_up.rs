@@ -38,8 +38,8 @@ impl Replica {
         if !rule!(LaggingMembersGetEntries, slot < self.learner.first_unchosen) {
             return;
         }
-        // The successor in a leadership transfer receives its missing entries without the usual
-        // delay.
+        // If the peer is the target of a leadership transfer, send its missing entries without the
+        // usual resend delay.
         let is_successor = leading.transfer.is_some_and(|transfer| transfer.to == peer);
         let resend_us = if is_successor { 0 } else { self.settings.timing.resend_us };
         if leading.must_send_chosen(peer, slot, self.now.mono_us, resend_us) {
@@ -90,7 +90,8 @@ impl Replica {
         JournalRead { node, slots, enough_bytes: self.settings.limits.chunk_bytes }
     }
 
-    /// Returns the leading values that fill one `Chosen` message, and their total size.
+    /// Returns the prefix of `values` that fills one `Chosen` message, and the total size of that
+    /// prefix.
     fn first_chunk(&self, values: impl IntoIterator<Item = Value>) -> (Vec<Value>, usize) {
         let mut chunk = Vec::new();
         let mut bytes = 0;

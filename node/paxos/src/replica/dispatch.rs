@@ -55,9 +55,9 @@ impl Replica {
                 }
             }
             // The peer has trimmed a slot that this node's request covers, or this node is missing
-            // too many entries for one Promise. End the ballot if it still needs votes for a slot
-            // that the peer knows to be chosen. Otherwise continue, because the other nodes may
-            // form a quorum.
+            // more entries than a Promise may carry. Abandon the ballot if it still needs votes for
+            // a slot that the peer knows to be chosen. Otherwise keep the ballot, because the other
+            // nodes may form a quorum without this peer.
             Message::Behind { ballot, first_kept, first_unchosen: peer_first_unchosen } => {
                 self.election.peer_or_new(from).first_kept = first_kept;
                 let first_unchosen = self.learner.first_unchosen;
@@ -164,14 +164,15 @@ impl Replica {
         for (from_slot, to_slot, entries) in report {
             let promise =
                 Message::Promise { ballot, from_slot, to_slot, entries, first_unchosen, wall_ms };
-            // Send the promise only once all the entries that it lists are durable too.
+            // Send the promise only once the promised ballot and all the entries that the promise
+            // lists are durable.
             self.withhold(self.journal.written, from, promise);
         }
     }
 
-    /// True if the reply to this candidate's Prepare is waiting for an fsync, or is large and may
-    /// still be in transit. The candidate resends its Prepare, but a second promise would only
-    /// delay the first.
+    /// True if this node's promise to `candidate` is waiting for an fsync, or is large and may
+    /// still be in transit. A resent Prepare then needs no reply, because a second promise would
+    /// only delay the first.
     fn is_promise_under_way(&self, candidate: NodeId, ballot: Ballot) -> bool {
         let sent = self.election.peers.get(&candidate).and_then(|peer| peer.sent_promise);
         let is_promise = |message: &Message| match message {
@@ -291,8 +292,9 @@ impl Replica {
         self.observe_ballot(heartbeat.promised);
         self.notify_stale_leader(from, &mut heartbeat);
         let Heartbeat { leading, chosen_below, promised, requests_grant, sequence, .. } = heartbeat;
-        // If this node has trimmed slots that the peer is missing, it would reply to the peer's
-        // Prepare with `Behind`, so do not wait for that peer to become leader.
+        // If this node has trimmed slots that the peer is missing, it would reject the peer's
+        // Prepare with `Behind`. Treat the peer as unable to reach a quorum, so that this node does
+        // not wait for it to become leader.
         if leading.is_none() && heartbeat.first_unchosen < self.acceptor.first_kept {
             heartbeat.quorum_connected = false;
         }
@@ -309,9 +311,9 @@ impl Replica {
                 self.grant(from, ballot, sequence);
             }
         }
-        // The peer has promised a higher ballot and no longer votes for this leader. Its vote may
-        // be needed if another voter fails, so end this ballot. If this node holds a valid lease,
-        // it immediately starts a ballot above the promised one.
+        // The peer has promised a higher ballot, so it no longer votes for this leader. That vote
+        // may be needed if another voter fails, so abandon the current ballot. If this node holds a
+        // valid lease, it immediately starts a new ballot above the one that the peer promised.
         if self.leading().is_some_and(|ballot| promised > ballot) {
             self.on_preempted();
         }
@@ -323,8 +325,9 @@ impl Replica {
     }
 
     pub(super) fn on_chosen(&mut self, from: NodeId, first: Slot, mut values: Vec<Value>) {
-        // A removed member's key may have been stolen, so its values may be forged. The reply only
-        // reveals how much of the log this node has.
+        // Ignore values from a removed member, because its private key may have been stolen and the
+        // values forged. Replying is still safe, because the reply only reveals how much of the log
+        // this node has.
         if rule!(RemovedMembersAreNotTrusted, self.configuration.removed.contains(&from)) {
             values.clear();
         }

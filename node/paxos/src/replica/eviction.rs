@@ -13,16 +13,19 @@ use crate::output::{JournalRead, Output};
 use crate::settings::Now;
 
 impl Replica {
-    /// Evicts the oldest entries below `applied_below` until at most `tail_bytes` of them remain.
-    /// Call this regularly, because an entry can be evicted only after an fsync.
+    /// Evicts the oldest applied entries (those below `applied_below`) from memory, until at most
+    /// `tail_bytes` of applied entries remain. Call this regularly, because entries that are still
+    /// waiting for an fsync are evicted only by a later call.
     pub fn evict(&mut self, applied_below: Slot, tail_bytes: u64, output: &mut Output) {
         let applied_below = applied_below.min(self.learner.first_unchosen);
         let wanted = self.acceptor.start_of_tail(applied_below, tail_bytes);
-        // Without this record, a restart would have to reload the entries into memory.
+        // Journal the fact that these slots are chosen. Otherwise a restart would have to reload
+        // their entries into memory.
         if wanted > self.journal.chosen_below {
             self.record_chosen(output);
         }
-        // Until the fsync, a reader could find an older, unchosen value for a slot.
+        // Evict only entries whose journal records are durable. Before the fsync, a journal read
+        // could return an older, unchosen value for the slot.
         let (position, evictable_below) = self.journal.evictable;
         if !self.journal.is_synced(position) {
             return;
@@ -43,8 +46,9 @@ impl Replica {
         (self.learner.has_store && evicted.contains(&first)).then_some(read)
     }
 
-    /// Completes `read` with the values of its first slots, and either sends them to the peer or
-    /// delivers them locally.
+    /// Completes the journal read `read`. `values` holds the values of its first slots, which may
+    /// be fewer than requested. They are sent to the peer that needs them, or delivered to this
+    /// node's store.
     pub fn finish_journal_read(
         &mut self,
         now: Now,

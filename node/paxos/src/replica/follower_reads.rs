@@ -16,8 +16,8 @@ use crate::settings::Now;
 pub(super) struct FollowerReads {
     /// Reads that are waiting for the leader's reply.
     requested: BTreeMap<ReadId, IndexRequest>,
-    /// Reads with the read index that the leader returned. Each waits until this node knows that
-    /// its slot is chosen.
+    /// Reads for which the leader has returned a read index (the slot to apply first). Each read
+    /// waits until this node knows that the slot is chosen.
     indexed: Vec<(ReadId, Slot)>,
 }
 
@@ -104,7 +104,8 @@ impl Replica {
         }
     }
 
-    /// Tells the event loop which reads it may serve now that their slot is chosen.
+    /// Hands the event loop the follower reads whose read index is now known to be chosen, so that
+    /// it can serve them.
     pub(super) fn serve_follower_reads(&mut self) {
         let first_unchosen = self.learner.first_unchosen;
         let indexed = &mut self.follower_reads.indexed;

@@ -41,7 +41,7 @@ impl Replica {
         }
     }
 
-    /// Checks a node that is the leader or a candidate under `ballot`.
+    /// Checks the invariants that hold while this node is the leader or a candidate under `ballot`.
     fn check_own_ballot(&self, ballot: Ballot) {
         let promised = self.acceptor.promised;
         let number = self.configuration.number;

@@ -26,15 +26,16 @@ pub(super) struct JournalState {
     pub(super) withheld: VecDeque<Withheld>,
     /// All slots below this one are chosen, according to a journal record or a snapshot.
     pub(super) chosen_below: Slot,
-    /// The entries below this slot may be evicted once the journal is durable up to this position.
+    /// A journal position and a slot. Once the journal is durable up to the position, the entries
+    /// below the slot may be evicted from memory.
     pub(super) evictable: (Position, Slot),
     /// When this replica last checked whether it needs a new `ChosenRange` record.
     pub(super) chosen_checked_us: u64,
     /// All slots below this one are trimmed, according to the newest `TrimmedBelow` record.
     ///
     /// After a restart, the acceptor's log may start at a higher slot, because it does not load all
-    /// the entries that the newest snapshot covers. The journal keeps them in case that snapshot is
-    /// corrupt.
+    /// the entries that the newest snapshot covers. The journal keeps those entries in case that
+    /// snapshot is corrupt.
     pub(super) trimmed_below: Slot,
 }
 
@@ -74,8 +75,8 @@ impl JournalState {
     }
 
     /// True if a reply to node `to` is already waiting for an fsync, so that a second one is
-    /// unnecessary. The node may resend its request many times while the disk is stalled (PITFALLS
-    /// 44).
+    /// unnecessary. That node may resend its request many times while the local disk is stalled
+    /// (PITFALLS 44).
     pub(super) fn holds_reply(&self, to: NodeId, is_reply: impl Fn(&Message) -> bool) -> bool {
         self.withheld.iter().any(|withheld| withheld.to == to && is_reply(&withheld.message))
     }
@@ -96,8 +97,8 @@ impl Replica {
         self.output.records.push(record);
     }
 
-    /// Journals which slots are chosen right away, so that after a restart this node can apply them
-    /// without contacting other nodes.
+    /// Immediately journals which slots are chosen, so that after a restart this node can apply
+    /// them without contacting other nodes.
     pub fn record_chosen(&mut self, output: &mut Output) {
         self.call(self.now, output, Replica::record_chosen_below);
     }

@@ -22,9 +22,9 @@ use crate::output::{Deposed, Note, Output};
 use crate::proposer::{Proposer, Transfer};
 use crate::settings::{ElectionStrategy, Now};
 
-/// A leader transfers leadership once another voter has been able to reach more members for this
-/// long. This is longer than it takes to reestablish a peer connection, and shorter than a node
-/// keeps a write waiting.
+/// If another voter can reach more members than the leader for this long, the leader transfers
+/// leadership to it. The delay is longer than the time needed to reestablish a peer connection, and
+/// shorter than the timeout for a pending client write.
 const BETTER_CONNECTED_DELAY_US: u64 = 3_000_000;
 
 /// Why a leadership transfer was rejected. A rejected transfer has no effect.
@@ -34,7 +34,7 @@ pub enum TransferRejection {
     NotLeading { leader: Option<NodeId> },
     /// A leadership transfer to `to` is already in progress.
     UnderWay { to: NodeId },
-    /// A configuration change is in progress, and will end this ballot.
+    /// A configuration change is in progress. It will end this leader's ballot.
     ChangeUnderWay,
     /// The target is this node, which is already the leader.
     LeadsAlready,
@@ -46,7 +46,8 @@ pub enum TransferRejection {
     CannotAccept { to: NodeId },
     /// `to` lags by too many slots for a quick transfer.
     Behind { to: NodeId, slots: u64 },
-    /// `to` reports that it cannot reach a quorum or is waiting for a snapshot.
+    /// `to` reports that it could not start an election, because it cannot reach a quorum or is
+    /// waiting for a snapshot.
     CouldNotBegin { to: NodeId },
     /// No other voter can currently become leader.
     NoEligibleSuccessor,
@@ -102,8 +103,8 @@ impl Replica {
     }
 
     /// Called on every tick. A member that can reach a quorum but not the leader cannot serve its
-    /// clients, so the leader transfers leadership to a voter that can also reach that member. This
-    /// terminates, because each new leader reaches more members than the previous one.
+    /// clients, so the leader transfers leadership to a voter that can also reach that member. Such
+    /// transfers cannot loop, because each new leader reaches more members than the previous one.
     pub(super) fn transfer_to_better_connected(&mut self) {
         if self.leading().is_none() || self.settings.election != ElectionStrategy::Ballot {
             return;
@@ -115,8 +116,8 @@ impl Replica {
             self.election.better_connected_since_us = None;
             return;
         }
-        // The timer depends only on connectivity, because under load every follower frequently lags
-        // for a moment.
+        // Keep the timer running even if the better-connected voter lags. Under load, every
+        // follower frequently lags for a moment, which would keep resetting the timer.
         let since_us = *self.election.better_connected_since_us.get_or_insert(now_us);
         let able = better.into_iter().filter(|(_, node)| self.could_lead(*node).is_ok());
         if let Some((_, to)) = able.max()
@@ -124,14 +125,15 @@ impl Replica {
         {
             self.election.better_connected_since_us = None;
             self.output.notes.push(Note::BetterConnected { to });
-            // This can be rejected only during another transfer or a configuration change.
+            // Ignore the result: the transfer can be rejected only if another transfer or a
+            // configuration change is in progress.
             let _ = self.begin_transfer(Some(to));
         }
     }
 
     /// Called on every tick. A leader that has become slow transfers leadership to the fastest
-    /// voter. If it has already been replaced, it just resigns, so that it reports the cause and
-    /// does not take leadership back.
+    /// voter. If an election has already replaced the slow leader, that node only marks itself as
+    /// resigned, so that it reports slowness as the cause and does not take leadership back.
     pub(super) fn transfer_to_faster(&mut self) {
         let is_on =
             self.settings.leave_slow_leader && self.settings.election == ElectionStrategy::Ballot;
@@ -306,7 +308,8 @@ impl Replica {
         self.send(to, Message::Release { ballot, first_unchosen });
     }
 
-    /// Resends the `Release`. After the deadline, this node may become leader again.
+    /// Resends the `Release` while waiting for the successor to take over. Once the deadline
+    /// passes, abandons the transfer, and this node may try to become leader again.
     fn wait_for_successor(&mut self, released: Released) {
         let Released { ballot, to, sent_us, deadline_us } = released;
         if self.now.mono_us >= deadline_us {
@@ -354,10 +357,11 @@ impl Replica {
     /// be delayed or duplicated.
     pub(super) fn on_release(&mut self, ballot: Ballot, first_unchosen: Slot) {
         // A slot does not count as missing if this node has an entry for it, even one that is not
-        // known to be chosen. Phase 1 will resolve it.
+        // known to be chosen. Phase 1 will determine that slot's value.
         let is_missing = |slot: &Slot| self.acceptor.entry(*slot).is_none();
         let slots = self.learner.first_unchosen.until(first_unchosen);
-        // Stop counting at the limit, because a removed member could send an arbitrary slot number.
+        // Stop counting after `window_slots` missing slots, because a removed member could send an
+        // arbitrarily large slot number.
         let is_nearly_caught_up =
             slots.filter(is_missing).nth(self.settings.limits.window_slots as usize).is_none();
         let could_lead = self.is_voter() && self.election.health.can_accept && is_nearly_caught_up;

@@ -29,9 +29,10 @@ impl Replica {
         if self.settings.has_leases() { self.lease_terms().lease_us } else { 0 }
     }
 
-    /// Starts collecting lease grants after this node has become leader. Other nodes may first have
-    /// to honor a grant to an earlier leader, possibly with the previous configuration's lease
-    /// length. Until such grants expire, missing grants do not make this leader step down.
+    /// Starts collecting lease grants after this node has become leader. Other nodes may be unable
+    /// to grant a lease until their grants to the previous leader expire, and those grants may use
+    /// the previous configuration's lease length. During that grace period, this leader does not
+    /// step down for lack of a lease.
     pub(super) fn begin_lease(&mut self, ballot: Ballot) {
         let of =
             |previous: &Configuration| previous.lease_terms.unwrap_or(self.settings.lease_terms);
@@ -45,11 +46,12 @@ impl Replica {
     /// Replies to a working leader's heartbeat that requests a lease grant. This acceptor must have
     /// promised `ballot`, and promises it now if necessary.
     ///
-    /// The grant is sent only once the promise is durable. Otherwise a restart could lose both, and
-    /// the node could promise another ballot too early (PITFALLS 114).
+    /// The grant is sent only once the promise is durable. Otherwise a restart could lose both the
+    /// promise and the grant, and this node could promise another ballot before the lease expires
+    /// (PITFALLS 114).
     pub(super) fn grant(&mut self, from: NodeId, ballot: Ballot, sequence: u64) {
-        // This node never promises a ballot from another configuration, so it does not grant it a
-        // lease either.
+        // This node never promises a ballot from another configuration, so it does not grant a
+        // lease to such a ballot either.
         if ballot.configuration != self.configuration.number {
             return;
         }
@@ -80,9 +82,9 @@ impl Replica {
         self.withhold(after, from, Message::Grant { ballot, sequence, length_us });
     }
 
-    /// Queues a message with a higher ballot until this node's lease grant expires. A leader also
-    /// ends its own ballot, because its acceptor renews the grant with every heartbeat and the
-    /// message would otherwise wait forever (PITFALLS 116).
+    /// Queues a message with a higher ballot until this node's lease grant expires. If this node is
+    /// the leader, it also abandons its ballot. Otherwise its acceptor would renew the grant with
+    /// every heartbeat, and the message would wait forever (PITFALLS 116).
     pub(super) fn queue(&mut self, from: NodeId, ballot: Ballot, message: Message) {
         self.output.notes.push(Note::Queued { ballot });
         self.leases.granter.queue(from, ballot, message, self.settings.limits);
@@ -112,8 +114,9 @@ impl Replica {
         rule!(CandidacyWaitsForGrant, is_blocked)
     }
 
-    /// True if this leader requests lease grants in its heartbeats. It does not if too few nodes
-    /// could grant a lease, because their grants would only delay other candidates.
+    /// True if this leader requests lease grants in its heartbeats. It requests none if too few
+    /// nodes could grant a lease, because grants from less than a quorum would only delay other
+    /// candidates.
     pub(super) fn requests_grants(&self) -> bool {
         let Some(leading) = self.proposer.leading() else { return false };
         self.grant_us() > 0
@@ -149,9 +152,9 @@ impl Replica {
         }
     }
 
-    /// Handles preemption of this leader by another node's higher ballot. If this node holds a
-    /// valid lease, no other node can be leader, so it immediately starts a new round above that
-    /// ballot. Otherwise the election decides.
+    /// Called when another node's higher ballot preempts this leader. If this node holds a valid
+    /// lease, no other node can be leader, so it immediately starts an even higher ballot.
+    /// Otherwise it steps down and a normal election follows.
     pub(super) fn on_preempted(&mut self) {
         if !rule!(PreemptedLeaderEndsBallot, self.leading().is_some()) {
             return;
@@ -164,9 +167,10 @@ impl Replica {
     }
 
     /// True if this leader is requesting lease grants but has been without a lease for twice the
-    /// lease length. It then steps down, because it probably cannot get entries chosen either, and
-    /// the few grants that it still receives block an election. The timeout cannot be shorter,
-    /// because a node may withhold new grants for one lease length after a restart.
+    /// lease length. Such a leader steps down, because it probably cannot get entries chosen
+    /// either, and the few nodes that still grant it a lease cannot vote for another candidate. The
+    /// timeout cannot be shorter, because a node may withhold new grants for one lease length after
+    /// a restart.
     pub(super) fn is_lease_overdue(&mut self) -> bool {
         if !self.requests_grants() {
             self.leases.holder.extend_deadlines(u64::MAX, self.now.mono_us);

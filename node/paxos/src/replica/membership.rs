@@ -33,8 +33,8 @@ pub(super) struct Membership {
     /// The newest store version that each connected peer supports, if it has reported one.
     pub(super) store_versions: BTreeMap<NodeId, Option<u32>>,
     pub(super) removal: Removal,
-    /// For each removed member, the slot of the first configuration without it that this process
-    /// has seen. Lists only members that were removed before the newest configuration.
+    /// For each removed member, the slot of the earliest configuration seen by this process that no
+    /// longer includes the member. Members removed by the newest configuration are not listed.
     pub(super) removed_in: BTreeMap<NodeId, Slot>,
 }
 
@@ -71,8 +71,8 @@ impl Replica {
                 return Err(ChangeRejection::NotLeading { leader: None });
             }
             let next = match change {
-                // The change may specify only one of the lease terms, and the configuration may
-                // have none, so start from the terms currently in use.
+                // The change may set only the lease length or only the clock drift, and the
+                // configuration may store neither yet, so start from the values currently in use.
                 Change::Settings(_) => {
                     let lease_terms = Some(replica.lease_terms());
                     Configuration { lease_terms, ..replica.configuration.clone() }
@@ -123,7 +123,8 @@ impl Replica {
         let usable_percent = 100 - u64::from(terms.drift_percent);
         let renewed_us = ((timing.heartbeat_us + MARGIN_US) * 100).div_ceil(usable_percent);
         let min_us = renewed_us.max(2 * timing.heartbeat_us);
-        // A candidate may have to wait for the lease to expire, so the lease must not be too long.
+        // A candidate may have to wait for the previous leader's lease to expire, so the lease must
+        // fit within the election timeouts.
         let max_us = (timing.phase1_us / 2).min(timing.silence_us);
         let lease_us = terms.lease_us;
         if self.settings.has_leases() && !(min_us..=max_us).contains(&lease_us) {
@@ -156,9 +157,9 @@ impl Replica {
         }
         let missing: Vec<NodeId> = next.voters().filter(|node| !able.contains(node)).collect();
         let needed = next.quorum_size();
-        // An existing voter may be missing gigabytes of the log, and it makes no promises in the
-        // new configuration until it has caught up. If the new quorum depends on it, clients could
-        // not write until then.
+        // An existing voter may be missing gigabytes of the log, and it cannot vote in the new
+        // configuration until it has caught up. If the new quorum depended on such a voter, all
+        // writes would block in the meantime.
         let able = next.voters().filter(|node| able.contains(node));
         let mut able: Vec<(u64, NodeId)> = able.map(|node| (self.lag_slots(node), node)).collect();
         able.sort();
@@ -184,9 +185,10 @@ impl Replica {
         self.learner.first_unchosen.0.saturating_sub(known.0)
     }
 
-    /// True if `node` needs a snapshot before it can vote. Either it is missing slots that this
-    /// node has trimmed, or it can reach a quorum but reports that it could not start an election.
-    /// In the latter case, it may have dropped its store to load a snapshot from an earlier leader.
+    /// True if `node` needs a snapshot before it can vote. There are two signs of this:
+    /// - `node` is missing slots that this node has trimmed.
+    /// - `node` can reach a quorum, but reports that it could not start an election. It may have
+    ///   discarded its store to load a snapshot from an earlier leader.
     fn waits_for_snapshot(&self, node: NodeId) -> bool {
         let Some(peer) = self.election.peers.get(&node) else { return false };
         let needs_trimmed_slots = peer.first_unchosen.max(Slot::FIRST) < self.first_available();
@@ -211,8 +213,9 @@ impl Replica {
         if configuration.number <= self.configuration.number {
             return;
         }
-        // Journal the new configuration, and the fact that all slots up to it are chosen. This node
-        // needs both after a restart, because it may have promised ballots of this configuration.
+        // Journal the new configuration, and the fact that all slots up to the configuration's slot
+        // are chosen. After a restart, this node needs both records, because it may have promised
+        // ballots that belong to this configuration.
         if self.learner.first_unchosen > configuration.slot {
             self.record_chosen_below();
         }
@@ -259,7 +262,8 @@ impl Replica {
     /// remains the leader in the new configuration, or transfers leadership if it was removed.
     fn continue_leadership(&mut self, ballot: Ballot) {
         if self.is_voter() {
-            // `begin_candidacy` would deliver chosen entries, which the caller is already doing.
+            // Call `begin_phase1` directly, because `begin_candidacy` would deliver chosen entries,
+            // and the caller is already in the middle of doing that.
             self.begin_phase1(None);
         } else {
             rule!(RemovedLeaderNamesSuccessor, {
@@ -268,8 +272,9 @@ impl Replica {
         }
     }
 
-    /// Sends the new configuration to all old and new members ahead of the Prepares. Otherwise a
-    /// voter would have to request it before it could reply to a Prepare.
+    /// Sends the new configuration to all old and new members before the Prepares are sent.
+    /// Otherwise each voter would have to request the configuration before it could reply to a
+    /// Prepare.
     fn send_configuration(&mut self, previous: &Configuration) {
         let first = self.configuration.slot;
         let Some(entry) = self.acceptor.entry(first) else { return };
@@ -316,9 +321,9 @@ impl Replica {
     }
 
     /// Handles a heartbeat from a peer that still uses an older configuration. If the peer claims
-    /// to be the leader, ignores that claim and sends it the entries that it is missing. If the
-    /// peer is a follower, sends them only if this node knows of no leader, because the leader
-    /// would otherwise send them.
+    /// to be the leader, this node ignores the claim and sends the peer its missing entries. If the
+    /// peer is a follower, this node sends the entries only if it knows of no leader, because
+    /// sending them is normally the leader's job.
     pub(super) fn notify_stale_leader(&mut self, from: NodeId, heartbeat: &mut Heartbeat) {
         let known = self.configuration.number;
         let is_stale = |ballot: Ballot| ballot.configuration < known;
@@ -337,7 +342,8 @@ impl Replica {
         }
     }
 
-    /// True if this node is new: no configuration that it knows includes it or has removed it.
+    /// True if this node is still joining the cluster: its newest known configuration lists it
+    /// neither as a member nor as removed.
     pub(super) fn is_joining(&self) -> bool {
         let own = self.settings.id;
         !self.configuration.contains(own) && !self.is_removed()
@@ -346,8 +352,8 @@ impl Replica {
     /// True if this node should process `message`: the sender is a member or knows a newer
     /// configuration, or this node does not know the members yet.
     ///
-    /// A member that is known to be removed cannot know a newer configuration. Its key may have
-    /// been stolen, so nothing that it sends is trusted.
+    /// A removed member's claim to know a newer configuration is not trusted, because its private
+    /// key may have been stolen.
     pub(super) fn should_process(&self, from: NodeId, message: &Message) -> bool {
         let known = self.configuration.number;
         let is_removed = self.configuration.removed.contains(&from);
@@ -372,7 +378,8 @@ impl Replica {
     }
 
     /// True if a configuration change is pending or in flight on this leader. Also true on any node
-    /// until the new configuration is durable there, because a crash would lose it.
+    /// that has not yet fsynced the new configuration, because a crash would lose that
+    /// configuration.
     pub fn change_is_in_progress(&self) -> bool {
         self.proposer.leading().is_some_and(|leading| leading.change_is_in_progress())
             || !self.journal.is_synced(self.journal.configured_at)

@@ -9,9 +9,10 @@ use crate::message::{Envelope, Message};
 use crate::output::{Deposed, Note, Position, Record, Withheld};
 
 impl Replica {
-    /// Runs at the end of almost every call into the replica, and resumes all work that is no
-    /// longer blocked, for example on an fsync. If the call produced records, also journals which
-    /// slots are chosen. That is cheap, because the other records need an fsync anyway.
+    /// Runs at the end of almost every call into the replica. It resumes all work that is no longer
+    /// blocked, such as messages that were waiting for an fsync. If the call produced journal
+    /// records, it also journals which slots are chosen. The extra record is cheap, because the
+    /// other records need an fsync anyway.
     pub(super) fn after_step(&mut self) {
         while let Some((to, message)) = self.journal.take_sendable() {
             if to == self.settings.id {
@@ -58,8 +59,8 @@ impl Replica {
         self.on_promise_raised(ballot);
     }
 
-    /// Handles a new promise by this node's acceptor. If this node is the leader or a candidate
-    /// under a lower ballot, that ballot ends.
+    /// Called after this node's acceptor has promised a new ballot. If this node is the leader or a
+    /// candidate under a lower ballot, it steps down.
     pub(super) fn on_promise_raised(&mut self, ballot: Ballot) {
         let is_over = self.proposer.ballot().is_some_and(|own| own < ballot);
         if rule!(HigherPromiseEndsBallot, is_over) {
@@ -95,8 +96,9 @@ impl Replica {
         }
     }
 
-    /// Records `ballot`, because this node's next ballot must be higher. Ignores ballots from a
-    /// newer, unknown configuration, which outrank any ballot that this node can start now.
+    /// Records that this node has seen `ballot`, so that its next ballot will be higher. Ignores a
+    /// ballot from a newer configuration that this node does not know yet, because no ballot that
+    /// it can start now would be higher.
     pub(super) fn observe_ballot(&mut self, ballot: Ballot) {
         if ballot.configuration <= self.configuration.number {
             self.ids.highest_seen = self.ids.highest_seen.max(ballot);

@@ -10,7 +10,8 @@ use crate::proposer::{Leading, Preparing, Proposer};
 use crate::settings::ElectionStrategy;
 
 impl Replica {
-    /// Delivers all known chosen entries to the event loop, then starts phase 1 above them.
+    /// Delivers all known chosen entries to the event loop, then starts phase 1 at the first
+    /// unchosen slot.
     pub(super) fn begin_candidacy(&mut self, release: Option<Ballot>) {
         self.deliver_within(None);
         // The delivered entries may include the configuration change that removed this node.
@@ -32,7 +33,7 @@ impl Replica {
         if from_slot < self.acceptor.first_kept {
             return;
         }
-        // Without a store, this node cannot serve as leader.
+        // This node cannot serve as leader while its store is being replaced with a snapshot.
         if !self.learner.has_store {
             return;
         }
@@ -90,11 +91,12 @@ impl Replica {
     }
 
     /// True if this candidate should keep waiting for large promises after its phase 1 deadline,
-    /// because a new ballot would only cause the same large values to be resent. The heartbeats
-    /// must show that a quorum has promised its ballot, and that the other nodes cannot form a
-    /// quorum without it. The highest-id strategy ignores the second condition, because no other
-    /// node would try. Peers that know of more chosen slots do not count, because their promises
-    /// may be very large.
+    /// because a new ballot would only cause the same large values to be resent. Heartbeats must
+    /// show both of the following:
+    /// - A quorum has promised this candidate's ballot. Peers that know of more chosen slots than
+    ///   the candidate do not count, because their promises may be very large.
+    /// - The other nodes cannot form a quorum without this candidate. The highest-id strategy skips
+    ///   this condition, because no other node would start an election.
     pub(super) fn awaits_promises(&self) -> bool {
         let Proposer::Preparing(preparing) = &self.proposer else { return false };
         let (now_us, configuration) = (self.now.mono_us, &self.configuration);
@@ -143,8 +145,8 @@ impl Replica {
         self.output.notes.push(Note::Elected { ballot, adopted, noops, phase1_us });
         self.report_leader();
         self.send_heartbeats();
-        // A removed leader is no longer a member, but it waits for a heartbeat from its successor
-        // before it may stop.
+        // If the previous leader was removed from the cluster, it gets no regular heartbeats. Send
+        // it one, because it does not shut down until it hears from its successor.
         if let Some(previous) = preparing.release.map(|released| released.node)
             && previous != self.settings.id
             && !self.configuration.contains(previous)
@@ -153,9 +155,9 @@ impl Replica {
         }
     }
 
-    /// Re-proposes the reported entries, fills the gaps with no-ops, and proposes this leader's
-    /// first new entry in `own_slot`. Returns the number of reported entries and the number of
-    /// gaps.
+    /// Re-proposes the entries that the promises reported, fills the gaps with no-ops, and proposes
+    /// this leader's first new entry in `own_slot`. Returns the number of re-proposed entries and
+    /// the number of gaps.
     fn propose_reported(
         &mut self,
         preparing: &Preparing,
@@ -180,8 +182,8 @@ impl Replica {
                 Value::Configuration { configuration, .. } => configuration.number,
                 Value::Noop | Value::Batch { .. } => 0,
             };
-            // A node with a full disk must receive the value itself, to decide whether it has space
-            // for it.
+            // Send a peer with a nearly full disk the whole value instead of just its id, so that
+            // the peer can check whether it has space for the value.
             let has_space =
                 |peer| self.election.peers.get(&peer).is_none_or(|peer| !peer.heartbeat.full);
             let holds = |peer: &NodeId| {
@@ -190,7 +192,8 @@ impl Replica {
             let holders: Vec<NodeId> =
                 self.others().into_iter().filter(|peer| holds(peer) && has_space(*peer)).collect();
             self.propose_held(slot, value, &holders);
-            // This leader's ballot ends once this new configuration is chosen.
+            // If the value is a new configuration, propose nothing above it, because this leader's
+            // ballot ends once that configuration is chosen.
             let is_new = configuration > self.configuration.number;
             if rule!(NothingAdoptedAboveConfiguration, is_new) {
                 let known = self.configuration.number;
@@ -218,7 +221,8 @@ impl Replica {
         self.propose_held(slot, value, &[]);
     }
 
-    /// Like `propose_value`, but the peers in `holders` already have the value.
+    /// Like `propose_value`, but sends only the value's id to the peers in `holders`, which already
+    /// have the value.
     fn propose_held(&mut self, slot: Slot, value: Value, holders: &[NodeId]) {
         let leading = self.proposer.leading_mut().expect("only a leader proposes");
         leading.propose(slot, value.clone(), self.now.mono_us);
@@ -235,12 +239,13 @@ impl Replica {
         self.on_accept(self.settings.id, ballot, slot, value, chosen_below);
     }
 
-    /// Ends this node's ballot. Batches in flight keep waiting for their outcome.
+    /// Abandons this node's ballot, so that it is no longer the leader or a candidate. Batches in
+    /// flight stay pending, because they may still be chosen.
     pub(super) fn end_ballot(&mut self, reason: Deposed) {
         let Some(ballot) = self.proposer.ballot() else { return };
         let led = self.leading().is_some();
-        // A configuration change that has not been proposed yet is lost. Batches in flight may
-        // still be chosen under another leader.
+        // Report a configuration change that has not been proposed yet as lost. Do not report the
+        // batches in flight, because they may still be chosen under another leader.
         self.output.lost.extend(rule!(
             BatchesInFlightAreNotRejected,
             self.proposer
@@ -262,9 +267,9 @@ impl Replica {
         self.election.on_deposed(reason, led, self.now.mono_us);
         self.output.notes.push(Note::Deposed { ballot, led, reason });
         self.report_leader();
-        // Tell the followers that this node is no longer the leader. Skip this after a transfer,
-        // when they should wait for the named successor, and after a configuration change, when
-        // this node immediately starts a new ballot.
+        // Tell the followers that this node is no longer the leader. Skip this after a leadership
+        // transfer, because the followers should wait for the successor. Also skip it after a
+        // configuration change, because this node immediately starts a new ballot.
         if led && !matches!(reason, Deposed::TransferredLeadership | Deposed::NewConfiguration) {
             self.send_heartbeats();
         }

@@ -52,8 +52,9 @@ impl Replica {
         self.failovers.count()
     }
 
-    /// Returns the known leader if it is working. If that is this node, it must be able to reach a
-    /// quorum. If it is another node, it must have been heard from recently.
+    /// Returns the leader, provided that it appears healthy. If this node is the leader, it must be
+    /// able to reach a quorum. If another node is the leader, this node must have heard from it
+    /// recently.
     pub fn working_leader(&self, now: Now) -> Option<NodeId> {
         match self.leading() {
             Some(_) => self
@@ -72,7 +73,8 @@ impl Replica {
 
     /// True if the leader should propose only requests that free disk space. That is the case if
     /// its own disk is nearly full, or if it cannot form a quorum without nodes whose disks are
-    /// nearly full. Requests that add data might never be chosen, and would block all later ones.
+    /// nearly full. A request that needs more space might then never be chosen, and would block all
+    /// later requests.
     pub fn is_low_on_space(&self, now: Now) -> bool {
         self.election.health.disk_full
             || self.election.needs_full_disks(now.mono_us, &self.configuration)
@@ -96,9 +98,10 @@ impl Replica {
         voters.filter(|(_, peer)| peer.heartbeat.store_lags == lags).count()
     }
 
-    /// Returns the latest time that a quorum's wall clocks have reached, and the earliest time that
-    /// a quorum's wall clocks have not passed. A minority of wrong clocks can only widen this
-    /// range. Returns `None` without a quorum.
+    /// Returns two bounds for the current wall-clock time, based on the voters' clocks. The first
+    /// is the latest time that a quorum of clocks has reached. The second is the earliest time that
+    /// a quorum of clocks has not yet passed. A minority of wrong clocks can only widen this range.
+    /// Returns `None` if no quorum is connected.
     pub fn wall_range_ms(&self, now: Now) -> Option<(u64, u64)> {
         let others = self.election.connected(now.mono_us).map(|(node, peer)| {
             let age_us = now.mono_us.saturating_sub(peer.received_us.unwrap_or(now.mono_us));
@@ -187,8 +190,8 @@ impl Replica {
         })
     }
 
-    /// Returns the first unchosen slot of the leader that this node follows, according to its last
-    /// report.
+    /// Returns the leader's first unchosen slot, as last reported by the leader that this node
+    /// follows.
     pub fn leader_first_unchosen(&self) -> Slot {
         let leader = self.election.followed().and_then(|(node, _)| self.election.peers.get(&node));
         leader.map_or(Slot::ZERO, |leader| leader.first_unchosen)
@@ -230,8 +233,8 @@ impl Replica {
         self.evicted.slots().start
     }
 
-    /// True if the store needs trimmed slots, because a snapshot or part of the journal was lost.
-    /// Only a peer can supply them.
+    /// True if the store has yet to apply slots that this node has trimmed. This happens if a
+    /// snapshot or part of the journal was lost. Only a peer can supply those slots.
     pub fn needs_trimmed_slots(&self) -> bool {
         self.learner.first_unchosen < self.first_available()
     }
@@ -319,9 +322,9 @@ impl Replica {
     ) {
         self.leases.granter.hash_at(now.mono_us, last, hasher);
         self.leases.holder.hash_at(now.mono_us, self.election.heartbeats.sequence, hasher);
-        // The leader that this node follows can affect later steps only if its ballot is above this
-        // node's promise, or if this node has a pending candidacy. Otherwise the next heartbeat
-        // from a leader replaces it.
+        // Hash the followed leader only if it can affect later steps: its ballot is above this
+        // node's promise, or this node has a pending candidacy. Otherwise the next heartbeat from
+        // any leader overwrites that state.
         let promised = self.acceptor.promised;
         let matters = |ballot: Ballot| ballot > promised || self.leases.granter.candidacy_waits;
         self.election.followed().filter(|(_, ballot)| matters(*ballot)).hash(hasher);

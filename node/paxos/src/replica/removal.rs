@@ -12,9 +12,10 @@ use crate::quorum::Tally;
 /// has the configuration change on disk.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Removal {
-    /// When this node last queried the members about the change.
+    /// When this node last asked the members whether they have the configuration change that
+    /// removed it.
     pub(super) announced_us: u64,
-    /// The voters that have the change on disk.
+    /// The members that have confirmed that they have this node's removal on disk.
     pub(super) known_to: Tally,
     /// All slots below this one are chosen, according to the members' replies.
     pub(super) chosen_below: Slot,
@@ -28,9 +29,9 @@ impl Replica {
         self.configuration.removed.contains(&self.settings.id)
     }
 
-    /// If this node has been removed, asks all members how much of the log they have on disk. This
-    /// includes learners and voters that have already replied, because by now they may know of a
-    /// chosen slot above the change.
+    /// If this node has been removed, asks all members how much of the log they have on disk. It
+    /// also asks learners, and voters that have already replied, because any of them may have since
+    /// learned of a chosen slot above the configuration change, which would confirm the removal.
     pub(super) fn announce_removal(&mut self) {
         let since_us = self.since_us(self.membership.removal.announced_us);
         if !self.waits_for_removal() || since_us < self.settings.timing.resend_us {
@@ -41,7 +42,8 @@ impl Replica {
             return;
         }
         for member in self.others() {
-            // A `Chosen` message without values only solicits a `Learned` reply.
+            // An empty `Chosen` message carries no entries. It only prompts the member to reply
+            // with `Learned`.
             let first = self.configuration.slot.next();
             self.send(member, Message::Chosen { first, values: Vec::new() });
         }
@@ -68,13 +70,13 @@ impl Replica {
 
     /// Tells the event loop that this removed node may stop, provided that a quorum of the new
     /// voters has the configuration on disk and no leadership transfer is in progress. Returns true
-    /// if it did.
+    /// if the event loop was told.
     fn report_removal(&mut self) -> bool {
         let number = self.configuration.number;
         let removal = &mut self.membership.removal;
-        // If a slot above the change is chosen, a quorum of the new voters accepted it, and each of
-        // them had made the change durable first. They may never reply, because they may have been
-        // removed since.
+        // A chosen slot above the configuration change also confirms the removal: a quorum of the
+        // new voters accepted that slot, and each of them had made the change durable first. This
+        // matters because those voters may since have been removed too, and may never reply.
         let is_later_slot_chosen = removal.chosen_below > self.configuration.slot.next();
         let is_known = removal.known_to.reached(&self.configuration)
             || rule!(LaterSlotConfirmsRemoval, is_later_slot_chosen);
@@ -92,8 +94,9 @@ impl Replica {
         self.membership.removed_in.get(&member).copied().unwrap_or(self.configuration.slot)
     }
 
-    /// Handles a message from a removed member. It has no effect on votes or elections (PITFALLS
-    /// 24). The reply contains the entries that the removed node needs to learn of its removal.
+    /// Handles a message from a removed member. The message has no effect on votes or elections
+    /// (PITFALLS 24). This node replies with the log entries from which the member learns of its
+    /// removal.
     pub(super) fn on_removed_member(&mut self, from: NodeId, message: &Message) {
         let first_unchosen = match message {
             Message::Heartbeat(heartbeat) => heartbeat.first_unchosen,

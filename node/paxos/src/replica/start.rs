@@ -28,10 +28,10 @@ pub struct OnDisk {
     /// The snapshot covers every slot below this one. `Slot::FIRST` if there is none.
     pub snapshot_below: Slot,
     pub records: Vec<Record>,
-    /// The slots whose entries are omitted from `records`. If the snapshot does not cover them, the
-    /// store loads them through [`Replica::own_journal_read`].
+    /// The slots whose entries are in the journal but omitted from `records`. If the snapshot does
+    /// not cover these slots, the store loads them through [`Replica::own_journal_read`].
     pub evicted: Evicted,
-    /// The longest lease that an earlier process on this disk may have granted, or 0 if none. The
+    /// The longest lease that this node may have granted before it restarted, or 0 if none. The
     /// replica uses the current lease length instead if that is longer.
     pub granted_us: u64,
 }
@@ -95,15 +95,15 @@ impl Replayed {
 
     fn into_acceptor(self, snapshot_below: Slot, evicted_below: Slot) -> Acceptor {
         // Some peers may still need entries that the snapshot covers. Keep such an entry only if
-        // its value is known to be chosen. Otherwise a different value may have been chosen, and
-        // the journal may have lost its record.
+        // its value is known to be chosen. For any other entry, a different value may have been
+        // chosen in its slot, and the journal may have lost the record of that value.
         let mut known_from = snapshot_below;
         while known_from > self.trimmed_below && self.is_chosen(known_from.previous()) {
             known_from = known_from.previous();
         }
-        // If the newest snapshot is corrupt, an older one may end below the journal's first slot.
-        // The slots in between are not empty, but this node no longer has their entries, so treat
-        // them as trimmed.
+        // If the newest snapshot is corrupt, the node starts from an older one, which may end below
+        // the journal's first slot. The slots in between are not empty, but this node no longer has
+        // their entries, so treat them as trimmed.
         let first_kept = self.trimmed_below.max(known_from).max(evicted_below);
         let mut entries = self.entries;
         let mut entries = entries.split_off(&snapshot_below.min(first_kept));

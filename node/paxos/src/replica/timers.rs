@@ -87,9 +87,9 @@ impl Replica {
         self.report_leader();
     }
 
-    /// True if this node must catch up before it can become leader: it has no store, or many chosen
-    /// entries have not been applied yet. Heartbeats report this, so that no other node waits for
-    /// this one.
+    /// True if this node must catch up before it can become leader: its store is being replaced
+    /// with a snapshot, or many chosen entries have not been applied yet. Heartbeats report this,
+    /// so that no other node waits for this one to start an election.
     ///
     /// With the highest-id strategy, all nodes wait for the highest id, so this is also true if a
     /// peer is far ahead or has trimmed entries that this node is missing. In phase 1, such a peer
@@ -97,7 +97,7 @@ impl Replica {
     fn must_catch_up(&self) -> bool {
         let first_unchosen = self.learner.first_unchosen;
         // Even a healthy node may lag by twice the maximum number of slots in flight: those in
-        // flight now, plus those chosen since the leader's last report.
+        // flight now, plus those chosen since the leader last announced which slots are chosen.
         let far = Slot(first_unchosen.0 + 2 * self.settings.limits.window_slots);
         let is_ahead = |(_, peer): (NodeId, &Peer)| {
             peer.heartbeat.first_unchosen > far || peer.first_kept > first_unchosen
@@ -144,9 +144,9 @@ impl Replica {
         }
     }
 
-    /// True if this node's phase 1 may soon outlast the time that its peers wait after making a
-    /// promise. Its heartbeats then ask them to wait longer. False if this candidate cannot reach a
-    /// quorum, because it cannot win anyway.
+    /// True if this node's phase 1 is taking so long that peers who promised its ballot may soon
+    /// give up waiting and start their own election. This node's heartbeats then ask them to wait
+    /// longer. False if this candidate cannot reach a quorum, because it cannot win anyway.
     fn is_long_candidacy(&self) -> bool {
         let Proposer::Preparing(preparing) = &self.proposer else { return false };
         self.since_us(preparing.started_us) >= self.settings.timing.phase1_us / 2

@@ -49,9 +49,9 @@ pub struct JournalState {
 struct NodeState {
     written: JournalState,
     durable: JournalState,
-    /// The synced snapshot covers all slots below this one.
+    /// The node's synced snapshot covers all slots below this one.
     snapshot_below: Slot,
-    /// Number of the configuration in this snapshot.
+    /// Number of the configuration in the node's synced snapshot.
     snapshot_configuration: u32,
     /// Highest ballot in a Promise that the node has sent.
     sent_promise: Ballot,
@@ -59,8 +59,8 @@ struct NodeState {
     promised_before: Ballot,
     applied_below: Slot,
     /// The checker has verified that all entries below this slot are chosen and durable on this
-    /// node. When the node syncs a new record for a lower slot, the field is reset to that slot so
-    /// that the entry is checked again.
+    /// node. If the node later syncs a record for a lower slot, this field moves back to the
+    /// record's slot, so that the checker verifies the entry again.
     learned_below: Slot,
 }
 
@@ -72,19 +72,21 @@ pub struct Checker {
     configuration_slots: BTreeMap<Ballot, Slot>,
     proposed: BTreeMap<(Slot, Ballot), Value>,
     slot_of: BTreeMap<BatchId, Slot>,
-    /// For each slot and ballot: the nodes whose disk has held the entry. Learners are included,
-    /// but their votes do not count.
+    /// For each slot and ballot, the nodes that have synced the proposed entry to disk. Learners
+    /// are included, but their votes do not count.
     votes: BTreeMap<(Slot, Ballot), BTreeSet<NodeId>>,
     chosen: BTreeMap<Slot, Value>,
     /// For each slot, the hash of the store after applying it, as reported by the first node to
     /// apply it.
     hashes: BTreeMap<Slot, u64>,
     node_state: BTreeMap<NodeId, NodeState>,
-    /// For each ballot, the incarnation number of the process that started it.
+    /// For each ballot, the incarnation number of the process that started it. A node gets a new
+    /// incarnation number on every restart.
     started_ballots: BTreeMap<Ballot, u64>,
     elected: BTreeSet<Ballot>,
-    /// For each ballot, the highest `chosen_below` that its leader has sent. It claims that all
-    /// entries below this slot are chosen, which the checker has verified.
+    /// For each ballot, the highest `chosen_below` that its leader has sent. With this value, the
+    /// leader reports that all lower slots are chosen. The checker has already verified that
+    /// report.
     hinted: BTreeMap<Ballot, Slot>,
     acknowledged: BTreeMap<BatchId, Slot>,
     lost: BTreeSet<BatchId>,
@@ -497,7 +499,7 @@ impl Checker {
     pub fn lost(&mut self, id: BatchId) {
         self.lost.insert(id);
         let Some(slot) = self.slot_of.get(&id).copied() else {
-            return; // A change that was never proposed.
+            return; // The batch is a configuration change that was never proposed.
         };
         if self.chosen.get(&slot).is_none_or(|chosen| chosen.batch_id() == Some(id)) {
             self.fail(format!(
@@ -562,8 +564,8 @@ impl JournalState {
             Record::Chosen { slot, value } => {
                 self.entries.insert(*slot, (Accepted::Chosen, value.clone()));
             }
-            // Keep trimmed entries in `entries`, so that the checker detects a Promise that omits
-            // them.
+            // Keep trimmed entries in `entries`, so that the checker can detect a Promise that
+            // fails to report an accepted entry because it was trimmed.
             Record::ChosenRange { .. } | Record::TrimmedBelow(_) => {}
             Record::Configuration(configuration) => {
                 self.configuration = self.configuration.max(configuration.number);

@@ -35,8 +35,8 @@ pub struct Process {
     pub replica: Replica,
     pub incarnation: u64,
     pub store: Store,
-    /// This process's batches whose clients are waiting for a reply, each with the ballot under
-    /// which it was proposed.
+    /// The batches that this process proposed and whose clients are still waiting for a reply, each
+    /// with the ballot under which it was proposed.
     pub pending: BTreeMap<BatchId, Ballot>,
     /// Reads whose clients are waiting for a reply, each with the last slot that the result must
     /// include.
@@ -44,8 +44,8 @@ pub struct Process {
     /// Confirmed reads that have not been served yet, each with the slot that the store must apply
     /// first.
     ready: Vec<(ReadId, Slot)>,
-    /// The replica's current state, expressed as records. If the replica's next records start a new
-    /// journal segment, this checkpoint is written before them.
+    /// A checkpoint: the replica's current state, expressed as journal records. If the replica's
+    /// next records start a new journal segment, the checkpoint is written first.
     checkpoint: Vec<Record>,
 }
 
@@ -57,7 +57,8 @@ pub struct Node {
     pub settings: Settings,
     /// Maximum number of record groups per journal segment.
     pub segment_groups: usize,
-    /// The longest lease that a process on this disk may have granted, in microseconds.
+    /// The longest lease that this node may have granted, in microseconds. The value survives
+    /// restarts.
     pub longest_lease_us: u64,
     /// Whether the node was removed from the cluster. A removed node never restarts.
     pub has_tombstone: bool,
@@ -99,9 +100,9 @@ pub struct Cluster {
     /// Number of processes started so far. Each new process gets this number as its incarnation.
     incarnations: u64,
     reads: u64,
-    /// Whether a test may corrupt a snapshot even though the journal cannot make up for it, forcing
-    /// the node to fetch the missing entries from its peers. Must be false if members are removed,
-    /// because the nodes that hold those entries may be gone.
+    /// Whether a test may corrupt a snapshot even if the journal no longer holds the entries that
+    /// the snapshot covers. The node must then fetch those entries from its peers. Must be false in
+    /// runs that remove members, because the peers that hold the entries may be gone.
     pub allows_log_gap: bool,
     /// Nodes with a gap in their log: only the older snapshot is readable, and the journal is
     /// missing slots above it.
@@ -251,8 +252,8 @@ impl Cluster {
             ready: Vec::new(),
         });
         // A node that knows a configuration must also know all chosen entries up to that
-        // configuration's slot. Otherwise it could never lead: it would have to fill the missing
-        // slots, where ballots of the new configuration are not valid.
+        // configuration's slot. Otherwise it could never lead: it would have to propose values for
+        // the missing slots, but ballots of the new configuration are not valid for those slots.
         if is_missing_slots && !self.nodes_with_log_gap.contains(&id) {
             self.checker
                 .fail(format!("{id} knows configuration {number}, but not all slots below it"));
@@ -293,8 +294,8 @@ impl Cluster {
     }
 
     /// Makes the newest snapshot of a stopped node unreadable. If the journal is missing slots
-    /// above the older snapshot, the node must fetch them from its peers. Only one node may be in
-    /// that state, because chosen entries could otherwise be lost.
+    /// above the older snapshot, the node must fetch them from its peers. Only one node may have
+    /// such a gap, because chosen entries could be lost if several did.
     pub fn corrupt_newest_snapshot(&mut self, id: NodeId) {
         let allows_log_gap = id == NodeId(1) && self.nodes.len() > 1 && self.allows_log_gap;
         let node = self.node(id);
@@ -332,7 +333,7 @@ impl Cluster {
 
     // ---- process events ---------------------------------------------------------------------
 
-    /// Makes one replica call, then processes its output as the event loop would.
+    /// Calls the replica of node `id` once, then processes its output as the event loop would.
     fn call<T>(
         &mut self,
         id: NodeId,
@@ -523,8 +524,8 @@ impl Cluster {
         })
     }
 
-    /// Stores a synced snapshot of the node's own store, and trims the log below the previous
-    /// snapshot.
+    /// Adds a synced snapshot of the node's store to its disk, and trims the log entries that the
+    /// previous snapshot covers.
     pub fn snapshot_synced(&mut self, id: NodeId, snapshot: Snapshot) {
         let below = snapshot.below;
         let configuration = snapshot.configuration.number;
@@ -558,8 +559,8 @@ impl Cluster {
         let Some(process) = self.node(id).process.as_mut() else { return };
         let below = snapshot.below;
         if below <= process.store.applied_below {
-            // Report an old snapshot too, because the replica must ignore late and duplicate
-            // snapshots (PITFALLS 69).
+            // Report the snapshot to the replica even though it is outdated, to test that the
+            // replica ignores late and duplicate snapshots (PITFALLS 69).
             self.coverage.count(Rare::SnapshotIgnored);
         } else {
             process.store = Store { applied_below: below, hash: snapshot.hash };

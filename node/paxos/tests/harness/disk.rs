@@ -23,9 +23,9 @@ pub struct Snapshot {
 #[derive(Clone, Debug)]
 struct Group {
     records: Vec<Record>,
-    /// The journal position of the last record in this group. Positions count the records that the
-    /// running process has appended, without checkpoints. `None` for a checkpoint, and for groups
-    /// from before a restart.
+    /// The journal position of the last record in this group. A position counts the records
+    /// appended since the node last started, excluding checkpoints. `None` for a checkpoint, and
+    /// for groups written before the last restart.
     position: Option<Position>,
 }
 
@@ -41,7 +41,7 @@ pub struct Disk {
     segments: VecDeque<usize>,
     /// Synced snapshots, oldest first. At most two are kept.
     pub snapshots: Vec<Snapshot>,
-    /// Number of records that this process has appended, without checkpoints.
+    /// Number of records appended since the node last started, excluding checkpoints.
     appended: u64,
 }
 
@@ -114,7 +114,7 @@ impl Disk {
     }
 
     /// Simulates a power failure. Keeps the synced record groups and the first `kept_groups`
-    /// unsynced ones. Returns the records of these unsynced groups.
+    /// unsynced ones. Returns the records of the unsynced groups that survived.
     pub fn lose_power(&mut self, kept_groups: usize) -> Vec<Record> {
         let kept = (self.synced_end + kept_groups).min(self.end());
         let (records, _) = self.sync(kept);
@@ -132,9 +132,9 @@ impl Disk {
         self.groups.iter().flat_map(|group| group.records.iter().cloned()).collect()
     }
 
-    /// Returns true if the journal alone shows that these slots are chosen. It does not if they
-    /// were trimmed, or if the power failed after their snapshot was written but before their
-    /// record was.
+    /// Returns true if the journal alone shows that all of `slots` are chosen. Returns false if
+    /// some were trimmed, or if the power failed after a snapshot that covers them was written but
+    /// before the journal recorded them as chosen.
     pub fn journal_has_chosen(&self, slots: Range<Slot>) -> bool {
         let mut unmarked = BTreeSet::from_iter(slots.start.until(slots.end));
         for record in self.groups.iter().flat_map(|group| &group.records) {

@@ -17,17 +17,19 @@ pub enum HarnessBug {
     /// A new journal segment starts without a checkpoint, so the promises in recycled segments are
     /// lost.
     NoCheckpoint,
-    /// The checkpoint of a new journal segment already reflects the records that follow it,
-    /// although it is synced before them.
+    /// The checkpoint at the start of a new journal segment already includes the effects of the
+    /// records that follow it. The checkpoint is synced first, so a crash can keep those effects
+    /// and lose the records.
     CheckpointOfWhatFollows,
     /// A received snapshot is reported to the replica before it is on disk.
     InstallBeforeSync,
-    /// A restarted process reuses its predecessor's incarnation number, so both assign the same
-    /// batch ids.
+    /// A restarted node reuses the incarnation number of its previous process, so it assigns the
+    /// same batch ids again.
     ReuseIncarnation,
     /// The leader checks its lease before reading the store instead of after.
     LeaseCheckedBeforeRead,
-    /// The lease check after a read also accepts the lease of a ballot that started after the read.
+    /// The lease check after a read passes under any ballot's lease, even if that ballot started
+    /// after the read.
     LeaseOfAnyBallot,
     /// The leader measures its lease from 30 ms after it sent the heartbeat, so it relies on the
     /// lease for too long.

@@ -1,6 +1,6 @@
-//! Rare-event counters, shared by both simulators. A simulator that never produces a missing slot
-//! or a lost batch proves nothing about those cases (PITFALLS 53), so the standard run fails if any
-//! listed event never occurs.
+//! Rare-event counters, shared by both simulators. A simulator that never produces a case, such as
+//! a missing slot or a lost batch, does not test that case (PITFALLS 53). The standard run
+//! therefore fails if any listed event never occurs.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

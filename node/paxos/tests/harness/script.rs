@@ -33,7 +33,7 @@
 //! lose accepted to=1       drop the matching messages whenever they are sent, until `heal`
 //! lose snapshot            no snapshot arrives, as if it were very large or the link very slow
 //! slow 1 25                messages to and from n1 take 25 ms longer, until `heal`
-//! lossy 1 20               20% of them are lost, and block their link until TCP retransmits them
+//! lossy 1 20               20% of messages to and from n1 block their link until TCP resends them
 //! starve 1 98              n1 gets no CPU for 98 of every 100 ms
 //! work 1 900 5000          every ms, n1 uses 900 µs of CPU time and sends 5000 bytes
 //! crash 1 keep=0 | start 1          keep: number of unsynced groups that survive
@@ -178,11 +178,11 @@ struct Interpreter {
     /// Messages in flight, in the order sent, each with its send time in microseconds.
     network: Vec<(u64, Envelope)>,
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// Messages that the network drops until `heal`.
+    /// Patterns for the messages that the network drops, until the script runs `heal`.
     lost: Vec<Pattern>,
     paused: BTreeSet<NodeId>,
     syncs_automatically: bool,
-    /// Message delay in `run`, in microseconds.
+    /// Message delay during the `run` script command, in microseconds.
     delay_us: u64,
     /// Extra delay for messages to and from certain nodes, in microseconds.
     slow_us: BTreeMap<NodeId, u64>,

@@ -24,14 +24,15 @@ const SHRINK_RUNS_MAX: u32 = 500;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Returns the number in this environment variable, if it is set. Panics if it is not a number,
-/// because the test would otherwise pass with the wrong seeds.
+/// Parses the environment variable `name` as a number, if it is set. Panics on any other value,
+/// because the test would otherwise silently run the wrong seeds.
 pub fn number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok().filter(|text| !text.is_empty())?;
     Some(text.parse().unwrap_or_else(|_| panic!("the variable {name} is not a number: {text}")))
 }
 
-/// The parts of a seed's run that are omitted to shrink it.
+/// The parts to omit from a failing run in order to shrink it, that is, to find a smaller run that
+/// still fails.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Omissions {
     /// Names of the omitted fault kinds and run features (such as `loss`).
@@ -117,7 +118,7 @@ pub struct RunResult<C> {
     pub trace: Vec<String>,
 }
 
-/// The combined results of many seeds.
+/// The combined results of the runs for many seeds.
 #[derive(Default)]
 struct Total<C> {
     coverage: C,
@@ -151,9 +152,9 @@ pub struct Simulator<R: 'static> {
 }
 
 impl<R: Event + Sync> Simulator<R> {
-    /// Runs many seeds. The environment variable `SEEDS` sets their number (default: `quick`), and
-    /// `FROM` the first seed (default: 0). With `full` seeds or more, each rare event must occur at
-    /// least once.
+    /// Runs many seeds. The environment variable `SEEDS` sets how many (default: `quick`), and
+    /// `FROM` sets the first seed (default: 0). If the number of seeds is at least `full`, the test
+    /// also requires each rare event to occur at least once.
     pub fn check_seeds(&self, quick: u64, full: u64) {
         let count = number("SEEDS").unwrap_or(quick);
         let from = number("FROM").unwrap_or(0);
@@ -311,7 +312,7 @@ impl Progress {
 }
 
 /// Shrinks a failed run for as long as the same check keeps failing. Omits kinds of faults, then
-/// `features` (features such as message loss), then individual faults, then clients.
+/// `features` such as message loss, then individual faults, then clients.
 pub fn shrink<C>(
     features: &[&str],
     run: impl Fn(&Omissions) -> RunResult<C>,
@@ -394,8 +395,8 @@ impl<C, R: Fn(&Omissions) -> RunResult<C>> Shrink<C, R> {
     }
 }
 
-/// Returns the start of a violation message without digits. This identifies the check, because it
-/// is the same for all violations that the check reports.
+/// Returns the start of a violation message, with all digits removed. The result identifies the
+/// check that failed, because it is the same for all violations of that check.
 pub fn violation_kind(violation: &str) -> String {
     let head = violation.split(':').next().unwrap_or(violation);
     head.chars().filter(|c| !c.is_ascii_digit()).take(60).collect()

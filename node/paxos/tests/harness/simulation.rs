@@ -2,10 +2,10 @@
 //! and then the faults stop.
 //!
 //! Each seed first draws its own settings (swarm testing): the number of nodes, the election
-//! strategy, and the kinds and frequency of faults. A run without partitions reaches states that
-//! partitions would prevent, and vice versa. After the last fault, the cluster must recover within
-//! a time limit: it has a single leader, it makes progress, all members have the same log, and
-//! every client has received its reply.
+//! strategy, and the kinds and frequency of faults. This improves coverage: for example, a run
+//! without partitions reaches states that partitions would prevent. After the last fault, the
+//! cluster must recover within a time limit: it has a single leader, it makes progress, all members
+//! have the same log, and every client has received its reply.
 
 mod changes;
 mod fault_free;
@@ -42,7 +42,7 @@ const OBSERVATION_US: u64 = 600 * MS;
 #[derive(Debug)]
 enum Event {
     Deliver(Envelope),
-    /// A process handles a tick. Ticks scheduled for an earlier process on the node are ignored.
+    /// A node handles a tick. Ticks scheduled before the node's last restart are ignored.
     Tick {
         node: NodeId,
         incarnation: u64,
@@ -74,7 +74,8 @@ enum Event {
     CheckLease(LeasedRead),
     Fault,
     Change,
-    /// An operator gives the address of a current voter to nodes that know only removed members.
+    /// An operator gives the address of a current voter to nodes whose configuration is so old that
+    /// all the members they know have been removed.
     Introduce,
     Restart(NodeId),
     Disconnected {
@@ -121,11 +122,11 @@ struct Simulation {
     plan: Plan,
     chance: Chance,
     settings_chance: Chance,
-    /// If true, a node ticks only when it has something to do, like the real event loop. If false,
-    /// all nodes tick at short intervals.
+    /// If true, a node ticks only when its next timer is due, like the real event loop. If false,
+    /// all nodes tick at short, fixed intervals.
     ticks_on_demand: bool,
     omissions: Omissions,
-    /// Number of faults drawn so far, including omitted ones.
+    /// Number of random faults generated so far, including those omitted from a shrunk run.
     faults_drawn: u64,
     /// The faults that were injected.
     injected_faults: Vec<InjectedFault>,
@@ -262,9 +263,9 @@ impl Simulation {
         self.queue.insert((self.cluster.time_us + delay_us, self.sequence), event);
     }
 
-    /// Returns the time to the next tick. In half of the seeds, a node ticks only when it has
-    /// something to do, like the real event loop. The other seeds show that more frequent ticks
-    /// also work.
+    /// Returns the time until the node's next tick. With half of the seeds, a node ticks only when
+    /// its next timer is due, like the real event loop. The other seeds verify that more frequent
+    /// ticks also work.
     fn tick_delay_us(&self, node: NodeId) -> u64 {
         let (now, replica) = (self.cluster.now(node), self.cluster.replica(node));
         match replica.filter(|_| self.ticks_on_demand) {
@@ -407,8 +408,8 @@ impl Simulation {
         self.after(delay_us, Event::SyncCompleted { node, incarnation, end });
     }
 
-    /// Tells the node that it cannot accept entries once an fsync has taken 500 ms, and that it can
-    /// again when the fsync completes.
+    /// Simulates the detection of a stalled disk. Once an fsync has been running for 500 ms, marks
+    /// the node as unable to accept entries until the fsync completes.
     fn watch_disk(&mut self, node: NodeId) {
         let hangs = self
             .syncing_since_us

@@ -1,4 +1,4 @@
-//! The bounds of each model.
+//! The bounds of each model for the model checker: which events may happen, and how often.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,13 @@ use super::world::Action;
 #[derive(Clone, Debug)]
 pub struct Bounds {
     pub name: &'static str,
-    /// Fixed events that run before the search starts. They set up states that are too many events
-    /// deep for the search to reach.
+    /// Fixed events that run before the search starts. They set up states that take too many events
+    /// for the search to reach on its own.
     pub prelude: &'static [Action],
     pub voters: &'static [u32],
     pub learners: &'static [u32],
-    /// Nodes that may start elections. A leader that stays in office after a configuration change
-    /// also starts a new ballot, but need not be listed here.
+    /// Nodes that may start elections. A leader also starts a new ballot to remain leader after a
+    /// configuration change, but it need not be listed here to do so.
     pub proposers: &'static [u32],
     /// The nodes that start the ballots, in order. If empty, any of the `proposers` may start the
     /// next ballot.
@@ -28,8 +28,8 @@ pub struct Bounds {
     pub batches: u8,
     /// The last slot in which a batch is proposed.
     pub last_slot: u64,
-    /// Maximum number of power failures. First the disk of a node stops syncing. Then the node
-    /// stops, and restarts with any part of its unsynced records.
+    /// Maximum number of power failures. Each has two steps: first a node's disk stops syncing,
+    /// then the node restarts with an arbitrary prefix of its unsynced records.
     pub crashes: u8,
     /// Whether nodes learn chosen entries from each other. If true, each node may learn the next
     /// chosen entry at any time.
@@ -38,11 +38,12 @@ pub struct Bounds {
     pub hints: bool,
     /// Maximum number of quorum reads.
     pub reads: u8,
-    /// The voters of each subsequent configuration, in order.
+    /// The configuration changes to propose, in order. Each is given as the new set of voters.
     pub changes: &'static [&'static [u32]],
     pub leases: Option<Leases>,
-    /// Whether the search ignores state that has no effect. Set to `false` only to validate the
-    /// reduced search; such a model needs a bound for every kind of event.
+    /// Whether the search ignores state that cannot affect later events, which reduces the number
+    /// of states. Set to `false` only to validate this reduction; the model then needs a bound for
+    /// every kind of event.
     pub reduced: bool,
 }
 
@@ -67,7 +68,8 @@ pub struct Leases {
     /// Maximum number of leadership transfers.
     pub releases: u8,
     /// Whether a grant may arrive after its leader has sent newer heartbeats. If `false`, every
-    /// grant arrives immediately. In correct code, this gives the longest possible leases.
+    /// grant arrives immediately. Unless a rule is broken, immediate delivery gives the longest
+    /// possible leases.
     pub late_grants: bool,
     /// Whether a leader may read its store at one moment and check its lease at a later one.
     pub delayed_lease_checks: bool,
@@ -337,8 +339,8 @@ pub(super) const LEASE_DELAYED_CHECK: Bounds = Bounds {
     leases: Some(Leases { delayed_lease_checks: true, ..NO_DRIFT }),
     ..BASE
 };
-/// A configuration change while the leader holds a lease. The new configuration has a quorum
-/// without any node that has granted this lease.
+/// A configuration change while the leader holds a lease. In the new configuration, nodes that
+/// never granted this lease can form a quorum by themselves.
 pub(super) const LEASE_CHANGE: Bounds = Bounds {
     name: "leases: {1,2} to {1,3,4}",
     voters: &[1, 2],
@@ -358,8 +360,8 @@ pub(super) const LEASE_SHRINK: Bounds = Bounds {
     ..BASE
 };
 
-/// Models small enough for the full search, which ignores no state. A test compares its result with
-/// that of the reduced search.
+/// Models small enough for the full search, which does not merge equivalent states. A test checks
+/// that the reduced search, which does merge them, gives the same result.
 pub const COMPARED: &[Bounds] = &[
     Bounds {
         name: "compared: one ballot",

@@ -1,6 +1,6 @@
-//! Maps each broken rule to a model that exposes the resulting violation. For some rules, searching
-//! the regular models would take too long, so they have dedicated models with tighter bounds: fixed
-//! first steps, a fixed ballot order, or fewer kinds of events.
+//! For mutation tests: maps each protocol rule to a model that finds a violation when the rule is
+//! broken. Where searching the regular models would take too long, a rule gets a dedicated model
+//! with tighter bounds: fixed first steps, a fixed ballot order, or fewer kinds of events.
 
 #![allow(dead_code, unused_imports, reason = "only the `mutants` test uses this module")]
 
@@ -12,7 +12,7 @@ use super::bounds::{
 };
 use super::world::Action;
 
-/// Maximum number of states in the search for one broken rule.
+/// Maximum number of states to visit when searching for the violation that a broken rule causes.
 pub const STATES_MAX: usize = 600_000;
 
 const DUEL: Bounds = Bounds { name: "paxos: two ballots", batches: 2, ..BASE };
@@ -41,8 +41,9 @@ const OLD_QUORUM: Bounds = Bounds {
     learning: true,
     ..BASE
 };
-/// Schedule `b` of `harness/schedules.rs`: entries above a configuration change are chosen before
-/// the change itself. They need the votes of the new voters, but the old voters have chosen them.
+/// Schedule `b` of `harness/schedules.rs`: the leader declares a slot chosen while a lower slot is
+/// still open, and a configuration change is then chosen in that lower slot. The higher slot now
+/// requires the votes of the new voters, but only the old voters accepted its entry.
 const CHANGE_OVERTAKEN: Bounds = Bounds {
     name: "membership: {1,2,3} to {2,3}, three ballots",
     order: &[3, 1, 3],
@@ -53,9 +54,9 @@ const CHANGE_OVERTAKEN: Bounds = Bounds {
     ..BASE
 };
 /// Schedule `a` of `harness/schedules.rs`: a leader loses its newest entries in a power failure,
-/// and then proposes a configuration in one of these slots. Its old Accepts are still in flight and
-/// must not count. The first steps are fixed, because the whole schedule has 24 steps, too many for
-/// the search.
+/// and then proposes a configuration in one of their slots. Its Accepts for the lost entries are
+/// still in flight, and must not get those entries chosen. The first steps are fixed, because the
+/// whole schedule has 24 steps, too many for the search.
 const OLD_ACCEPT: Bounds = Bounds {
     name: "membership: {3} to {1,2,3}, old Accepts in flight",
     prelude: &[
@@ -91,7 +92,7 @@ const ORDERED_DRIFT: Bounds =
 const ORDERED_LATE: Bounds = Bounds { name: "leases: late grants", order: &[1, 2], ..LEASE_LATE };
 
 /// The rules for configuration changes, which DESIGN §3 calls the stop sign. Random tests rarely
-/// find a violation when one of them is broken, so each rule has a model.
+/// find a violation when one of them is broken, so each rule must be covered by the model checker.
 pub const STOP_SIGN: [Rule; 9] = [
     Rule::ConfigurationOutranksRound,
     Rule::SlotsAreChosenInOrder,

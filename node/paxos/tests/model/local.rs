@@ -19,10 +19,10 @@ use super::network::{Network, canonical, healthy_heartbeat};
 const STEP_US: u64 = 10_000;
 /// Time at which a model starts.
 const START_US: u64 = 1_000_000;
-/// A duration longer than any simulated time, so that no search reaches it.
+/// A timeout longer than any simulated time, so that it never expires during a search.
 const NEVER_US: u64 = 1 << 40;
 
-/// A call on one node.
+/// An event that the search applies to a single node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Call {
     Deliver(u16),
@@ -44,7 +44,8 @@ pub enum Call {
     /// One time step passes.
     AdvanceTime,
     TransferLeadership(u32),
-    /// No more power failures will happen, so the search ignores the contents of the node's disk.
+    /// Discards the contents of the node's disk. Used once no more power failures can happen,
+    /// because the node will then never read its disk again.
     ForgetDisk,
     /// Tells the node that no ballot higher than this one will start.
     SetLastBallot(Ballot),
@@ -67,9 +68,9 @@ pub struct Step {
     /// Slots for which the leader has just counted a quorum of votes, each with the configuration
     /// number of the leader's ballot.
     pub tallied: Vec<(Slot, u32)>,
-    /// Whether the node sent a heartbeat that requests a lease. The search numbers a leader's
-    /// heartbeats backward, starting with 1 for the newest. If this field is true, it increments
-    /// the numbers of the leader's older heartbeats.
+    /// Whether the node sent a heartbeat that requests a lease. If so, the search increments the
+    /// numbers of the leader's older heartbeats, because it numbers heartbeats backward, with 1 for
+    /// the newest.
     pub sent_heartbeat: bool,
 }
 
@@ -84,7 +85,8 @@ pub struct View {
     pub is_voter: bool,
     pub hung: bool,
     pub unsynced: u8,
-    /// The ballot whose lease may confirm a read that starts now.
+    /// The ballot under which a read that starts now would be served, provided that the node holds
+    /// that ballot's lease.
     pub reads_under: Option<Ballot>,
     /// The ballot under which the node holds a lease now.
     pub leased: Option<Ballot>,
@@ -158,7 +160,7 @@ struct Node {
     incarnation: u64,
     written: u64,
     now_us: u64,
-    /// Number of the node's newest heartbeat.
+    /// Sequence number of the node's newest heartbeat.
     sequence: u64,
     /// Time at which the node sent its newest heartbeat.
     beat_us: u64,
@@ -266,9 +268,10 @@ impl StateTable {
                     Message::Grant { sequence, .. } => {
                         *sequence = (node.sequence + 1).checked_sub(*sequence)?;
                     }
-                    // The node has promised a higher ballot, so it would reject this heartbeat. But
-                    // its disk is hung, so it may forget the promise when it restarts. Only then
-                    // can the heartbeat have an effect, so deliver it after the restart.
+                    // The node has promised a higher ballot, so it would reject this heartbeat.
+                    // However, its disk is hung, so it may lose that promise when it restarts. The
+                    // heartbeat can only have an effect after such a restart, so do not deliver it
+                    // yet.
                     Message::Heartbeat(Heartbeat { leading, requests_grant: true, .. })
                         if node.hung && leading.unwrap_or_default() < node.view.promised =>
                     {

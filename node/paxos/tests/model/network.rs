@@ -4,7 +4,8 @@
 //! value, so that equivalent messages are equal. Some kinds of messages are omitted, because the
 //! search covers their effect in another way:
 //! - `Nack` and `Behind` end a ballot and report a higher one. Losing all further messages of a
-//!   ballot has the same effect as ending it. The higher ballot is also known from its own Prepare.
+//!   ballot has the same effect as ending it, and a node can also learn of the higher ballot from
+//!   that ballot's Prepare.
 //! - `Chosen`, `Learned` and `CatchUp` report chosen entries. In the search, any node may learn any
 //!   chosen entry at any time (`Action::Learn`), which covers more cases.
 //! - The `chosen_below` of an Accept is sent afterward in a separate heartbeat, because the
@@ -16,7 +17,7 @@ use paxos::{Envelope, Heartbeat, Message, NodeId, Slot};
 
 use super::fingerprint::FastHash;
 
-/// All messages that were sent in any state, with their numbers.
+/// Every distinct message sent anywhere in the search, each identified by a number.
 #[derive(Debug, Default)]
 pub struct Network {
     numbers: HashMap<Envelope, u16, FastHash>,
@@ -39,8 +40,8 @@ impl Network {
 
     /// Ages a message by one heartbeat. Heartbeats and grants carry a sequence number that counts
     /// backward from the newest heartbeat, so it changes whenever the leader sends another one.
-    /// Returns the number of the updated message, or `None` if the message is now too old to
-    /// arrive.
+    /// Returns the updated message's index in this `Network`, or `None` if the message is now too
+    /// old to arrive.
     pub fn aged(&mut self, number: u16, oldest: u64) -> Option<u16> {
         if let Some(aged) = self.aged.get(&number) {
             return *aged;
@@ -85,8 +86,8 @@ pub fn canonical(mut envelope: Envelope, newest: u64, leases: bool) -> Option<En
             }
         }
         Message::Release { first_unchosen, .. } => *first_unchosen = Slot::ZERO,
-        // Keep a grant's sequence number. The node copied it from the heartbeat, where it was
-        // already counted backward.
+        // A grant's sequence number needs no conversion. It was copied from a heartbeat whose
+        // number had already been converted to count backward from the newest.
         Message::Grant { .. } => {}
         Message::Prepare { .. } | Message::Confirm { .. } | Message::Confirmed { .. } => {}
         Message::Nack { .. }
@@ -104,16 +105,16 @@ pub fn canonical(mut envelope: Envelope, newest: u64, leases: bool) -> Option<En
     Some(envelope)
 }
 
-/// Returns the heartbeat of a healthy node that has a working leader. A node that receives only
-/// such heartbeats never starts an election on its own, so only the search decides when an election
-/// starts.
+/// Returns the heartbeat of a healthy node that has a working leader. A replica that receives only
+/// such heartbeats never starts an election spontaneously, so the search alone decides when an
+/// election starts.
 pub fn healthy_heartbeat(node: NodeId) -> Heartbeat {
     Heartbeat {
         working_leader: Some(node),
         can_accept: true,
         quorum_connected: true,
-        // The models never trim slots, so a leader may transfer leadership to this node even if it
-        // is missing entries: it can still fetch all of them.
+        // The models never trim the log, so this node can always fetch its missing entries. A
+        // leader may therefore transfer leadership to it even if it reports an empty log.
         first_unchosen: Slot::FIRST,
         ..Heartbeat::default()
     }

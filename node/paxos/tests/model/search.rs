@@ -65,7 +65,8 @@ pub fn explore(
     let mut table = StateTable::new(bounds.clone());
     let mut report = Report::default();
     let mut seen: HashSet<u128, BuildHasherDefault<IdentityHasher>> = HashSet::default();
-    // For each state: the number of the state from which it was first reached, and the action.
+    // For each state, the index of the state from which it was first reached, and the action that
+    // led to it.
     let mut trail: Vec<(u32, Action)> = vec![(0, Action::AdvanceTime)];
     let mut first = World::new(&mut table);
     for action in bounds.prelude {

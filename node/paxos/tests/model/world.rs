@@ -42,9 +42,9 @@ pub struct World {
     declared: [u16; SLOTS_MAX],
     /// For each quorum read in progress, the last slot that its result must include.
     floors: [u8; READS_MAX],
-    /// A node that has read its store for a client, and will check its lease later: the index of
-    /// the node, and the ballot under which it read. Recorded only if the store was missing a
-    /// chosen entry, because only then can the read be stale.
+    /// A leased read in progress: the index of a node that has read its store and will check its
+    /// lease later, and the node's ballot at the time of the read. Recorded only if the store was
+    /// missing a chosen entry, because only then can the read be stale.
     pending_read: Option<(u8, Ballot)>,
     ballots: u8,
     batches: u8,
@@ -246,9 +246,9 @@ impl World {
         if world.ballots > table.bounds.ballots {
             return None;
         }
-        // Once the last ballot has started, some state no longer has an effect and can be ignored.
-        // This does not apply with configuration changes, because leaders then start additional,
-        // uncounted ballots.
+        // Once the model's last allowed ballot has started, some node state can no longer have an
+        // effect, so the search can ignore it. This does not apply to models with configuration
+        // changes, where leaders start additional ballots that do not count toward the bound.
         let is_last = world.ballots == table.bounds.ballots && self.ballots < world.ballots;
         if is_last && table.bounds.changes.is_empty() && table.bounds.reduced {
             world.set_last_ballot(table)?;
@@ -272,8 +272,8 @@ impl World {
         (self.nodes != before).then_some(Ok(()))
     }
 
-    /// Tells all nodes that no other ballot will start. From then on, the exact numbers of their
-    /// earlier ballots no longer matter.
+    /// Tells all nodes that no further ballot will start. From then on, the search can ignore the
+    /// exact numbers of their earlier ballots.
     fn set_last_ballot(&mut self, table: &mut StateTable) -> Option<()> {
         let promised = self.node_indices(table).map(|at| table.view(self.nodes[at]).promised);
         let last = promised.max()?;
@@ -347,7 +347,8 @@ impl World {
         below.filter(is_stop).count() as u32
     }
 
-    /// Ages a leader's earlier heartbeats, and the grants for them, by one heartbeat.
+    /// Increments the age of a leader's earlier heartbeats, and of the grants that reply to them.
+    /// Age is the number of heartbeats sent since.
     fn age(&mut self, at: usize, table: &mut StateTable) {
         let (own, oldest) = (NodeId(at as u32 + 1), table.heartbeats_in_flight_max());
         let mut sent = Vec::with_capacity(self.sent.len());
@@ -384,8 +385,9 @@ impl World {
         Some(Ok(()))
     }
 
-    /// Checks a new Accept. A ballot proposes only one value in a slot. It proposes a new
-    /// configuration only if no lower slot is open, and then proposes nothing above it.
+    /// Checks a new Accept against these rules: a ballot proposes only one value per slot, proposes
+    /// a new configuration only once all lower slots are chosen, and proposes nothing above that
+    /// configuration.
     fn check_accept(&self, number: u16, table: &StateTable) -> Result<(), String> {
         let Message::Accept { ballot, slot, value, .. } = &table.network.get(number).message else {
             return Ok(());
@@ -482,7 +484,8 @@ impl World {
                 receiver.preparing != Some(*ballot) || self.does_nothing(number, sent, table)
             }
             // An Accept has no effect if the acceptor has promised a higher ballot or already holds
-            // the entry. But if the disk is hung, a power failure may still lose that entry.
+            // the entry. Exception: if the acceptor's disk is hung, a power failure may still lose
+            // the entry, after which the Accept would have an effect again.
             Message::Accept { ballot, .. } => {
                 let (promised, hung) = (receiver.promised, receiver.hung);
                 promised > *ballot

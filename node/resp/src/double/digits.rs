@@ -1,8 +1,8 @@
 //! Generates the decimal digits of a float with the Grisu2 algorithm, from Florian Loitsch,
 //! "Printing floating-point numbers quickly and accurately with integers".
 //!
-//! The standard library always finds the shortest digit string. Grisu2, and therefore Redis,
-//! produces different digits for about one float in a thousand.
+//! We cannot use the standard library, which always finds the shortest digit string. Redis uses
+//! Grisu2, which produces different digits for about one float in a thousand.
 
 /// The number `digits` × 10^`exponent`.
 pub(super) struct Decimal {
@@ -30,7 +30,7 @@ static POWERS: [PowerOfTen; 80] = {
 };
 
 impl PowerOfTen {
-    /// Computes with 128 bits, and rounds to 64.
+    /// Computes 10^`decimal` with 128-bit precision, and rounds the mantissa to 64 bits.
     const fn new(decimal: i32) -> PowerOfTen {
         let mut wide: u128 = 1 << 127;
         let mut binary = -63;
@@ -75,7 +75,8 @@ impl Interval {
         let shift = mantissa.leading_zeros() as i32;
         let middle = mantissa << shift;
         let above = 1 << (shift - 1);
-        // Floats are twice as dense below a power of two.
+        // If the value is a power of two, the next lower float is only half as far away as the next
+        // higher one.
         let below = if fraction == 0 { above / 2 } else { above };
 
         let fraction_bits = |power: &PowerOfTen| shift - binary - power.binary - 64;
@@ -100,7 +101,7 @@ impl Decimal {
         let mut result = Decimal { digits: 0, exponent: exponent + first_power as i32 };
         // The place value of the result's last digit.
         let mut unit = 10u64.pow(first_power) << fraction_bits;
-        // The distances from `high`.
+        // The distance from `high` down to the result so far, to the float itself, and to `low`.
         let mut to_result = high;
         let mut to_middle = high - middle;
         let mut to_low = high - low;
@@ -109,7 +110,8 @@ impl Decimal {
         loop {
             result.digits = 10 * result.digits + to_result / unit;
             to_result %= unit;
-            // Redis accepts `low` itself only if it has no fractional digits.
+            // Stop once the result is inside the interval. As in Redis, a result equal to `low`
+            // counts only if no fractional digits have been generated yet.
             if to_result < to_low || (to_result == to_low && result.exponent >= exponent) {
                 break;
             }

@@ -1,6 +1,6 @@
 //! Communication between the processes of one gateway. Each process listens on the Unix socket
-//! `process-PID` in the data directory, which only their account can connect to. A connection
-//! carries a single one-byte request and one response.
+//! `process-PID` in the data directory, which only the gateway's Unix user can connect to. A
+//! connection carries a single one-byte request and one response.
 //!
 //! The processes may belong to different releases, so the protocol may only gain new requests, and
 //! new fields that have a default.
@@ -43,7 +43,7 @@ pub(super) struct Ports {
     pub(super) socket: Option<net::UnixListener>,
 }
 
-/// What this process shares with its siblings.
+/// What this process makes available to the other processes of the same gateway.
 pub(super) struct Offer {
     pub(super) status: Status,
     /// `None` once this process is draining.
@@ -56,7 +56,7 @@ pub(crate) struct Report {
     pub(crate) status: Status,
     #[serde(rename = "is_retired")]
     pub(super) is_draining: bool,
-    /// Set by the reader if it could not get a newer report.
+    /// Set by the requesting process if its latest request failed, so this is an older report.
     #[serde(skip)]
     pub(super) is_stale: bool,
     /// The `/metrics` output of this process alone.

@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use monitoring::metrics::Kind;
 use monitoring::metrics::gateway::{CLIENTS, REROUTING_CLIENTS, TABLE};
 
-/// The siblings' contribution to each series.
+/// What the gateway's other processes contribute to each metric series.
 #[derive(Default)]
 pub(super) struct Totals(BTreeMap<String, f64>);
 
 impl Totals {
-    /// Adds the counter increases between two `/metrics` outputs of a sibling. Its earlier counts
-    /// are omitted, because Prometheus would mistake them for new events.
+    /// Adds the counter increases between two consecutive `/metrics` outputs of another gateway
+    /// process. Counts from before the first output are omitted, because Prometheus would mistake
+    /// them for new events.
     pub(super) fn add_increases(&mut self, before: &str, now: &str) {
         let before = BTreeMap::from_iter(before.lines().filter_map(sample));
         for (series, value) in now.lines().filter_map(sample) {

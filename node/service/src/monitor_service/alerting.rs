@@ -1,5 +1,5 @@
 //! Alert delivery downstream of Prometheus: the Alertmanager configuration, delivery tracking and
-//! the heartbeat.
+//! the heartbeat that tells an external service that alerting works.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,8 +20,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 const BLIND_ALERT_INTERVAL: Duration = Duration::from_secs(10);
 const BLIND_ALERT_DURATION: Duration = Duration::from_secs(45);
 
-/// Resolves the receivers with the secrets file next to `access_file`. If that file is missing or
-/// corrupt, the error names an undefined variable.
+/// Substitutes the secrets from the file next to `access_file` into the alert receivers' settings.
+/// A missing or corrupt file is treated as empty, so the error then names an undefined variable.
 pub(crate) fn resolve(access: &Access, access_file: &Path) -> Result<Resolved> {
     let text = fs::read_to_string(access_file.with_file_name(SECRETS_FILE)).unwrap_or_default();
     let secrets: Secrets = serde_json::from_str(&text).unwrap_or_default();
@@ -124,8 +124,8 @@ impl Alerting {
         status
     }
 
-    /// Sends the heartbeat if it is due and an outage would result in a notification. Returns the
-    /// reason if the heartbeat is withheld or fails.
+    /// Requests the external heartbeat URL if that is due, but only while an outage would result in
+    /// a notification. Returns the reason if the heartbeat is withheld or fails.
     pub(super) fn send_heartbeat(
         &mut self,
         status: &AlertStatus,
@@ -141,7 +141,8 @@ impl Alerting {
         self.heartbeat.run(web::get(url))?.as_ref().err().map(ToString::to_string)
     }
 
-    /// Keeps the PaxosMonitorBlind alert firing. It resolves automatically once the calls stop.
+    /// Keeps the PaxosMonitorBlind alert firing. The alert resolves automatically once this is no
+    /// longer called.
     pub(super) fn report_blind(&mut self, access: &Access, problem: &str) {
         let alert = direct_alerts::monitor_blind(&self.cluster, problem);
         let alertmanagers = self.alertmanagers(access);

@@ -25,7 +25,7 @@ pub(super) struct Component {
     is_ready: bool,
     /// Why the last child process exited or failed to start. Cleared once the component is ready.
     failure: Option<String>,
-    /// The `err` field of the latest output line that had one.
+    /// The `err` field of the component's most recent log line that had one.
     last_error: watch::Sender<Option<String>>,
 }
 

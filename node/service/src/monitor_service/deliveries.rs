@@ -59,13 +59,15 @@ pub(super) struct Failures {
 impl Failures {
     pub(super) fn update(&mut self, counters: Counters) {
         for (name, now) in &counters {
-            // The counters are reset when the component restarts.
+            // Use the previous values only if no counter decreased. The counters are reset when
+            // Alertmanager or Prometheus restarts.
             let continues =
                 |it: &&Attempts| it.failed <= now.failed && it.succeeded <= now.succeeded;
             let before = self.counters.get(name).filter(continues).copied().unwrap_or_default();
             let failed = now.failed - before.failed;
             let succeeded = now.succeeded - before.succeeded;
-            // One failure plus one success is a successful retry.
+            // Equal numbers of failures and successes mean that a retry succeeded, so the receiver
+            // is not failing.
             if failed > succeeded {
                 self.failing.insert(name.clone());
             } else if succeeded > 0 {

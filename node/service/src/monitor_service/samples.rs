@@ -23,7 +23,8 @@ pub(super) async fn read(settings: &ComponentSettings) -> Option<Samples> {
     let current = |series: &str| format!("time() - timestamp({series}) < {age_max}");
     let (scraped, recorded) = (current("up"), current("cluster:up:sum"));
     let works = format!("{recorded} and on (cluster) {scraped}");
-    // A node that rejects this host is up, but has no samples.
+    // Require samples as well as `up`: a node that denies this host access to its metrics still has
+    // `up == 1`, but returns no samples.
     let read = format!("scrape_samples_scraped > 0 and up == 1 and {scraped}");
     let critical = current("ALERTS{severity='critical',alertstate='firing'}");
     Some(Samples {

@@ -17,8 +17,8 @@ use crate::service::{Service, read_access};
 /// How long the test alert fires on an external Alertmanager. Longer than the usual `group_wait`,
 /// because Alertmanager drops an alert that resolves before then.
 const EXTERNAL_ALERT_DURATION: Duration = Duration::from_secs(360);
-/// After the last result, wait this long for a retry, or for another receiver in the operator's own
-/// configuration file.
+/// Once every known receiver has a result, keep waiting this long for a retry, or for further
+/// receivers defined in an operator-supplied Alertmanager configuration.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) async fn send(
@@ -26,7 +26,7 @@ pub(crate) async fn send(
     settings: &MonitorSettings,
     within: Duration,
 ) -> Result<Vec<Delivery>> {
-    // The monitor may not have loaded the secrets from the last `up` yet.
+    // Give the running monitor time to load the secrets from the last `paxosctl up`.
     sleep(2 * MonitorService::POLL_INTERVAL).await;
     let access = read_access(&runner.access_file)?;
     let id = UNIX_EPOCH.elapsed()?.as_millis().to_string();
@@ -47,7 +47,8 @@ pub(crate) async fn send(
     let attempts = send_and_track(&own, &alert, &expected, within).await?;
     let error = runner.read_status().await?.alerts.and_then(|alerts| alerts.last_error);
     for (receiver, attempts) in attempts {
-        // Older Alertmanagers report success even if the mail server rejects the message body.
+        // Report email only as forwarded, not as delivered: older Alertmanagers report success even
+        // if the mail server rejects the message body.
         let success = if receiver == "email" {
             DeliveryOutcome::Forwarded
         } else {
@@ -55,7 +56,8 @@ pub(crate) async fn send(
         };
         let outcome = match attempts {
             Attempts { succeeded: 1.., failed: 0 } => success,
-            // The operator's own configuration file can have two receivers of the same kind, only
+            // With our generated configuration, a mix of failures and successes is a successful
+            // retry. In an operator-supplied one, it could be two receivers of the same kind, only
             // one of which works.
             Attempts { succeeded: 1.., .. } if !expected.is_empty() => success,
             Attempts { failed: 0, .. } => {
@@ -71,8 +73,8 @@ pub(crate) async fn send(
     Ok(results)
 }
 
-/// Sends the alert, and returns the delivery attempts made since then. `expected` is empty if the
-/// receivers are unknown.
+/// Sends the alert, and returns the delivery attempts made since then. `expected` lists the
+/// receivers to wait for, and is empty if they are unknown.
 async fn send_and_track(
     alertmanager: &Alertmanager,
     alert: &Value,

@@ -47,8 +47,7 @@ impl ConsensusThread {
                 self.connections.check_members(&next)?;
                 Change::Move { node, to }
             }
-            // The leader later checks that these are valid in combination with the unchanged
-            // settings.
+            // The leader later validates the new values together with the unchanged settings.
             MemberChange::Settings(admin::Settings { lease_ms, drift_percent, store_version }) => {
                 let lease_us = lease_ms.map(|ms| 1_000 * ms);
                 Change::Settings(ClusterSettings { lease_us, drift_percent, store_version })

@@ -25,13 +25,14 @@ impl Batches {
         bytes > self.bytes_max
     }
 
-    /// Whether the first parts of this request are already in batches. If so, it must not wait for
-    /// its client, because all other long writes are waiting for it.
+    /// Whether the first parts of this request are already in batches. If so, the request must not
+    /// be held until its client reads earlier replies, because all other long writes are waiting
+    /// for it.
     pub(in crate::data) fn has_begun(&self, id: RequestId) -> bool {
         self.long_write.is_some_and(|write| write.request == id)
     }
 
-    /// Whether a large write is in progress, whose execution will free a lot of client memory.
+    /// Whether a large write is in progress. Its execution will free a lot of client memory.
     pub(in crate::data) fn has_large_write(&self, clients: &ClientTable) -> bool {
         self.large_bytes() > 0 || self.long_writer(clients).is_some()
     }

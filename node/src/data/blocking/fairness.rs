@@ -1,9 +1,9 @@
 //! Serves nodes round-robin when their clients block on the same key. Without this, the leader's
 //! pop would always reach the log first.
 //!
-//! Every node applies every pop, so it knows each key's *losers*: the nodes whose last blocking pop
-//! found the key empty. While a key has losers, the other nodes delay waking their sleepers. A
-//! loser that misses its turn is forgotten, because its client has probably left.
+//! Every node applies every pop, and therefore knows each key's *losers*: the nodes whose last
+//! blocking pop found the key empty. While a key has losers, the other nodes delay waking their
+//! sleepers. A loser that misses its turn is forgotten, because its client has probably left.
 //!
 //! This state is not replicated. If it is wrong, a client is merely served slightly late or out of
 //! turn.
@@ -13,13 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use paxos::NodeId;
 use store::commands::Awaited;
 
-/// A node waits for a loser's pop for this multiple of its own write latency, clamped to the bounds
-/// below. The delay thus adapts to slow links and busy machines.
+/// How long a node delays its own pop to let another node go first, as a multiple of its write
+/// latency. The result is clamped to the bounds below. The delay thus adapts to slow links and busy
+/// machines.
 const DELAY_WRITES: u64 = 3;
 const DELAY_US_MIN: u64 = 10_000;
 const DELAY_US_MAX: u64 = 250_000;
-/// When there are this many losers, the node forgets all of them. This bounds their memory to about
-/// 1 MB.
+/// Maximum number of *losers* (nodes whose last pop found a key empty) to remember. At this limit,
+/// all of them are forgotten, which bounds their memory to about 1 MB.
 const LOSERS_MAX: usize = 16 * 1024;
 
 /// The node that proposed a pop.
@@ -32,7 +33,7 @@ pub(super) enum Origin {
 #[derive(Debug, Default)]
 pub(super) struct Fairness {
     losers: BTreeSet<(Awaited, Origin)>,
-    /// Keys whose sleepers are delayed, each with the time at which the delay expires.
+    /// Keys for which waking the waiters is delayed, each with the time at which the delay expires.
     delays: BTreeMap<Awaited, u64>,
 }
 
@@ -50,10 +51,12 @@ impl Fairness {
         self.delays.remove(&awaited).is_some()
     }
 
-    /// Call this when a key has elements for sleepers. Returns true if they must keep sleeping
-    /// because it is another node's turn. `write_us` is the latency of this node's last write.
+    /// Call this when a key has elements for sleeping commands. Returns true if the commands must
+    /// keep sleeping because it is another node's turn. `write_us` is the latency of this node's
+    /// last write.
     pub(super) fn delays_wake_up(&mut self, awaited: Awaited, now_us: u64, write_us: u64) -> bool {
-        // `ThisNode` sorts before all other nodes.
+        // `ThisNode` sorts before all other nodes, so there is no delay if this node is a loser
+        // too.
         let is_delayed = matches!(self.first_loser(awaited), Some(Origin::Other(_)));
         if is_delayed {
             let delay_us = (DELAY_WRITES * write_us).clamp(DELAY_US_MIN, DELAY_US_MAX);
@@ -66,7 +69,8 @@ impl Fairness {
         !self.delays.is_empty()
     }
 
-    /// Returns the keys whose delay has expired, and forgets their losers.
+    /// Returns the keys whose delay has expired, and forgets which nodes were waiting for a turn on
+    /// them.
     pub(super) fn take_overdue(&mut self, now_us: u64) -> Vec<Awaited> {
         let overdue = self.delays.iter().filter(|(_, until_us)| **until_us <= now_us);
         let overdue: Vec<Awaited> = overdue.map(|(awaited, _)| *awaited).collect();

@@ -29,13 +29,13 @@ pub(super) struct Waiter {
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     by_client: FxHashMap<ClientId, Waiter>,
-    /// Maps key and ticket to the client and the key's position in its command. A waiter keeps its
-    /// queue entries while it is awake.
+    /// Maps (key, ticket) to the waiting client and the key's position in that client's command. A
+    /// waiter keeps its queue entries while it is awake.
     queues: BTreeMap<(Awaited, u64), (ClientId, usize)>,
     /// The sleeping waiters, by deadline. Every other waiter is an ordinary request that is held,
     /// being read, or in a batch.
     deadlines: BTreeSet<(u64, ClientId)>,
-    /// For each client whose writes woke waiters, the number of those that are still awake.
+    /// For each client whose writes woke waiters, how many of these waiters are still awake.
     caused_counts: FxHashMap<ClientId, usize>,
     last_ticket: u64,
 }
@@ -44,7 +44,8 @@ pub(super) struct Waiters {
 pub(super) struct Woken {
     /// The woken clients, each with the error to send to it, if any.
     pub(super) clients: Vec<(ClientId, Option<Reply>)>,
-    /// The log time at which the key may wake more clients without a write.
+    /// The log time at which the key may become ready for more clients even if it is not written
+    /// to.
     pub(super) alarm_ms: Option<u64>,
 }
 
@@ -108,8 +109,8 @@ impl Waiters {
         self.caused_counts.contains_key(&id)
     }
 
-    /// Adds a waiter to the queues of its keys. `store` must contain all writes that preceded its
-    /// arrival.
+    /// Adds a waiter to the queues of its keys. `store` must contain all writes that preceded the
+    /// waiter's arrival.
     pub(super) fn enqueue(&mut self, id: ClientId, store: &Store) {
         let Some(waiter) = self.by_client.get_mut(&id) else { return };
         if waiter.command.spec.is_read() {
@@ -131,7 +132,7 @@ impl Waiters {
 
     pub(super) fn wake(&mut self, id: ClientId, cause: Option<ClientId>) -> Option<&Waiter> {
         let waiter = self.by_client.get_mut(&id)?;
-        // A read changes nothing, so the client that woke it need not wait for it.
+        // A woken read changes nothing, so the writer that woke it does not have to wait for it.
         let cause = cause.filter(|_| waiter.command.spec.is_write());
         waiter.cause = cause;
         self.deadlines.remove(&(waiter.deadline_us, id));
@@ -164,8 +165,8 @@ impl Waiters {
         self.deadlines.contains(&(self.by_client[&id].deadline_us, id))
     }
 
-    /// Whether older waiters need all elements of one of this new pop's keys. A woken pop was
-    /// already given its turn by [`Waiters::woken_by`].
+    /// Whether running this new pop would take an element that an older waiter needs. Returns false
+    /// for a woken pop, because [`Waiters::woken_by`] has already given it its turn.
     pub(super) fn would_overtake(&self, waiter: &Waiter, store: &Store, log_ms: u64) -> bool {
         if waiter.has_slept || !self.has_queues() {
             return false;
@@ -212,7 +213,8 @@ impl Waiters {
                     Readiness::WrongType => (0, None),
                     Readiness::Gone(error) => (usize::MAX, Some(error)),
                 };
-            // A waiter that is awake will take one of the elements.
+            // Waiters that are already awake count toward `count`, because each will take one of
+            // the elements.
             let queue = self.queues.range((awaited, 0)..=(awaited, u64::MAX)).take(count);
             let mut asleep =
                 queue.map(|(_, (id, _))| *id).filter(|id| self.is_asleep(*id)).peekable();

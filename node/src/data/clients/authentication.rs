@@ -1,4 +1,5 @@
-//! A connection's authenticated identities, and its barrier (`data/users.rs`).
+//! The identities that a connection has authenticated as, and its *barrier*, which defers a command
+//! until this node has an up-to-date copy of the users (`data/users.rs`).
 
 use store::commands::{self, ConnectionState};
 use store::resp::{Command, CommandBuf, Reply};
@@ -8,7 +9,8 @@ use super::{Call, Client, ClientId, Clients, RequestId, request_bytes};
 use crate::status::metrics::Op;
 
 impl Client {
-    /// Returns all identities that this connection may still depend on.
+    /// Returns the connection's current identity, and the earlier ones whose requests or
+    /// subscriptions may still be active.
     pub fn user_ids(&self) -> impl Iterator<Item = UserId> {
         self.previous_user_ids.iter().copied().chain([self.connection.user_id()])
     }
@@ -46,7 +48,8 @@ impl Clients {
         )
     }
 
-    /// Adds a barrier: a request without a reply, which defers `command` until it completes.
+    /// Adds a barrier: an internal request that has no reply. `command` is deferred until the
+    /// barrier completes.
     pub(in crate::data) fn add_barrier(
         &mut self,
         client_id: ClientId,

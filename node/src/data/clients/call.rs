@@ -22,8 +22,9 @@ impl<'a> Call<'a> {
         self.spec.keys(self.command).next().map(store::hash_slot)
     }
 
-    /// Whether this command is `WATCH`, which is confirmed like a read. Otherwise a follower would
-    /// watch from a stale slot, and `EXEC` would abort needlessly.
+    /// Whether this command is `WATCH`, which waits for the leader's confirmation like a read.
+    /// Otherwise a follower would start watching at a stale slot, and `EXEC` would abort
+    /// needlessly.
     pub fn is_watch(self) -> bool {
         matches!(self.spec.handler, Handler::Transaction(TransactionStep::Watch))
     }

@@ -1,5 +1,5 @@
-//! Tracks the current chunk of a gateway's upstream connection, from its announcement to its last
-//! frame.
+//! Tracks the current chunk (group of commands) on a gateway's upstream connection, from the
+//! gateway's announcement of the chunk to the last reply frame.
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ use crate::status::metrics::Op;
 #[derive(Debug)]
 pub(super) struct UpstreamChunk {
     chunk: Chunk,
-    /// The request for its first command. `None` until that command has passed validation.
+    /// The request for the chunk's first command. `None` until that command has passed validation.
     sequence: Option<Sequence>,
 }
 
 impl Client {
-    /// Returns the announced chunk that the next command will start.
+    /// Returns the chunk that the gateway has announced, if its first command has not arrived yet.
     pub(in crate::data) fn announced_chunk(&self) -> Option<&Chunk> {
         self.chunk.as_ref().filter(|it| it.sequence.is_none()).map(|it| &it.chunk)
     }
@@ -30,7 +30,8 @@ impl Client {
         self.chunk.as_ref().filter(|it| it.sequence == Some(sequence)).map(|it| &it.chunk)
     }
 
-    /// Call this for each new client request.
+    /// Attaches the announced chunk, if any, to this request. Call this for each new client
+    /// request.
     pub(super) fn begin_chunk(&mut self, sequence: Sequence) {
         if let Some(announced) = self.chunk.as_mut().filter(|it| it.sequence.is_none()) {
             announced.sequence = Some(sequence);
@@ -39,7 +40,7 @@ impl Client {
         }
     }
 
-    /// Call this for each completed request.
+    /// Discards the chunk that this request started, if any. Call this for each completed request.
     pub(super) fn forget_chunk(&mut self, sequence: Sequence) {
         self.chunk.take_if(|it| it.sequence == Some(sequence));
     }
@@ -61,8 +62,9 @@ impl Client {
             || self.may_cache_reply(sequence) != may_cache_others
     }
 
-    /// Whether frames for this request can be sent now. All requests that precede a request in the
-    /// log have completed, unless the upstream connection is closed.
+    /// Whether frames for this request can be sent now. For a request that is in the log, this is
+    /// false only if the upstream connection is closed, because all earlier requests have
+    /// completed.
     fn can_send_frames(&self, sequence: Sequence) -> bool {
         self.is_first(sequence) && !self.drops_replies
     }
@@ -91,7 +93,8 @@ impl Clients {
         }
         if !reply.is_complete() || reply.len_bytes() > self.table.room_for_reply_bytes(id.client_id)
         {
-            // The gateway then settles the chunk. Cached replies need no additional memory.
+            // Close the connection. The gateway then settles the chunk, and gets the reply from the
+            // reply cache, which needs no additional memory.
             return rule!(
                 UpstreamWithoutMemoryIsSettled,
                 self.table.close_upstream(id.client_id),
@@ -111,7 +114,7 @@ impl Clients {
         });
     }
 
-    /// Replies to a chunk that ended before its first command.
+    /// Tells the gateway that none of the chunk's commands were executed.
     pub(in crate::data) fn decline_chunk(&mut self, id: RequestId) {
         let frame = header(kind::REPLY, 0).to_vec();
         self.finish_uncounted(id, |client| {
@@ -141,8 +144,8 @@ impl ClientTable {
         self.update(id, |client| client.chunk = Some(chunk));
     }
 
-    /// Call this when the store has postponed a request. Does nothing unless this is an upstream
-    /// connection.
+    /// Notifies the gateway that the store has postponed a request. Does nothing unless this is an
+    /// upstream connection.
     pub(in crate::data) fn report_postponement(&mut self, id: ClientId) {
         let kind =
             self.get(id).and_then(|client| client.connection.upstream_kind).unwrap_or_default();

@@ -30,7 +30,8 @@ pub enum ClientRequest {
     Barrier,
     /// A gateway's request to open a session or settle a chunk.
     Session(SessionAction),
-    /// A gateway's chunk that consists only of further commands.
+    /// A gateway's chunk that has no separate first command, only blocks (commands or complete
+    /// transactions).
     Blocks,
 }
 

@@ -19,9 +19,10 @@ use store::resp::gateway::Position;
 const UNREAD_US_MAX: u64 = 60_000_000;
 /// Like `UNREAD_US_MAX`, for the last replies of a closing connection.
 const CLOSING_US_MAX: u64 = 10_000_000;
-/// This much of an unauthenticated client's memory is not counted, so that such clients cannot
-/// exhaust the memory of authenticated ones. The request and reply limits keep an unauthenticated
-/// client far below this value. Only a client that logged out with `RESET` can hold more.
+/// Each unauthenticated client may use this much memory without it counting toward the limit, so
+/// that such clients cannot starve authenticated ones. The request and reply limits keep an
+/// unauthenticated client far below this value. Only a client that logged out with `RESET` can hold
+/// more.
 const UNAUTHENTICATED_BYTES: usize = 32 << 10;
 /// A reply of this length is always allowed.
 const SHORT_REPLY_BYTES: usize = 4 << 10;
@@ -30,7 +31,7 @@ const PUSH_BYTES_MAX: usize = 32 << 20;
 /// Bounds of [`MemoryLimit::floor_bytes`].
 const FLOOR_BYTES_MIN: usize = 8 << 10;
 const FLOOR_BYTES_MAX: usize = 256 << 10;
-/// At the limit, a client that uses more memory than this cannot pipeline: its next request is read
+/// At the memory limit, a client that uses more than this cannot pipeline: its next request is read
 /// only after the pending ones complete.
 const PIPELINE_BYTES_MAX: usize = FLOOR_BYTES_MIN / 2;
 
@@ -40,19 +41,20 @@ pub struct MemoryLimit {
     bytes: usize,
     /// Number of clients that hold more than `FLOOR_BYTES_MIN`.
     holder_count: usize,
-    /// Memory used by all other clients.
+    /// Total memory of the clients that hold at most `FLOOR_BYTES_MIN`.
     small_bytes: usize,
     /// Memory used by all [`SharedBytes`], which is not attributed to any connection.
     shared_bytes: Arc<AtomicUsize>,
     /// The part of `bytes` that accounts for `shared_bytes`.
     counted_shared_bytes: usize,
-    /// The part of `shared_bytes` that is not counted, because it borrows unused memory from the
-    /// data limit.
+    /// The part of `shared_bytes` that does not count toward this limit, because it fits in the
+    /// unused part of the data limit.
     borrowed_bytes: usize,
     /// Whether the limit has been reached. Cleared once an eighth of the limit is free again.
     pub(super) is_reached: bool,
-    /// Whether the node may produce one long reply despite the memory limit. Set when there is no
-    /// connection to evict, because requests with long replies could otherwise wait forever.
+    /// Whether the node may produce one long reply despite the memory limit. This is set when there
+    /// is no connection left to evict, because requests with long replies could otherwise wait
+    /// forever.
     pub(super) allows_one_reply: bool,
     /// Whether the event loop must wake all connections so that they resume reading.
     relieved: bool,
@@ -64,14 +66,14 @@ pub struct MemoryLimit {
 pub(super) struct ClientMemory {
     /// Number of received bytes that belong to an incomplete request.
     partial_bytes: usize,
-    /// Minimum number of bytes still missing from that request.
+    /// Minimum number of bytes still missing from the incomplete request.
     announced_bytes: usize,
     /// This connection's contribution to `MemoryLimit::bytes`.
     pub(super) counted_bytes: usize,
     /// When bytes were last received from the client or sent to it.
     pub(super) progress_us: u64,
-    /// Like `progress_us`, but on the clock in `memory_pressure.rs`. Also advanced when the first
-    /// unread reply is produced.
+    /// Like `progress_us`, but measured with the clock in `memory_pressure.rs`. It is also updated
+    /// when a reply is produced for a client that had no unread replies.
     pub(super) active_us: u64,
 }
 
@@ -184,20 +186,23 @@ impl ClientTable {
         !self.limits_reading(id) || (self.is_below_memory_floor(client) && !is_long_pipeline)
     }
 
-    /// Whether the node reads only short requests from this client.
+    /// Whether the node reads only short requests from this client, because the memory limit is
+    /// reached.
     pub fn limits_reading(&self, id: ClientId) -> bool {
         self.memory.is_reached && !self.pressure.is_finisher(id)
     }
 
-    /// Records how many more bytes a client's incomplete request has announced.
+    /// Records how many more bytes a client's incomplete request needs, according to its length
+    /// headers.
     pub fn announced(&mut self, id: ClientId, bytes: usize) {
         if let Some(client) = self.get_mut(id) {
             client.memory.announced_bytes = bytes;
         }
     }
 
-    /// Whether the client is below the memory floor. Announced bytes count too, so that a long
-    /// request waits in its socket instead of using up a share.
+    /// Whether the client is below the memory floor, the allowance within which it is served even
+    /// at the limit. The missing bytes of an incomplete request count too, so that a long request
+    /// waits in the socket instead of using up the allowance.
     pub(super) fn is_below_memory_floor(&self, client: &Client) -> bool {
         client.memory.counted_bytes + client.memory.announced_bytes < self.memory.floor_bytes()
     }
@@ -212,7 +217,7 @@ impl ClientTable {
         self.bytes_below_floor(id).max(SHORT_REPLY_BYTES)
     }
 
-    /// Whether the memory limit allows this client a request with a short reply.
+    /// Whether the memory limit allows this client to run a request that has a short reply.
     pub fn has_memory_for_short_reply(&self, id: ClientId) -> bool {
         !self.memory.is_reached || self.bytes_below_floor(id) > 0
     }
@@ -316,7 +321,8 @@ impl MemoryLimit {
         self.is_reached
     }
 
-    /// Whether usage is far above the limit, which the replies to a single batch can cause.
+    /// Whether usage is far above the limit. The replies to a single batch can be enough to cause
+    /// this.
     pub fn is_far_above_limit(&self) -> bool {
         self.bytes / 3 * 2 > self.bytes_max
     }
@@ -326,8 +332,8 @@ impl MemoryLimit {
         SharedBytes::new(bytes, &self.shared_bytes)
     }
 
-    /// Sets how many bytes of [`SharedBytes`] are borrowed from the unused part of the data limit,
-    /// and recomputes the total.
+    /// Sets how many bytes of [`SharedBytes`] are charged to the unused part of the data limit
+    /// instead of this limit, and recomputes the total.
     pub(in crate::data) fn set_borrowed_bytes(&mut self, bytes: usize) {
         self.borrowed_bytes = bytes;
         self.count(0, 0);
@@ -347,9 +353,10 @@ impl MemoryLimit {
         self.subscriber_evictions
     }
 
-    /// Returns the memory floor: a client that uses less is served even at the limit. Clients get
-    /// equal shares of an extra quarter of the limit. The result is a power of two, because every
-    /// increase wakes all connections.
+    /// Returns the memory floor: a client that uses less is served even at the limit. An extra
+    /// quarter of the limit is divided equally among the clients for this. The result is rounded
+    /// down to a power of two so that it rarely changes, because every increase wakes all
+    /// connections.
     pub(super) fn floor_bytes(&self) -> usize {
         match (self.bytes_max / 4).saturating_sub(self.small_bytes) / self.holder_count.max(1) {
             share @ FLOOR_BYTES_MIN.. => 1 << share.min(FLOOR_BYTES_MAX).ilog2(),

@@ -11,19 +11,21 @@
 
 use super::{Client, ClientId, ClientTable};
 
-/// An active client makes progress at least once in this interval.
+/// A client counts as inactive if it makes no progress for this long.
 const NO_PROGRESS_US: u64 = 200_000;
 /// Like `NO_PROGRESS_US`, but applies while the node is executing requests, which may take longer.
-/// Given a quorum, at least one request completes within this time.
+/// As long as there is a quorum, at least one request completes within this time.
 const NO_PROGRESS_WHILE_BUSY_US: u64 = 2_000_000;
-/// A longer iteration is counted as this duration, because no client can make progress during it.
+/// An event-loop iteration advances the eviction clock by at most this much, because no client can
+/// make progress during a long iteration.
 const ITERATION_US_MAX: u64 = 50_000;
-/// A finisher must send this many bytes to count as making progress. Otherwise it could keep its
-/// role forever by trickling single bytes.
+/// The finisher (the one client allowed to complete a request at the memory limit) must send this
+/// many bytes to count as making progress. Otherwise it could keep its role forever by trickling
+/// single bytes.
 const PROGRESS_BYTES: usize = 64 << 10;
 /// The node never evicts a client that holds less memory than this, because that would free too
-/// little. With a higher threshold, thousands of such clients could keep the node at the limit
-/// forever.
+/// little. With a higher threshold, thousands of clients just below it could keep the node at the
+/// limit forever.
 const EVICTED_BYTES_MIN: usize = 512;
 
 #[derive(Debug, Default)]
@@ -32,8 +34,8 @@ pub(super) struct MemoryPressure {
     clock_us: u64,
     /// Monotonic time at which `clock_us` was last advanced.
     advanced_us: u64,
-    /// When the limit was reached, or when a client above the memory floor last made progress since
-    /// then.
+    /// When a client above the memory floor last made progress, or when the limit was reached,
+    /// whichever is later.
     progress_us: u64,
     /// Whether the node is evicting connections until half of the limit is free.
     is_evicting: bool,
@@ -47,8 +49,8 @@ struct Finisher {
     bytes: usize,
     progress_us: u64,
     has_progressed: bool,
-    /// Whether its request has fully arrived. The next finisher is chosen only after it is
-    /// executed.
+    /// Whether its request has fully arrived. The next finisher is chosen only after that request
+    /// is executed.
     is_complete: bool,
 }
 
@@ -78,8 +80,8 @@ impl ClientTable {
         self.pressure.progress_us = self.pressure.clock_us;
     }
 
-    /// Evicts at most one client, and returns it with the reason for its memory usage. Call this in
-    /// each iteration.
+    /// Evicts at most one client, and returns its ID and the reason why it used so much memory.
+    /// Call this in each iteration.
     pub fn evict(&mut self, now_us: u64) -> Option<(ClientId, &'static str)> {
         let passed_us =
             now_us.saturating_sub(std::mem::replace(&mut self.pressure.advanced_us, now_us));
@@ -100,7 +102,8 @@ impl ClientTable {
         let held = overdue.map(|(id, client)| (client.evictable_bytes(), id));
         let most = held.filter(|(bytes, _)| *bytes >= EVICTED_BYTES_MIN).max();
         if self.pressure.is_evicting && most.is_none() {
-            // A client with long replies will soon either read them or be evicted.
+            // Allow one long reply, unless a client still has long replies unread. That client will
+            // soon free memory, by reading them or by being evicted.
             let will_free =
                 |client: &Client| client.has_unsent() && !self.is_below_memory_floor(client);
             self.memory.allows_one_reply = !self.by_id.values().any(will_free);
@@ -115,7 +118,8 @@ impl ClientTable {
         Some((id, reason))
     }
 
-    /// Records the finisher's progress, and releases the role once its write is executed.
+    /// Records the progress of the finisher (the client allowed to complete its request), and
+    /// releases the role once its write is executed.
     fn track_finisher(&mut self) {
         let Some(mut finisher) = self.pressure.finisher.take() else { return };
         let Some(client) = self.get(finisher.id).filter(|client| !client.is_ending()) else {
@@ -141,8 +145,8 @@ impl ClientTable {
         self.pressure.finisher = Some(finisher);
     }
 
-    /// Picks the client that has waited longest with an incomplete request, preferring short
-    /// requests.
+    /// Picks the finisher: the client that has waited longest with an incomplete request. Short
+    /// requests are preferred.
     fn choose_finisher(&mut self) {
         if self.pressure.finisher.is_some() || self.memory.is_far_above_limit() {
             return;

@@ -1,6 +1,6 @@
-//! Tracks a connection's write that the store may postpone or has postponed
-//! (`design/long-requests.md`). During its dry run, the write is the connection's first held
-//! request.
+//! Tracks a write that the store may *postpone*, or has postponed: if the write runs out of steps,
+//! it is rolled back and must pass a dry run before it is retried (`design/long-requests.md`).
+//! During the dry run, the write is its connection's first held request.
 
 use rules::{required, rule};
 use store::Store;
@@ -50,7 +50,7 @@ impl Client {
         }
     }
 
-    /// Returns the arguments of the log command that precede a direct client's write.
+    /// Returns the leading arguments of the log command, which come before a direct client's write.
     pub(in crate::data) fn direct_head(&self, sequence: Sequence) -> CommandBuf {
         match self.postponement_of(sequence) {
             Some(Postponement::Possible) => SessionAction::Postponable(None).command(),
@@ -79,11 +79,12 @@ impl Client {
         }
     }
 
-    /// Whether requests must still be executed after the socket is gone, because a postponable
-    /// write kept them out of the log.
+    /// Whether the connection's requests must still be executed after its socket is gone. This
+    /// applies to requests that are not in the log yet only because they waited behind a
+    /// postponable write.
     pub fn outlives_socket(&self) -> bool {
         let is_delayed = self.postponement.is_some() && self.has_pipeline();
-        // Only a client that has already lost its socket drops replies without closing.
+        // A client that drops replies but is not closing must have lost its socket already.
         let has_rest = self.drops_replies && self.has_held();
         !self.closing && !self.connection.is_upstream() && (is_delayed || has_rest)
     }
@@ -99,8 +100,8 @@ impl Clients {
         }
     }
 
-    /// Sets the state and restarts the request's hold timeout, because time spent in a dry run is
-    /// not the cluster's fault.
+    /// Sets the postponement state and restarts the request's hold timeout. That timeout limits the
+    /// wait for the cluster, so time spent in a dry run must not count.
     fn set_postponement(&mut self, id: RequestId, state: Postponement) {
         let now_us = self.table.now_us;
         let Some(client) = self.table.get_mut(id.client_id) else { return };
@@ -108,7 +109,8 @@ impl Clients {
         client.restart_request(id.sequence, now_us);
     }
 
-    /// Holds a request for its dry run. If it already had one, rejects it and returns false.
+    /// Holds a request for its dry run. If the request has already passed a dry run, rejects it and
+    /// returns false.
     pub(in crate::data) fn postpone(
         &mut self,
         id: RequestId,
@@ -139,10 +141,10 @@ impl Clients {
         }
     }
 
-    /// Returns whether a dry run should continue. It continues only while this node would notice
-    /// its client disconnecting, because the write could otherwise be applied after that client's
-    /// newer writes. If this returns false, the request has either been completed or enters the log
-    /// now.
+    /// Returns whether a dry run should continue. It continues only as long as this node would
+    /// notice the client disconnecting. Otherwise the client could reconnect and send newer writes,
+    /// which the postponed write would then overwrite. If this returns false, the request has
+    /// either been completed or enters the log now.
     pub(in crate::data) fn continue_dry_run(
         &mut self,
         id: RequestId,

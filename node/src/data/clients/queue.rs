@@ -76,8 +76,8 @@ fn items_bytes(reply: &Reply) -> usize {
     items.iter().map(|item| size_of::<Reply>() + items_bytes(item)).sum()
 }
 
-/// The watched keys with their databases, each with the slot of its `WATCH`. The transaction aborts if a key was changed
-/// after this slot.
+/// The watched keys, by database and key, each with the slot at which it was watched. The
+/// transaction aborts if a key was changed after its slot.
 #[derive(Clone, Debug, Default)]
 pub struct Watches {
     keys: BTreeMap<(u8, Vec<u8>), u64>,
@@ -106,8 +106,9 @@ pub struct Exec {
     /// The watched keys. `None` until the `EXEC` is processed, because an earlier `WATCH` may still
     /// be pending.
     pub watches: Option<Watches>,
-    /// Whether only the further commands of its chunk add data. If so, the batch keeps its commands
-    /// for a retry.
+    /// Whether this transaction cannot grow the data set, but later commands in its chunk may. If
+    /// so, the transaction's commands are retained, so that it can be retried alone if the chunk is
+    /// rejected.
     pub begins_mixed_chunk: bool,
 }
 

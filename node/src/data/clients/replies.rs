@@ -66,7 +66,7 @@ pub(super) struct ReplyQueue {
     request_bytes: usize,
     /// Expected size of the values in replies not yet produced.
     expected_bytes: usize,
-    /// Size of the replies that have to wait for replies to earlier requests.
+    /// Size of the *parked* replies, which have to wait for replies to earlier requests.
     parked_bytes: usize,
     pub(super) ready: ReplyBuffer,
     /// On an upstream connection, the number of bytes in `ready` that complete a partially sent
@@ -276,8 +276,8 @@ impl Client {
         self.replies.ready.push_shared(message);
     }
 
-    /// Marks a request as completed, and makes every reply ready that no longer waits for an
-    /// earlier one.
+    /// Marks a request as completed, and moves every reply that no longer waits for an earlier one
+    /// to the `ready` buffer.
     fn park(&mut self, sequence: Sequence, bytes: Vec<u8>) {
         self.set_stage(sequence, Stage::Waiting, 0);
         self.replies.completed_below = self.replies.completed_below.max(Sequence(sequence.0 + 1));
@@ -326,7 +326,8 @@ impl Client {
         self.replies.pending.len() > 1
     }
 
-    /// Whether this connection is below its own limits, so that the node may read from it.
+    /// Whether this connection is within the per-connection limits, so that the node may read from
+    /// it.
     pub fn has_room(&self) -> bool {
         self.replies.pending.len() < PENDING_MAX
             && self.replies.request_bytes < REQUEST_BYTES_MAX
@@ -353,7 +354,8 @@ impl Client {
         self.replies.ready.shared_bytes()
     }
 
-    /// Memory used by pending requests, and by replies that are expected or parked.
+    /// Memory used by pending requests, by their expected replies, and by replies that wait for
+    /// earlier ones.
     pub(super) fn pending_bytes(&self) -> usize {
         let ReplyQueue { pending, request_bytes, expected_bytes, parked_bytes, .. } = &self.replies;
         pending.capacity() * size_of::<Pending>() + request_bytes + expected_bytes + parked_bytes

@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// Once a piece reaches this length, the next reply starts a new one.
 const PIECE_BYTES: usize = 256 << 10;
-/// A shorter message is copied, because each piece needs its own write to the socket.
+/// A message shorter than this is copied instead of shared, because each shared piece needs a
+/// separate write to the socket.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 
 /// A message shared by many clients. The memory limit counts it once, until it has been sent to the

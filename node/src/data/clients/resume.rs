@@ -7,7 +7,7 @@ use store::{Users, commands};
 use super::call::{Call, OwnedCommand};
 use super::{Clients, RequestId};
 
-/// The commands for [`Resumption::names`].
+/// The subscribe command for each list in [`Resumption::names`].
 const COMMANDS: [&[u8]; 3] = [b"subscribe", b"psubscribe", b"ssubscribe"];
 
 /// A [`Resumption`] whose names are expressed as subscribe commands, so that the same permissions
@@ -25,7 +25,8 @@ impl Resume {
     pub fn new(Resumption { position, seen_count, names }: Resumption, bytes: usize) -> Resume {
         let mut commands = Vec::new();
         for (command, mut names) in COMMANDS.into_iter().zip(names) {
-            // The log would count a duplicate name twice.
+            // Remove duplicates, which would otherwise be counted twice in the replicated
+            // subscriber counts.
             names.sort_unstable();
             names.dedup();
             if !names.is_empty() {

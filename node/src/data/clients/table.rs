@@ -16,7 +16,7 @@ pub struct ClientTable {
     dirty: Vec<ClientId>,
     pub memory: MemoryLimit,
     pub(super) pressure: MemoryPressure,
-    /// When the data side was last called.
+    /// Monotonic time of the latest call into the data side.
     pub(in crate::data) now_us: u64,
 }
 
@@ -37,7 +37,7 @@ impl ClientTable {
 
     pub(in crate::data) fn remove(&mut self, id: ClientId) -> Option<Client> {
         let mut client = self.by_id.remove(&id)?;
-        // This may free shared messages, so do it before updating the memory total.
+        // Closing may free shared messages, so close before updating the memory total.
         client.close_now();
         self.memory.count(client.memory.counted_bytes, 0);
         Some(client)
@@ -98,7 +98,8 @@ impl ClientTable {
         Some(result)
     }
 
-    /// Like [`ClientTable::change`], for replies.
+    /// Like [`ClientTable::change`], for adding a reply. Also records the progress that eviction
+    /// decisions depend on.
     pub(super) fn add_output<T>(
         &mut self,
         id: ClientId,
@@ -111,7 +112,7 @@ impl ClientTable {
         }
         let clock_us = self.pressure.clock_us();
         self.change(id, |client| {
-            // A client's read timeout starts with its first unread reply.
+            // The time that a client has to read its replies starts with the first unread one.
             if !client.has_unsent() {
                 client.memory.active_us = clock_us;
             }

@@ -11,8 +11,8 @@ use store::resp::gateway::{Frame, Status};
 use super::{Client, ClientId, ClientTable, Clients, RequestId};
 use crate::status::metrics::{Code, Op};
 
-/// Maximum number of unsent bytes that a dismissed upstream connection keeps. If finishing a
-/// partially sent frame takes more, no [`Frame::Close`] is sent.
+/// Maximum number of unsent bytes to retain when the node dismisses a gateway's client. If
+/// finishing a partially sent frame takes more, no [`Frame::Close`] is sent.
 const DISMISSED_BYTES_MAX: usize = 64 << 10;
 
 fn bytes_of(frame: &Frame<'_>) -> Vec<u8> {
@@ -83,8 +83,9 @@ impl ClientTable {
         }
     }
 
-    /// Closes an upstream connection after the frames that are ready. Call this before rejecting a
-    /// request that another node might accept. Does nothing for other connections.
+    /// Closes an upstream connection once the frames that are ready have been sent, so that the
+    /// gateway tries another node. Call this before rejecting a request that another node might
+    /// accept. Does nothing for other connections.
     pub fn close_upstream(&mut self, id: ClientId) {
         if rule!(UpstreamClosesInsteadOfRejecting, self.is_upstream(id)) {
             self.change(id, |client| client.close_after(b""));
@@ -92,13 +93,15 @@ impl ClientTable {
         }
     }
 
-    /// Deliberately closes a connection, without replying to any more requests.
+    /// Closes a connection without replying to any more requests. A gateway does not reroute the
+    /// client, but disconnects it.
     pub fn dismiss_now(&mut self, id: ClientId) {
         self.change(id, Client::dismiss_now);
         self.progressed(id);
     }
 
-    /// Deliberately closes a connection. Its last request must already have its reply.
+    /// Closes a connection after its replies. A gateway does not reroute the client, but
+    /// disconnects it. The last request must already have its reply.
     pub fn dismiss_after_replies(&mut self, id: ClientId) {
         self.send_frame(id, &Frame::Close);
         self.close_after_replies(id);

@@ -9,8 +9,8 @@ use super::ring::Ring;
 use super::subscribers::{Subscribers, encode};
 use crate::data::clients::{ClientId, Resume};
 
-/// Maximum pattern-matching work for one subscriber, because all other clients wait in the
-/// meantime.
+/// Maximum pattern-matching work to find one subscriber's missed messages. It is limited because
+/// all other clients wait in the meantime.
 const COMPARISONS_MAX: usize = 1 << 25;
 
 /// Returns the missed frames for a client whose subscriptions have been restored. Returns `None` if

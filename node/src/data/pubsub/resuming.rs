@@ -16,14 +16,16 @@ use crate::data::clients::{ClientId, ClientTable, Clients, RequestId, Resume, St
 
 /// Interval between position updates to a subscriber, provided the log has advanced.
 const POSITION_US: u64 = 1_000_000;
-/// Like `POSITION_US`, while the ring is filling quickly.
+/// Like `POSITION_US`, but used while the ring buffer of recent messages is filling quickly.
 const URGENT_POSITION_US: u64 = 100_000;
 /// Approximate length of a position frame.
 const POSITION_BYTES: usize = 32;
-/// Scanning this many messages in the ring counts as one batch step.
+/// Scanning this many messages in the ring buffer is charged to the batch as one step (unit of
+/// work).
 const MESSAGES_PER_STEP: usize = 16;
 
-/// The last position announcement to all subscribers.
+/// When the subscribers were last sent their position in the message stream, and which position
+/// that was.
 #[derive(Debug, Default)]
 pub(super) struct Announcement {
     at_us: u64,
@@ -32,7 +34,7 @@ pub(super) struct Announcement {
 }
 
 impl PubSub {
-    /// Adds the update for a resuming subscriber to the open batch.
+    /// Adds the update of the subscriber counts for a resuming subscriber to the open batch.
     pub(in crate::data) fn request_resume(
         &mut self,
         clients: &mut Clients,
@@ -102,8 +104,8 @@ impl PubSub {
         clients.complete_frames(id, vec![frames]);
     }
 
-    /// Sends subscribers their current position. Call this on each tick, or an idle subscriber's
-    /// position would fall out of the nodes' rings.
+    /// Sends subscribers their current position in the message stream. Call this on each tick.
+    /// Otherwise an idle subscriber's position would become too old to resume from.
     pub(in crate::data) fn announce_position(&mut self, clients: &mut ClientTable) {
         let (position, quarter_count) = (self.ring.end(), self.ring.quarter_count());
         let last = &self.announcement;

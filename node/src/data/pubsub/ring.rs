@@ -13,8 +13,8 @@ use store::{Publication, Topic};
 
 /// Approximate memory overhead of a retained message.
 const MESSAGE_BYTES: usize = 128;
-/// A payload may use at most the ring's size divided by this, so that one huge message cannot evict
-/// all others.
+/// A single payload may use at most `1 / PAYLOAD_DIVISOR` of the ring, so that one huge message
+/// cannot evict all others.
 const PAYLOAD_DIVISOR: usize = 4;
 
 #[derive(Debug)]
@@ -22,8 +22,8 @@ pub(super) struct RetainedMessage {
     pub(super) position: Position,
     pub(super) topic: Topic,
     pub(super) channel: Box<[u8]>,
-    /// `None` if the payload was too long. Only this message's subscribers are then unable to
-    /// resume.
+    /// `None` if the payload was too long to retain. Subscribers that missed this message then
+    /// cannot resume, but others can.
     pub(super) payload: Option<Box<[u8]>>,
 }
 
@@ -75,7 +75,8 @@ impl Ring {
         self.bytes = 0;
     }
 
-    /// Call this if the store has lost messages. The whole gap occupies one position.
+    /// Records a gap. Call this if the store has dropped messages. The whole gap occupies one
+    /// position.
     pub(super) fn push_gap(&mut self) {
         self.end = next_position(self.end);
         self.added_bytes += self.bytes_max;

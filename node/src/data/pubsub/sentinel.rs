@@ -1,9 +1,9 @@
 //! The `+switch-master` message, with which Sentinel announces a new master. Each node generates it
 //! for its own subscribers, so it is not in the log.
 //!
-//! Most Sentinel clients do not authenticate, and such a client must neither write to the log nor
-//! receive messages from it. Their subscriptions are therefore kept separately and receive only
-//! this message.
+//! Most Sentinel clients do not authenticate, and unauthenticated clients must neither write to the
+//! log nor receive messages from it. Their subscriptions are therefore kept separately and receive
+//! only this message.
 
 use store::commands::SubscriptionChange;
 use store::{Publication, Topic};
@@ -12,7 +12,7 @@ use crate::data::clients::Call;
 use crate::data::name_index::entry_bytes;
 
 const CHANNEL: &[u8] = b"+switch-master";
-/// Lettuce subscribes to this pattern. No other pattern gets the message.
+/// The Lettuce client library subscribes to this pattern. No other pattern gets the message.
 const PATTERN: &[u8] = b"*";
 /// Maximum memory for an unauthenticated client's subscriptions: enough for a dozen channels.
 const UNAUTHENTICATED_BYTES_MAX: usize = 2 << 10;

@@ -9,7 +9,7 @@ use store::{Publication, Topic};
 use crate::data::clients::{ClientId, ClientTable};
 use crate::data::name_index::NameIndex;
 
-/// One index per topic.
+/// One index each for channels, patterns and shard channels.
 #[derive(Debug, Default)]
 pub(super) struct Subscribers([NameIndex; 3]);
 

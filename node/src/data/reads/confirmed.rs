@@ -10,16 +10,17 @@ use crate::data::clients::{ClientId, OwnedCommand, RequestId};
 #[derive(Debug)]
 pub(in crate::data) struct WaitingRead {
     pub(in crate::data) id: RequestId,
-    /// `None` for a barrier (`users.rs`).
+    /// `None` for a barrier, which only waits for an up-to-date copy of the users (`users.rs`).
     pub(in crate::data) command: Option<OwnedCommand>,
     pub(in crate::data) path: ReadPath,
     /// When the node started confirming the read.
     pub(in crate::data) accepted_us: u64,
     /// The leader's log time when the read was confirmed.
     pub(in crate::data) clock_ms: u64,
-    /// Set if the read found a key that has expired by `clock_ms` but not yet in the log. The read
-    /// is retried when this slot is applied. It must not wait for the expiry time itself: if the
-    /// slot renews the key, the leader proposes no time mark.
+    /// Set if the read found a key that has expired by `clock_ms` but not yet by the log's
+    /// timestamps. The read is retried when this slot is applied. It must not wait until the log
+    /// reaches the expiry time: if this slot extends the key's TTL, the leader never proposes an
+    /// entry to advance the log time.
     pub(in crate::data) retry_after: Option<Slot>,
     /// Set if the read turned out to be too long for the data thread.
     pub(in crate::data) is_long: bool,
@@ -95,7 +96,7 @@ impl ConfirmedReads {
         self.queues[Wait::Turn as usize].extend(ids);
     }
 
-    /// Returns the first read of each connection that is waiting for a new timestamp.
+    /// Returns the first read of each connection that is waiting for a newer timestamp in the log.
     pub(in crate::data) fn past_deadline(&self) -> impl Iterator<Item = &WaitingRead> {
         self.queues[Wait::TimeMark as usize].iter().filter_map(|id| self.reads.get(id)?.front())
     }

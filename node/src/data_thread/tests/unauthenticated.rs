@@ -42,8 +42,8 @@ async fn until_accepted(alone: &SingleNode, count: u64) {
     .await;
 }
 
-/// Advances the connections' clock. It cannot stay paused, because Tokio would then jump to the
-/// next timeout while the test waits for a socket.
+/// Advances Tokio's clock, which the connection tasks use. The clock cannot stay paused, because
+/// Tokio would then jump to the next timeout while the test waits for a socket.
 async fn skip(time: Duration) {
     tokio::time::pause();
     tokio::time::advance(time).await;
@@ -145,8 +145,8 @@ fn only_the_setting_allows_unauthenticated_access() {
     });
 }
 
-/// A user sends a write after many reads, and does not read the replies. When it resumes reading
-/// after being removed, the write must not be executed.
+/// A user sends a write after many reads, and does not read the replies. The user is then removed.
+/// When the client resumes reading, the write must not be executed.
 #[test]
 fn waiting_requests_of_a_removed_user_are_not_executed() {
     ["", "RESET\r\n"].into_iter().for_each(remove_user_with_waiting_requests);
@@ -171,9 +171,9 @@ fn remove_user_with_waiting_requests(last_request: &str) {
     });
 }
 
-/// Within one second, one address opens more connections than the limit allows. They must displace
-/// each other rather than an old Sentinel client, even if little room is left for unauthenticated
-/// clients.
+/// Within one second, one address opens more connections than the limit allows. These connections
+/// must evict each other rather than a long-connected Sentinel client, even if little room is left
+/// for unauthenticated clients.
 #[test]
 fn connection_flood_does_not_displace_an_old_client_from_another_address() {
     with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
@@ -227,8 +227,8 @@ fn user_can_read_the_error_after_an_oversized_command() {
     });
 }
 
-/// The connection limit is reached. A new client must displace the oldest unauthenticated client,
-/// but never an authenticated one.
+/// The connection limit is reached. A new client must evict the oldest unauthenticated client, but
+/// never an authenticated one.
 #[test]
 fn unauthenticated_clients_never_displace_users() {
     with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
@@ -256,8 +256,9 @@ fn unauthenticated_clients_never_displace_users() {
 }
 
 /// Idle unauthenticated clients from several addresses have used up the connection limit. An
-/// application opens all its connections at once, which makes its address the busiest. Its
-/// connections must still displace the idle clients, because they need only a quarter of the limit.
+/// application opens all its connections at once, so its address has the most connections. They
+/// must still evict the idle clients rather than each other, because they need only a quarter of
+/// the limit.
 #[test]
 fn new_connections_displace_idle_unauthenticated_clients_and_not_each_other() {
     with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
@@ -310,8 +311,8 @@ fn unauthenticated_client_without_a_complete_request_is_disconnected() {
 }
 
 /// Many new connections are waiting at once. The node must accept them only while the scheduler
-/// lets connections run, so that the event loop runs in between, and must do so in an
-/// unauthenticated client's turn.
+/// lets connection tasks run, so that the event loop is not starved. Accepting must be scheduled
+/// like the work of an unauthenticated client.
 #[test]
 fn new_connections_wait_for_the_event_loop_and_for_other_unauthenticated_clients() {
     const CONNECTIONS: u64 = 100;
@@ -339,7 +340,8 @@ fn new_connections_wait_for_the_event_loop_and_for_other_unauthenticated_clients
             let flood: Vec<_> = (0..CONNECTIONS).map(connect).collect();
             tokio::time::sleep(Duration::from_millis(50)).await;
             assert_eq!(received(), 0);
-            // This user waits behind the unauthenticated client, and must not wait for the flood too.
+            // This authenticated client waits behind the unauthenticated one, but must not wait for
+            // the connection flood too.
             let mut user = std::pin::pin!(scheduler.enter());
             let waker = &mut std::task::Context::from_waker(std::task::Waker::noop());
             assert!(user.as_mut().poll(waker).is_pending());
@@ -353,9 +355,9 @@ fn new_connections_wait_for_the_event_loop_and_for_other_unauthenticated_clients
     });
 }
 
-/// A password arrives before the node accepts its connection. It must not wait behind the other
-/// unauthenticated clients from its address, or the connections of a large pool would displace each
-/// other.
+/// A client's `AUTH` arrives before the node has accepted its connection. It must not wait behind
+/// the other unauthenticated clients from the same address, or the connections of a large pool
+/// would evict each other.
 #[test]
 fn early_auth_overtakes_unauthenticated_clients_from_the_same_address() {
     with_single_node(&FaultyDisk::new(1), async |alone, _ended| {
@@ -372,7 +374,8 @@ fn early_auth_overtakes_unauthenticated_clients_from_the_same_address() {
     });
 }
 
-/// Users who log out count as unauthenticated clients, so they cannot exceed that limit.
+/// Users who log out count as unauthenticated clients, so logging out cannot push the number of
+/// such clients over its limit.
 #[test]
 fn logout_displaces_an_unauthenticated_client_if_there_are_too_many() {
     crate::os::descriptors::raise_limit().expect("enough open files");

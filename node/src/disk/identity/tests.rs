@@ -230,8 +230,8 @@ fn start_is_counted_only_after_loading() {
     assert_eq!((next().starts, next().previous[0]), (2, process.nonce));
 }
 
-/// An old copy of the `starts` file may claim that no process has run on this disk. If the journal
-/// is also lost, the node would start with an empty one and forget its promises. The error must
+/// An old copy of the `starts` file may claim that the node has never started. If the journal is
+/// also lost, the node would start with an empty one and forget its promises. The error must
 /// therefore not suggest restoring the file.
 #[test]
 fn corrupt_starts_file_advises_a_rebuild_and_not_a_restore() {

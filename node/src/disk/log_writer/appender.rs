@@ -18,12 +18,13 @@ use crate::wire::{self, JournalRecord, PeerDisks};
 /// All records of one event-loop iteration. They are written together.
 #[derive(Debug)]
 pub struct Append {
-    /// Encoded on the sync thread, because encoding a large value is slow.
+    /// The records, not yet encoded. The sync thread encodes them, because encoding a large value
+    /// is slow.
     pub records: Vec<JournalRecord>,
     pub checkpoint: Bytes,
     /// The replica's journal position after the last record.
     pub position: Position,
-    /// Whether this group may use the reserved space if the disk is full.
+    /// Whether these records may use the journal's reserved space if the disk is full.
     pub must_write: bool,
     /// If set, the log was trimmed below this slot. Once this group is durable, the journal can
     /// delete segments that hold only earlier slots. The group includes a record of the trim;
@@ -51,9 +52,10 @@ fn encode(record: &JournalRecord) -> (u64, Vec<u8>) {
 }
 
 impl Append {
-    /// Takes the records out of `effects`, the result of one iteration, and adds new reports about
-    /// the peers' disks. Returns `None` if there is nothing to write. If there are reports but no
-    /// records, the caller must first set `effects.checkpoint` to [`Consensus::checkpoint`].
+    /// Takes the records out of `effects`, the result of one iteration, and adds the peers' new
+    /// reports of their durable voting state. Returns `None` if there is nothing to write. If there
+    /// are reports but no records, the caller must first set `effects.checkpoint` to
+    /// [`Consensus::checkpoint`].
     ///
     /// [`Consensus::checkpoint`]: crate::consensus::Consensus::checkpoint
     pub fn of(effects: &mut Effects, disks: &PeerDisks) -> Option<Append> {
@@ -96,7 +98,7 @@ pub struct SyncOutcome {
     /// Whether the disk had no space for a group of records. That group and all later ones remain
     /// queued.
     pub waits_for_space: bool,
-    /// Whether the disk is too full for writes that add data.
+    /// Whether the disk is too full for writes that increase the data size.
     pub full: bool,
 }
 
@@ -197,8 +199,9 @@ impl Appender {
         !self.journal.can_grow()
     }
 
-    /// Called when no records are queued. Writes a seal, and on the next call a redundant copy of
-    /// it, and prepares spare segments. Returns whether the thread should call this again soon.
+    /// Called when no records are queued. Writes a seal, which marks the last records as durable;
+    /// the next call writes a redundant copy of that seal. Also prepares spare segments. Returns
+    /// whether the thread should call this again soon.
     pub fn idle(&mut self) -> Result<bool, Error> {
         let has_written =
             ignore_disk_full(self.journal.seal())? || ignore_disk_full(self.journal.echo_seal())?;
@@ -217,7 +220,8 @@ impl Appender {
         let records: Vec<(u64, &[u8])> =
             records.iter().map(|(label, bytes)| (*label, &bytes[..])).collect();
         let group = Group { records: &records, checkpoint: &append.checkpoint };
-        // Groups are written in order, so this group may use the reserved space if a later one may.
+        // Groups are written in order, so if a later group is allowed to use the reserved space,
+        // this group must be allowed to use it too.
         let must_write = || append.must_write || self.waiting.iter().any(|later| later.must_write);
         match self.journal.append(group) {
             Err(error) if error.is_full() && must_write() => self.journal.append_reserved(group),

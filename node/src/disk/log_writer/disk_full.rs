@@ -5,15 +5,16 @@
 //! chosen to free space. A node with a full disk therefore participates if the leader needs it for
 //! a quorum, or if there has been no leader for 1.5 seconds.
 //!
-//! While such a node participates, the leader rejects writes that add data. The node still accepts
-//! those that were proposed earlier, because any new leader must complete them first.
+//! While such a node participates, the leader rejects writes that increase the data size. The node
+//! still accepts such writes if they were proposed earlier, because any new leader must complete
+//! them first.
 
 use paxos::{Now, Replica};
 
 use super::SyncState;
 
-/// After this long without a leader, a node with a full disk participates. This gives the other
-/// nodes enough time to elect a leader first.
+/// After this long without a leader, a node with a full disk participates in the protocol again.
+/// The delay gives the other nodes enough time to elect a leader without it.
 const LEADERLESS_US: u64 = 1_500_000;
 
 #[derive(Debug, Default)]

@@ -112,7 +112,7 @@ fn admits(state: &SyncState, message: &Message) -> bool {
 }
 
 /// A node with a nearly full disk processes messages whose values free space, and ignores messages
-/// whose values add data.
+/// whose values increase the data size.
 #[test]
 fn full_disk_admits_only_messages_that_add_no_data() {
     let accept = |command: &[&[u8]]| {
@@ -129,8 +129,8 @@ fn full_disk_admits_only_messages_that_add_no_data() {
     assert!(admits(&state, &accept(&[b"SET", b"k", b"v"])));
 }
 
-/// A node with a full disk that is needed for a quorum must accept new values, even if they add
-/// data. But it must not use the disk space reserved for deletions.
+/// A node with a full disk that is needed for a quorum must accept new values, even if they
+/// increase the data size. However, it must not use the disk space reserved for deletions.
 #[test]
 fn needed_node_with_a_full_disk_accepts_values_in_flight() {
     let value = write(1, &["SET", "key", "job"]);

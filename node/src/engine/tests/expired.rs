@@ -6,7 +6,8 @@ use paxos::{Ballot, Message, NodeId, Slot};
 use super::TestNode;
 use crate::data::clients::ClientId;
 
-/// Returns a leader whose key `short` has expired by its clock only, and a client.
+/// Returns a leader and a client. The key `short` has expired by the leader's clock, but not yet by
+/// the log's timestamps.
 fn leader_with_expired_key() -> (TestNode, ClientId) {
     let (mut node, client) = TestNode::single();
     node.submit(client, &[b"SET", b"short", b"v", b"PX", b"100"]);
@@ -16,7 +17,8 @@ fn leader_with_expired_key() -> (TestNode, ClientId) {
     (node, client)
 }
 
-/// Writes are throttled, but the leader must still propose the timestamp.
+/// Writes are throttled, but the leader must still propose the new timestamp that the read is
+/// waiting for.
 #[test]
 fn read_of_expired_key_does_not_wait_for_throttled_writes() {
     for (command, reply) in [
@@ -39,11 +41,12 @@ fn read_of_expired_key_does_not_wait_for_throttled_writes() {
     }
 }
 
-/// A client sends two reads at once, and only the first one needs the new timestamp. Meanwhile,
-/// another client creates the key `b`. If the first read sees `b`, the second one must see it too.
+/// A client sends two reads at once. Only the first one touches an expired key, and so has to wait
+/// for a new timestamp in the log. Meanwhile, another client creates the key `b`. If the first read
+/// sees `b`, the second one must see it too.
 #[test]
 fn later_read_sees_no_older_data_than_read_of_expired_key() {
-    // Another thread serves a read of 5,000 keys.
+    // A read of 5,000 keys is long enough to be served by a background thread.
     let many = [&[&b"EXISTS"[..], b"short"][..], &[&b"b"[..]; 5_000]].concat();
     for (first, reply) in [
         (&[&b"EXISTS"[..], b"short", b"b"][..], ":1\r\n"),
@@ -61,8 +64,9 @@ fn later_read_sees_no_older_data_than_read_of_expired_key() {
     }
 }
 
-/// The leader is deposed before its timestamp is chosen. The read, and a later read on the same
-/// connection, wait for the next leader. There is none, so both are rejected.
+/// A read of an expired key waits for a new timestamp, but the leader is deposed before that
+/// timestamp is chosen. The read, and a later read on the same connection, wait for the next
+/// leader. There is none, so both are rejected.
 #[test]
 fn deposed_leader_rejects_reads_waiting_for_a_timestamp() {
     let mut node = TestNode::new(3);

@@ -71,7 +71,7 @@ impl TestNode {
         self.last_round()
     }
 
-    /// Lets this follower learn that `INCR k` is chosen in its first open slot.
+    /// Lets this follower learn that `INCR k` is chosen in its first unapplied slot.
     fn learn_increment(&mut self) {
         let first = self.engine.first_unapplied();
         let values = vec![entry(head(), (first.0, 0), [["INCR", "k"]])];
@@ -104,8 +104,8 @@ fn overdue_read_at_follower_is_rejected() {
     }
 }
 
-/// A follower requests a read index from its leader n2 and then restarts. n2's reply reaches the
-/// new process, which must not use it for one of its own reads.
+/// A follower requests a read index from its leader n2 and then restarts. n2's reply arrives after
+/// the restart, and the follower must not use it for a new read.
 #[test]
 fn restarted_process_does_not_reuse_read_index_request_numbers() {
     let (mut previous, client) = follower(1);
@@ -118,8 +118,8 @@ fn restarted_process_does_not_reuse_read_index_request_numbers() {
     assert_eq!(node.read(client), b"$-1\r\n");
 }
 
-/// The reply for the second read arrives first, then the key changes, and then the reply for the
-/// first read arrives. The first read must not see newer data than the second.
+/// The read index for the second read arrives first, then the key changes, and then the read index
+/// for the first read arrives. The first read must not see newer data than the second.
 #[test]
 fn reads_of_a_connection_stay_in_order_if_replies_are_reordered() {
     let (mut node, client) = follower(0);
@@ -158,10 +158,12 @@ fn read_does_not_use_the_index_of_an_earlier_round() {
     assert_eq!(node.read_text(client), "$1\r\n1\r\n");
 }
 
-/// The leader would execute this follower's writes, but the follower could not reply to them.
+/// A follower that lags far behind rejects requests: the leader would execute its writes, but the
+/// follower could not apply them in time to reply.
 #[test]
 fn follower_that_is_far_behind_rejects_requests() {
-    // With a full disk, one missing slot is enough, even if the leader needs this follower.
+    // If the follower's disk is full, lagging by one slot is enough, even if the leader needs this
+    // follower for its quorum.
     for (is_full, leader_slot) in [(false, Slot(5_000)), (true, Slot(3))] {
         let (mut node, client) = follower(0);
         node.engine.set_can_accept(true, is_full);
@@ -175,7 +177,8 @@ fn follower_that_is_far_behind_rejects_requests() {
     }
 }
 
-/// A single missing slot can hold megabytes, which take a long time on a slow link.
+/// The follower is missing only one slot, but a slot can hold megabytes, which take a long time to
+/// transfer on a slow link.
 #[test]
 fn follower_stuck_on_one_slot_rejects_new_requests_but_leaves_no_write_in_doubt() {
     let (mut node, writer) = follower(0);

@@ -132,7 +132,8 @@ fn clients_that_read_nothing_are_evicted_while_a_writer_makes_progress() {
     assert_eq!(node.engine.data.store.peek(b"written").len(), WRITE_BYTES);
 }
 
-/// The node cannot notice a disconnect while it is not reading, so such connections accumulate.
+/// Connections whose long requests wait for memory accumulate, because the node cannot notice a
+/// disconnect while it is not reading.
 #[test]
 fn waiting_long_requests_do_not_use_up_the_share_of_short_ones() {
     let (mut node, normal) = TestNode::with_limit();

@@ -8,7 +8,7 @@ use store::resp::Reply;
 
 const HOLD_US: u64 = 1_000_000;
 
-/// Two requests on one connection are held, and only the first can be served later. The second must
+/// Two requests on one connection are held, and later only the first can be served. The second must
 /// be rejected once it has itself waited for the full timeout, regardless of how long the first one
 /// waited.
 #[test]
@@ -111,7 +111,8 @@ fn throttled_writers_are_held_to_the_allowed_rate() {
         }
     }
     assert_eq!(done + rejected, 300);
-    // The four sent batches and the open batch hold 25 writes, which are not rejected.
+    // On top of the allowed rate, 25 writes complete because they are already in the four sent
+    // batches and the open batch.
     assert!((100..140).contains(&done), "{done} writes completed within the one-second timeout");
 
     node.engine.throttle_writers(None);

@@ -104,7 +104,7 @@ fn lua_loop_stops_when_its_task_is_canceled() {
     node.engine.data.finish_task(thread.join().unwrap());
 }
 
-/// A closed connection does not count against the memory limit, so its reads must not stay queued
+/// A closed connection no longer counts toward the memory limit, so its reads must not stay queued
 /// behind a long read.
 #[test]
 fn reads_of_a_closed_connection_are_dropped() {
@@ -139,7 +139,7 @@ fn replies_use_the_protocol_of_their_requests() {
 }
 
 /// `WAIT` needs the slot of a client's last write. A read joins a batch if its client has an
-/// unfinished write, but it must not count as a write.
+/// unfinished write, but the read's slot must not be recorded as the last write.
 #[test]
 fn read_in_a_batch_is_not_the_last_write_of_its_client() {
     let (mut node, client) = TestNode::single();
@@ -154,9 +154,9 @@ fn read_in_a_batch_is_not_the_last_write_of_its_client() {
     assert_eq!(Slot(last_write_slot), write_slot);
 }
 
-/// Four clients write 4 MB each, and each of the 16 parts takes two seconds. A small write waits
-/// only for the part in flight. The large writes are not rejected, even though they wait longer
-/// than `hold_ms`.
+/// Four clients write 4 MB each. The writes are split into 16 parts in total, and each part takes
+/// two seconds. A small write waits only for the part in flight. The large writes are not rejected,
+/// even though they wait longer than `hold_ms`.
 #[test]
 fn small_write_overtakes_large_writes_on_a_slow_link() {
     let (mut node, small) = TestNode::single();
@@ -233,8 +233,8 @@ fn reads_in_the_batch_of_a_write_get_their_values() {
     assert_eq!(node.read(client).len(), expected_bytes);
 }
 
-/// Reads of a large hash follow a write. If they joined its batch, all their replies would be
-/// produced at once.
+/// Reads of a large hash are pipelined after a write. They must not join the write's batch, because
+/// all their replies would then be produced at once.
 #[test]
 fn reads_of_a_large_hash_wait_for_the_client() {
     const REQUESTS: usize = 200;
@@ -275,7 +275,8 @@ fn repeated_fields_count_against_client_memory() {
     }
 }
 
-/// A pattern is slow on each of many keys. All other long reads would wait for this `KEYS`.
+/// A pattern is slow to match on each of many keys. Without a limit on the total work, all other
+/// long reads would wait for this `KEYS`.
 #[test]
 fn keys_has_one_limit_for_all_its_comparisons() {
     let (mut node, client) = TestNode::single_with_steps(1_000_000);
@@ -329,7 +330,7 @@ fn unread_replies_do_not_slow_down_iterations() {
     assert_eq!(received.len(), REQUESTS * (VALUE_BYTES + "$1048576\r\n\r\n".len()));
 }
 
-/// The reply to `COMMAND INFO client client …` would fill the memory.
+/// Without an argument limit, the reply to `COMMAND INFO client client …` could exhaust memory.
 #[test]
 fn commands_that_bypass_the_store_have_an_argument_limit() {
     let (mut node, client) = TestNode::single();

@@ -48,8 +48,8 @@ impl TestNode {
     }
 }
 
-/// The node stops reading from clients at the memory limit, so idle clients must not be able to
-/// reach it.
+/// At the memory limit the node stops reading from clients, so idle clients must not hold enough
+/// memory to reach that limit.
 #[test]
 fn idle_client_releases_its_pipeline_memory() {
     let (mut node, client) = TestNode::single();
@@ -61,7 +61,8 @@ fn idle_client_releases_its_pipeline_memory() {
     assert!(node.engine.data.clients.table.memory.bytes() <= before);
 }
 
-/// The key `y` is still empty when the writes join their batch.
+/// The key `y` is still empty when the writes join their batch, so the size of their replies cannot
+/// be predicted.
 #[test]
 fn writes_that_return_a_renamed_value_stay_near_the_memory_limit() {
     let (mut node, greedy) = TestNode::single();
@@ -341,9 +342,9 @@ fn idle_connections_do_not_use_up_a_small_limit() {
     assert!(node.engine.data.clients.table.has_room(client));
 }
 
-/// PITFALLS 45: a client has sent half a command, and the node has stopped reading from it because
-/// slow disks caused the memory limit to be reached. The client cannot complete its command, so the
-/// node must not evict it while another client's write is in progress.
+/// PITFALLS 45: slow disks cause the memory limit to be reached, so the node stops reading from a
+/// client that has sent half a command. That client is not to blame for stalling, so the node must
+/// not evict it while another client's write is in progress.
 #[test]
 fn client_is_not_closed_while_the_node_does_not_read() {
     let mut node = TestNode::new(3);
@@ -434,8 +435,8 @@ fn client_whose_replies_were_dropped_gets_no_later_ones() {
     assert!(!node.engine.data.clients.table.get(client).expect("open").has_unsent());
 }
 
-/// `RENAME` keeps the memory of a value, so the next `SETRANGE` of the old name needs new memory.
-/// One transaction could otherwise add many times the allowed size.
+/// `RENAME` moves a value without freeing it, so the next `SETRANGE` of the old name allocates new
+/// memory. If that were not counted, one transaction could add many times the allowed size.
 #[test]
 fn renamed_values_count_as_additional_data() {
     let mut node = TestNode::with_store_room(64 * MIB);
@@ -501,8 +502,8 @@ fn client_that_leaves_replies_unread_is_closed_after_a_time_limit() {
     }
 }
 
-/// The node has briefly lost its leader, so the `EXEC` is held. It has already taken over its
-/// connection's watched keys.
+/// The node has briefly lost its leader, so the `EXEC` is held. The watched keys have already moved
+/// from the connection to the `EXEC`, and must still count as client memory.
 #[test]
 fn watched_keys_of_a_waiting_transaction_are_counted() {
     let (mut node, client) = TestNode::single();
@@ -518,8 +519,8 @@ fn watched_keys_of_a_waiting_transaction_are_counted() {
     assert!(node.engine.data.clients.table.memory.bytes() < 60_000);
 }
 
-/// A batch keeps these requests even if their connections close, so they must count toward its
-/// size.
+/// Reads and precomputed replies stay in memory with their batch even if their connections close,
+/// so they must count toward the batch's size.
 #[test]
 fn long_requests_fill_a_batch_even_if_they_are_not_in_the_log() {
     let key = [b'k'; 60_000];

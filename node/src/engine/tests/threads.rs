@@ -41,8 +41,8 @@ fn node_without_a_store_keeps_its_store_version() {
     assert_eq!(node.engine.data.store.version(), store::STORE_VERSION_NEWEST);
 }
 
-/// Waking a thread takes longer than applying a slot, so slots that no local client is waiting for
-/// wake the data thread only once per tick.
+/// Waking a thread takes longer than applying a slot. If no local client is waiting for the new
+/// slots, the data thread is therefore woken only once per tick.
 #[test]
 fn slots_of_other_nodes_wake_the_data_thread_once_per_tick() {
     let mut node = TestNode::new(3);

@@ -1,17 +1,19 @@
 //! The contents of the `applying` file, and the rules for attributing crashes to a request.
 //!
-//! Any crash can coincide with a request by chance. A request is therefore blamed only if several
-//! processes died while applying it and none has completed its slot since.
+//! Any crash can coincide with a request by chance. A request is therefore blamed only if the node
+//! died several times while applying it, and has not completed its slot since.
 
 use api::crash::{Cause, Crash, CrashReport, Position};
 use borsh::{BorshDeserialize, BorshSerialize};
 
 const VERSION: u64 = 1;
 pub(super) const NAME_BYTES: usize = 24;
-/// A request is blamed after this many panics, fatal signals or OOM kills.
+/// A request is blamed once the node has died this many times while applying it, from panics, fatal
+/// signals or OOM kills.
 const CRASHES_MIN: u64 = 2;
-/// A request is blamed after this many other kills. These count because the request may never
-/// finish, or a daemon such as `systemd-oomd` may kill the node.
+/// A request is blamed once the node has been killed this many times while applying it, other than
+/// by the OOM killer. Such kills count because an operator may be stopping a request that never
+/// finishes, or a daemon such as `systemd-oomd` may kill the node.
 const KILLS_MIN: u64 = 3;
 
 /// Codes for how a process terminated. Any other value is a signal number.
@@ -49,13 +51,13 @@ pub(super) struct Record {
     version: u64,
     applied_slot: u64,
     ending: u64,
-    /// How many processes died while applying `crashed`. Reset to 0 when that slot is applied.
+    /// How many times the node died while applying `crashed`. Reset to 0 when that slot is applied.
     crash_count: u64,
     applying: RecordedRequest,
     crashed: RecordedRequest,
     crash_ending: u64,
     uncertain_before_ms: u64,
-    /// The machine's state when the most recent process started.
+    /// The machine's state when the node last started.
     machine: Machine,
 }
 
@@ -85,7 +87,7 @@ impl Record {
         Some(record)
     }
 
-    /// Accounts for how the previous process terminated and prepares the record for a new one.
+    /// Accounts for how the node's previous run ended, and prepares the record for a new run.
     pub(super) fn begin_process(&mut self, machine: Machine, skipped: &[Position]) {
         let request = std::mem::take(&mut self.applying);
         let ending = match std::mem::replace(&mut self.ending, ending::KILLED) {
@@ -104,8 +106,8 @@ impl Record {
     fn count_crash(&mut self, request: RecordedRequest, ending: u64) {
         let is_kill = ending == ending::KILLED;
         let had_fault = self.crash_count > 0 && self.crash_ending != ending::KILLED;
-        // If an operator kills a crashing node, the kill must neither hide the cause nor confirm
-        // it.
+        // An operator may kill a node that keeps crashing. Ignore that kill, so that it neither
+        // replaces the recorded cause nor counts as another crash.
         if is_kill && (had_fault || self.crash().is_some()) {
             return;
         }
@@ -157,7 +159,8 @@ mod tests {
         PowerCut,
     }
 
-    /// Returns the report after a series of processes died while applying these slots.
+    /// Returns the report after the node died repeatedly, each time in the given way and while
+    /// applying the given slot.
     fn after(ends: &[(End, u64)]) -> CrashReport {
         let (mut record, mut machine) = (Record::new(0), Machine::default());
         for &(end, slot) in ends {

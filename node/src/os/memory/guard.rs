@@ -1,4 +1,5 @@
-//! Monitors how much memory is actually free. When it runs low, writes that add data are rejected.
+//! Monitors how much memory is actually free. When it runs low, writes that grow the data set are
+//! rejected.
 
 /// Caps the data size while free memory is low. The default value has no reserve, so it never
 /// imposes a cap.
@@ -15,7 +16,7 @@ pub struct MemoryGuard {
 #[derive(Clone, Copy, Debug)]
 struct DataCap {
     data_bytes_max: u64,
-    /// The lowest free memory seen since the node started rejecting writes that add data.
+    /// The lowest free memory seen since the cap was imposed.
     left_bytes: u64,
 }
 
@@ -77,8 +78,8 @@ impl MemoryGuard {
     fn evaluate(&mut self, data_bytes: u64, left_bytes: u64, log_is_large: bool) {
         self.left_bytes = Some(left_bytes);
         let reserve_bytes = if log_is_large { self.reserve_bytes / 2 } else { self.reserve_bytes };
-        // If the node holds little data, other processes are using most of the memory, and the node
-        // should still accept writes. The reserve is therefore never larger than the data.
+        // If the node holds little data, other processes must be using most of the memory, and the
+        // node should still accept writes. Therefore limit the reserve to the size of the data.
         let reserve_bytes = reserve_bytes.min(data_bytes);
         match &mut self.cap {
             None if left_bytes < reserve_bytes => {
@@ -108,8 +109,8 @@ impl MemoryGuard {
 #[derive(Debug, Default)]
 pub struct CopyGuard {
     reserve_bytes: u64,
-    /// Scripts are aborted when free memory drops below this value. Set at the first check after
-    /// they start.
+    /// Scripts are aborted when free memory drops below this value. It is set at the first check
+    /// after the scripts start.
     left_bytes_min: Option<u64>,
     next_check_us: u64,
 }

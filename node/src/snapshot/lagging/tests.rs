@@ -7,7 +7,8 @@ const MIB: u64 = 1 << 20;
 const EVERY: u64 = MIB;
 const TICK_US: u64 = 5_000;
 
-/// One slot is 1 KiB of log. The file covers no slot.
+/// Simulates a peer catching up while clients write. Each slot is 1 KiB of log, and the snapshot
+/// file covers no slots.
 struct Race {
     peer: LaggingPeer,
     share: LogShare,
@@ -138,7 +139,8 @@ fn writers_continue_slowly_if_the_link_is_very_slow() {
     assert_eq!(race.run(3_000, 1_000, 10 * MIB), Some(End::GivenUp));
 }
 
-/// Client values fill the queue, so that no part of the file gets through for a long time.
+/// Client writes fill the send queue, so that no part of the snapshot file gets through for a long
+/// time.
 #[test]
 fn log_is_kept_while_client_values_fill_the_queue() {
     let mut race = Race::new(1 << 30, 20 * MIB);
@@ -170,7 +172,8 @@ fn writers_are_not_throttled_for_a_disconnected_peer() {
     assert_eq!(race.peer.room_bytes, None);
 }
 
-/// A follower cannot throttle writers.
+/// A follower cannot throttle writes, so it must stop retaining the log once the peer's lag reaches
+/// the memory limit.
 #[test]
 fn follower_stops_keeping_the_log_at_the_limit() {
     let mut race = Race::new(16 * MIB, 20 * MIB);

@@ -18,16 +18,18 @@ use crate::snapshot::file::{Writer, remove_if_there};
 const SAVED_PREFIX: &str = "last-copy-";
 const PROVISIONAL_PREFIX: &str = "provisional-";
 const EXTENSION: &str = ".paxos";
-/// A provisional copy is written only if this many copies would fit, so that snapshots still have
-/// space.
+/// A provisional backup is written only if the disk has space for this many copies of the data, so
+/// that snapshots still fit.
 const PROVISIONAL_SPACE_FACTOR: u64 = 4;
 
-/// Returns the name of a saved state. `below` is the first slot that the node had not applied.
+/// Returns the file name for a backup of this node's state. `below` is the first slot that the node
+/// had not applied.
 pub(super) fn saved_name(below: Slot) -> String {
     format!("{SAVED_PREFIX}{}{EXTENSION}", below.0)
 }
 
-/// A state that was saved only because some voters were unreachable. It is not reported.
+/// A backup of this node's state that was written only as a precaution, because some voters were
+/// unreachable. It is not shown in the status.
 #[derive(Clone, Debug)]
 pub(super) struct Provisional {
     pub(super) below: Slot,
@@ -71,7 +73,7 @@ impl Listing {
     }
 }
 
-/// The file that a state is saved to.
+/// The kind of backup file that this node's state is saved to.
 pub(super) enum Target {
     Reported(Slot),
     Provisional(Provisional),
@@ -82,7 +84,7 @@ pub struct Task(pub(super) Action);
 pub(super) enum Action {
     List,
     Save(Box<Save>),
-    /// Renames a provisional copy to a reported one.
+    /// Renames a provisional backup, so that it is shown in the status.
     Report(Provisional),
     Remove(Vec<String>),
 }
@@ -136,14 +138,16 @@ impl Save {
             return Ok(());
         }
         let state = Engine::apply_tail(self.state, self.tail, self.now);
-        // Check first: a write that fills the disk would also block the journal.
+        // Check the free space first, because a write that fills the disk would also block the
+        // journal.
         let (needed, free) = (factor * state.store.memory_bytes() as u64, disk.free_bytes()?);
         if free < needed {
             let text =
                 format!("{name} needs {needed} bytes of free space, but only {free} are available");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
-        // The installation is waiting for this file, so it is written unthrottled.
+        // The installation of the received snapshot is waiting for this file, so it is written
+        // unthrottled.
         let (below, head) = (state.below, state.head());
         let mut writer = Writer::create_as(disk, &name, below, &head, &state.configuration, None)?;
         state.store.snapshot_chunks(|chunk| writer.chunk(chunk))?;
@@ -154,7 +158,7 @@ impl Save {
 fn report(disk: &dyn Disk, provisional: &Provisional) -> io::Result<()> {
     let name = saved_name(provisional.below);
     if disk.list()?.contains(&name) {
-        // Both files hold the state at the same slot.
+        // Both files hold the state at the same slot, so the provisional one is redundant.
         remove_if_there(disk, &provisional.name())?;
     } else {
         match disk.rename(&provisional.name(), &name) {

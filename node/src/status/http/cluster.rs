@@ -47,8 +47,8 @@ impl Endpoints {
             return Ok(json.clone());
         }
         let (endpoints, status) = (Arc::clone(self), self.latest_status.newest()?);
-        // This task holds the lock even if the client disconnects. Otherwise every new request
-        // would connect to all peers, and a flood of requests would exhaust the node's file
+        // The spawned task keeps the lock even if the client disconnects. Otherwise every new
+        // request would connect to all peers, and a flood of requests would exhaust the node's file
         // descriptors.
         let reading = tokio::spawn(async move {
             let samples = endpoints.read(&status).await;

@@ -16,7 +16,8 @@ pub(super) static CLUSTER: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// The runbook for all alerts. Each section's `id` is its alert name in lowercase, so that alerts
-/// can link to it. The original name is an `id` too, because Grafana links cannot convert case.
+/// can link to it. The name in its original case is an anchor too, because Grafana links cannot
+/// convert case.
 pub(super) static RUNBOOK: LazyLock<String> = LazyLock::new(|| {
     let mut events: Vec<Event> = Parser::new_ext(monitoring::RUNBOOK, Options::empty()).collect();
     for index in 0..events.len() - 1 {

@@ -52,7 +52,7 @@ impl Write for Rolling {
     }
 }
 
-/// Returns the file that the next process will append to, if any.
+/// Returns the log file that the node will append to when it next starts, if any.
 pub(crate) fn newest_file(dir: &Path) -> Option<PathBuf> {
     Some(path(dir, *numbers(dir).ok()?.last()?))
 }

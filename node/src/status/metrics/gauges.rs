@@ -58,8 +58,8 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus) {
     set_backup(e, status);
     // Remove the series of past members, whose last lag value could keep an alert firing.
     e.remove_gauges_with("peer");
-    // A member and its replacement may share a name. The replacement comes later in the list, so it
-    // wins.
+    // A member and its replacement may share a name. The replacement comes later in the list, so
+    // its values are the ones reported.
     for peer in &status.peers {
         let is_rejected = status.rejected.iter().any(|rejected| rejected.name == peer.name);
         let is_stale =

@@ -110,8 +110,8 @@ fn commands_for(store: &Store) -> &'static [&'static str] {
             "XINFO STREAM k FULL COUNT 0",
             "XINFO GROUPS k",
             "XREVRANGE k + -",
-            // The seed corpus contains this group. `XGROUP DESTROY` visits its consumers and
-            // pending entries.
+            // Streams in the seed corpus have a consumer group named `busy`. `XGROUP DESTROY`
+            // visits its consumers and pending entries.
             "XGROUP DESTROY k busy",
             "XGROUP CREATE k busy 0",
             "XREADGROUP GROUP busy ann COUNT 5 STREAMS k >",

@@ -11,7 +11,7 @@ use store::resp::{CommandBuf, Protocol, ReplyWriter};
 use store::{Applying, Limits, Sender, Store};
 
 const APPLYING: Applying = Applying { slot: 1, time_ms: 1_700_000_000_000, seed: 1 };
-/// The step limit is high enough for the deepest C recursion and for a `FLUSHALL`.
+/// The step limit is high enough to reach the maximum C call depth and to run a `FLUSHALL`.
 const LIMITS: Limits = Limits {
     data_bytes_max: 2 << 20,
     value_bytes_max: 64 << 10,

@@ -9,10 +9,10 @@ use crate::budget::Limit;
 use crate::keyspace::{DATABASES, KeyList};
 use crate::resp::{Command, CommandBuf};
 
-/// Commands longer than this are kept only in [`shortened`] form.
+/// Commands longer than this are recorded only in truncated form (see [`shortened`]).
 const UNSHORTENED_BYTES_MAX: usize = 64 << 10;
-/// Once a request's kept commands use this much memory, additional commands from scripts are
-/// dropped.
+/// Memory limit for the commands that one request records for `SLOWLOG` and `MONITOR`. Beyond it,
+/// further commands called by scripts are not recorded.
 const KEPT_BYTES_MAX: usize = 2 << 20;
 /// The limits for a shortened command, the same as in the Redis `SLOWLOG`.
 const ARGUMENTS_MAX: usize = 32;
@@ -52,7 +52,8 @@ impl fmt::Display for Databases {
 
 pub struct CallLog {
     clock_us: fn() -> u64,
-    /// A command's arguments are kept only if it takes at least this long.
+    /// A command's arguments are recorded (for `SLOWLOG` and `MONITOR`) only if it runs for at
+    /// least this long.
     keep_threshold_us: u64,
     calls: RefCell<Calls>,
     /// The keys accessed by read commands. `None` unless the client has `CLIENT TRACKING` enabled.
@@ -65,7 +66,7 @@ pub(super) struct Calls {
     pub(super) totals: SmallVec<[(&'static str, CommandTotals); 3]>,
     pub(super) hits: u64,
     pub(super) misses: u64,
-    /// In the order in which the commands started.
+    /// The commands recorded for `SLOWLOG` and `MONITOR`, in the order in which they started.
     pub(super) kept: Vec<KeptCall>,
     kept_bytes: usize,
     /// The total time of all commands.
@@ -105,7 +106,7 @@ impl CommandTotals {
     }
 }
 
-/// For requests that are not included in the statistics.
+/// Creates a call log for a request that is excluded from the statistics.
 impl Default for CallLog {
     fn default() -> CallLog {
         CallLog::new(|| 0, u64::MAX)
@@ -215,7 +216,7 @@ impl CallLog {
         outcome
     }
 
-    /// Records a command that required no work.
+    /// Records a command that was handled without doing any work, so there is nothing to time.
     pub fn note(&self, label: Label, call: (u8, Command<'_>)) {
         let _ = self.observe(label, call, || Ok::<(), ()>(()));
     }
@@ -240,8 +241,8 @@ impl CallLog {
 
 impl Calls {
     fn count(&mut self, name: &'static str, more: CommandTotals) {
-        // Comparing pointers is faster than comparing strings, and a duplicate entry for a name is
-        // not a problem.
+        // Comparing pointers is faster than comparing strings. At worst a name gets two entries,
+        // which are summed later anyway.
         match self.totals.iter_mut().find(|(known, _)| std::ptr::eq(*known, name)) {
             Some((_, totals)) => totals.add(more),
             None => self.totals.push((name, more)),

@@ -1,10 +1,9 @@
 //! Decodes the commands in a log entry. Some are internal commands that nodes generate themselves;
 //! their names never collide with client commands.
 //!
-//! The arguments of a gateway session command are `SESSION` and a [`SessionAction`]. A chunk
-//! continues with one argument that holds the replies that were computed locally for its
-//! transaction, one that holds its subsequent commands, and then the arguments of its first
-//! command.
+//! The arguments of a gateway session command are `SESSION` and a [`SessionAction`]. For a chunk,
+//! these are followed by one argument holding the locally computed replies of its transaction, one
+//! argument holding all commands after the first, and finally the first command's own arguments.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 
@@ -50,10 +49,11 @@ pub enum SessionAction {
     Open(SessionId),
     Chunk(ChunkHead),
     Settle(ChunkId),
-    /// Removes all sessions. It replaces a request that an operator chose to skip.
+    /// Removes all gateway sessions. It is applied in place of a request that an operator chose to
+    /// skip.
     Clear,
-    /// Precedes a direct client's write when the log contains no later write from that client, so
-    /// the store may postpone it. Written since store version 3.
+    /// A prefix that marks a direct client's write as safe to postpone, because the log contains no
+    /// later write from that client. Used since store version 3.
     Postponable(Option<DryRun>),
 }
 
@@ -71,25 +71,26 @@ pub enum ChunkKind {
     /// The command has had no dry run. Since store version 2, it is postponed if it needs too many
     /// steps.
     NoDryRun,
-    /// One attempt at a blocking command. After a null reply, the next attempt reuses the chunk
-    /// number.
+    /// One attempt at a blocking command. If the attempt finds no data (a null reply), the next
+    /// attempt reuses the chunk's sequence number.
     MayBlock,
-    /// The command completed in a dry run on a copy of the store, so it gets more steps. Requires
-    /// store version 2.
+    /// The command completed in a dry run on a copy of the store, so it gets a larger step budget.
+    /// Requires store version 2.
     DryRun(DryRun),
-    /// The first command is treated like a subsequent one, so the chunk may end before it. Requires
-    /// store version 3.
+    /// The first command gets no special treatment: as with any later command, the chunk may end
+    /// without executing it. Requires store version 3.
     Blocks,
 }
 
 /// The result of running a write on a copy of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DryRun {
-    /// The steps that the dry run used. The write is postponed again after twice as many, because
-    /// other writes may since have made it run forever.
+    /// The number of steps that the dry run used. The real execution is postponed again if it needs
+    /// more than about twice as many, because intervening writes may have turned it into an endless
+    /// loop.
     pub steps: u64,
-    /// The seed of the dry run. Drawing new random numbers for each attempt would bias a script
-    /// toward its short branches.
+    /// The dry run's random seed, which the real execution reuses. A new seed per attempt would
+    /// bias a script toward its cheap branches, because expensive attempts are rolled back.
     pub seed: u64,
 }
 
@@ -142,7 +143,8 @@ impl<'a> LoggedChunk<'a> {
 impl SessionAction {
     pub fn command(self) -> CommandBuf {
         match self {
-            // Pad, so that the write starts at the same argument as in a chunk.
+            // Pad with two empty arguments, so that the write starts at the same argument index as
+            // a chunk's first command.
             SessionAction::Postponable(_) => self.command_with(&[b"", b""]),
             _ => self.command_with(&[]),
         }
@@ -162,7 +164,7 @@ impl SessionAction {
 }
 
 impl ChunkHead {
-    /// The maximum number of bytes that a chunk adds to its commands and replies.
+    /// The maximum encoding overhead of a chunk in bytes, on top of its commands and replies.
     pub const OVERHEAD_BYTES: usize = 66;
 
     /// Returns the arguments that precede the first command. Each argument in `subsequent` is an

@@ -57,7 +57,8 @@ pub(super) fn needs_no_password(server: &dyn ServerView) -> bool {
     server.is_open() && server.users().is_empty()
 }
 
-/// Authenticates the connection. On failure, it keeps its previous user.
+/// Authenticates the connection. On failure, the connection stays authenticated as its previous
+/// user, if any.
 pub(super) fn authenticate_connection(
     context: &mut CommandContext<'_>,
     name: &[u8],

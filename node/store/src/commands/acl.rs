@@ -33,7 +33,8 @@ const SUBCOMMANDS: &[Spec] = &[
     local("acl|whoami", 2, FLAGS, |context, _| Ok(Reply::bulk(context.connection.user_name()))),
 ];
 
-/// The first part of a command that the user is not permitted to use.
+/// The first part of a request that the user's permissions deny: the command itself, a key or a
+/// channel.
 #[derive(Clone, Copy)]
 pub(super) enum Denial<'a> {
     Command(&'static str),
@@ -135,9 +136,9 @@ pub fn check_permissions(
     }
 }
 
-/// Returns a command that the gateway would replay after rerouting this connection but that
-/// `user_id` may not run. A node cannot exempt such commands from the ACL rules, because any client
-/// can pose as a gateway.
+/// After rerouting a connection to another node, the gateway replays commands such as `SELECT` to
+/// restore its settings. Returns one such command that `user_id` may not run, if any. A node cannot
+/// exempt them from the ACL rules, because any client can pose as a gateway.
 pub fn forbidden_setting(
     users: &Users,
     user_id: UserId,

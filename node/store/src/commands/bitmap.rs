@@ -256,8 +256,8 @@ fn charged_bitmap<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Outcome<&'a [u8]> {
     bitmap(db, key)
 }
 
-/// Truncates the result to the shorter string, since the rest is all zeros. This keeps a short
-/// source cheap.
+/// Bitwise AND. Truncates the result to the shorter operand, since the remaining bytes would be
+/// zero. This avoids a pass over a long result for a short source.
 fn and(result: &mut Vec<u8>, source: &[u8]) {
     result.truncate(source.len());
     for (byte, other) in result.iter_mut().zip(source) {

@@ -29,8 +29,8 @@ pub struct BlockingCall<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Awaited {
     pub key: KeyId,
-    /// Commands with the same key and pool share one [`Readiness`] and compete for the same
-    /// elements.
+    /// Identifies what the command waits for at this key. Commands with the same key and pool share
+    /// one [`Readiness`] and compete for the same elements.
     pub pool: u64,
 }
 
@@ -38,7 +38,8 @@ pub struct Awaited {
 pub enum Readiness {
     /// At most this many commands can be served. May be 0.
     For(usize),
-    /// Unless more writes arrive, no command can be served before this future log time.
+    /// Unless more writes arrive, no blocked command can be served before this future time (log
+    /// time, in milliseconds).
     At(u64),
     /// The command would fail, but a client that is already blocked stays blocked.
     WrongType,
@@ -116,7 +117,8 @@ impl Store {
 
     /// Returns true if the command would currently return a null reply.
     pub fn would_wait(&self, call: BlockingCall<'_>, now_ms: u64) -> bool {
-        // Make a single pass over the keys, because every node runs this for every pop in a chunk.
+        // Make a single pass over the keys, because every node runs this for each blocking pop in a
+        // gateway's chunk (batch of commands).
         if let Some(Blocks::TimeoutLast(kind) | Blocks::TimeoutFirst(kind)) = call.spec.blocks {
             return self.inspect(call.db, |view| {
                 call.keys()
@@ -130,8 +132,8 @@ impl Store {
 
     /// Returns the write, if any, that must be executed before this command blocks. This
     /// *announcement* creates the stream consumer or records that it is alive. It is the same
-    /// command without its timeout, so that no node counts its null reply as a blocked pop that
-    /// lost to another client.
+    /// command without its timeout, so that nodes do not mistake its null reply for a blocking read
+    /// whose entries another client took first.
     pub fn announcement(&self, call: BlockingCall<'_>, now_ms: u64) -> Option<CommandBuf> {
         let Some(Blocks::Streams) = call.spec.blocks else { return None };
         let request = call.stream_request()?;

@@ -1,5 +1,6 @@
-//! Groups the follow-up commands in a gateway's chunk into *blocks* before they enter the log. A
-//! block is a single command or a whole transaction, and a chunk can end only at a block boundary.
+//! Groups the pipelined commands in a gateway's chunk (a numbered batch of commands) into *blocks*
+//! before they enter the log. A block is a single command or a whole transaction, and a chunk can
+//! end only at a block boundary.
 
 use std::iter::Take;
 
@@ -19,8 +20,8 @@ pub enum Block<'a> {
     Data(&'static Spec, Command<'a>),
     /// A `SELECT` of this database.
     Select(u8, Command<'a>),
-    /// Everything from `MULTI` to `EXEC` as one [`Transaction`], with the table entries of the
-    /// queued commands.
+    /// Everything from `MULTI` to `EXEC` as one [`Transaction`], with the command table entry of
+    /// each queued command.
     Transaction(Vec<&'static Spec>, CommandBuf),
 }
 
@@ -34,7 +35,8 @@ impl Block<'_> {
     }
 }
 
-/// The state that determines which blocks from an upstream connection may be added to its chunk.
+/// The connection and cluster state needed to decide which of a gateway's pipelined commands may be
+/// executed as part of the same chunk.
 pub struct BlockReader<'a> {
     pub connection: &'a ConnectionState,
     pub user_id: UserId,
@@ -92,7 +94,7 @@ impl BlockReader<'_> {
     /// Runs the same checks that the node runs when a command arrives.
     fn accept<'c>(&self, encoded: &'c [u8]) -> Option<(&'static Spec, Command<'c>)> {
         let command = Command::decode(encoded);
-        // These bytes have not been through a parser, so the last argument may be truncated.
+        // The RESP parser has not validated these bytes, so the last argument may be truncated.
         let is_complete = command.words_after(command.len()).rest().encoded().is_empty();
         let spec = check(command).ok().filter(|_| is_complete)?;
         authorize(self.connection, spec, self.users).ok()?;

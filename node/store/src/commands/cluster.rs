@@ -122,7 +122,7 @@ fn myid(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Repl
     Ok(Reply::bulk(node_name(cluster, cluster.own_id)))
 }
 
-/// All nodes belong to one shard. Its ID is derived from node ID 0, which no node uses.
+/// All nodes belong to one shard. The shard ID is derived from node ID 0, which no node uses.
 fn myshardid(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     Ok(Reply::bulk(node_name(&context.server.cluster(), 0)))
 }

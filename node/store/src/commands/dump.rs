@@ -97,7 +97,7 @@ fn write_collection(view: View<'_>, collection: Collection<'_>, out: &mut Writer
         out.string(name)?;
         match rdb_type {
             HASH => out.string(value)?,
-            // The store encodes scores the same way as RDB.
+            // The store encodes scores the same way as RDB, so copy the bytes unchanged.
             SORTED_SET => out.bytes(value)?,
             _ => {}
         }
@@ -122,9 +122,10 @@ fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
     let existed = db.silently(|db| -> Outcome<bool> {
         let existed = db.delete(key)?;
         read_value(db, key, &mut input)?;
-        // An empty collection is invalid, and no key was created for it.
+        // Reject a payload with an empty collection, which we detect because no key was created for
+        // it.
         require(db.is_in_memory(key))?;
-        // All fields of a hash may have expired.
+        // The key may already be gone, if it is a hash whose fields have all expired.
         if db.exists(key)
             && let Some(expires) = expires
         {

@@ -22,7 +22,7 @@ pub struct Cost {
 
 impl Store {
     /// Applies one request from a log entry to the database `db`. The effect does not depend on the
-    /// size limit of `reply`, so nodes that the client is not connected to set the limit to 0.
+    /// size limit of `reply`, so every node except the one serving the client sets the limit to 0.
     /// `local_replies` holds the replies to the local commands in a transaction.
     pub fn apply_command(
         &mut self,
@@ -102,7 +102,8 @@ impl Store {
 
     fn reject(&self, command: Command<'_>, limit: Limit, log: &CallLog, reply: &mut ReplyWriter) {
         log.note_rejection(limit);
-        // Client libraries recognize a `BUSY` error by its first word.
+        // Do not wrap a `BUSY` error for a transaction, because client libraries recognize it by
+        // its first word.
         if command.name() == Transaction::NAME && limit != Limit::Busy {
             Transaction::discarded(&self.limit_error(limit)).write(reply);
         } else {
@@ -110,9 +111,10 @@ impl Store {
         }
     }
 
-    /// Runs a script or transaction on a copy of the store. Returns true if it would add data
-    /// without consuming any, or if it would run for long. The node checks this while disks are
-    /// full, because a request takes up journal space even if it is rejected when applied.
+    /// Dry-runs a script or transaction on a copy of the store. Returns true if it consumes no data
+    /// and either grows the store or exceeds a small budget. While disks are full, the node uses
+    /// this to reject such requests up front, because a logged request takes up journal space even
+    /// if it is rejected when applied.
     pub fn is_producer(&self, (Sender { user_id, db }, command): (Sender, Command<'_>)) -> bool {
         let log = CallLog::default();
         let request = Request::new(self.budget_for_read(BRIEF_STEPS), user_id, &log);
@@ -192,8 +194,8 @@ impl Store {
         Ok(steps_max - request.budget.steps_left())
     }
 
-    /// Returns an error if one of `keys` has expired according to the leader's clock but not yet in
-    /// log time.
+    /// Returns an error if one of `keys` has expired according to the leader's clock, but not yet
+    /// according to the timestamp of the last applied log entry.
     pub fn check_deadlines(
         &self,
         reading: Reading,

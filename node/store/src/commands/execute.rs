@@ -8,9 +8,9 @@ use crate::resp::{Command, Reply, ReplyWriter};
 use crate::spec::{Access, Handler, Spec};
 use crate::state::{Db, Execution, Outcome, Stop, Store, View, error};
 
-/// Looks up a command that exists in this store's version. The state machine must look up commands
-/// only through this function, so that it treats a newer command the same way as a binary that does
-/// not have it.
+/// Looks up a command, rejecting it if it is newer than the store version. The state machine must
+/// look up commands only through this function, so that a new binary treats such a command exactly
+/// like an old binary that lacks it.
 pub(super) fn find(store: &Store, command: Command<'_>) -> Result<&'static Spec, Reply> {
     let spec = check(command)?;
     check_version(spec, store.version()).map(|()| spec)
@@ -45,7 +45,8 @@ pub(super) fn run_found(
         store.atomically(|store| {
             let db = Access::to(Db { store, execution });
             budget.for_command(|| {
-                // A write may copy its arguments once, to build the new value.
+                // Reserve memory for one copy of the arguments, which a write may need to build the
+                // new value.
                 budget.hold(command.encoded().len())?;
                 write(spec.arguments(command), db, reply)
             })
@@ -78,8 +79,8 @@ pub(super) fn read(
 }
 
 /// Discards a failed command's partial reply from `start` onward and charges steps for it. These
-/// bytes do not count toward the reply size limits, so a script or transaction could otherwise copy
-/// them repeatedly for free.
+/// bytes do not count toward the reply size limits, so without this charge a script or transaction
+/// could generate large replies repeatedly for free.
 fn discard(view: View<'_>, start: usize, reply: &mut ReplyWriter) {
     const BYTES_PER_STEP: usize = 32;
     let bytes = reply.len_bytes() - start;

@@ -23,7 +23,7 @@ pub(super) const COMMANDS: &[Spec] = &[
 
 /// The cost of one pass over all registers.
 const PASS_STEPS: usize = 256;
-/// Above this many elements, one pass over all registers is faster than updating them element by
+/// Above this many elements, one pass over all registers is faster than a separate update for each
 /// element.
 const INCREMENTAL_ELEMENTS_MAX: usize = 8;
 

@@ -40,8 +40,8 @@ const SECTIONS: [(&str, Section); 11] = [
     ("Keyspace", |data| keyspace(&data.stats.databases)),
 ];
 
-/// The fields available to scripts, which are identical on all nodes. A script can write them to
-/// the store, so changing them requires a new store version.
+/// The `INFO` fields available to scripts, which are identical on all nodes. A script can write
+/// their values to the store, so changing these fields requires a new store version.
 const SCRIPT_SECTIONS: [(&str, ScriptSection); 6] = [
     ("Server", |_| lines(&[("redis_version", &REDIS_VERSION), ("redis_mode", &"standalone")])),
     ("Memory", |store| {
@@ -148,9 +148,9 @@ fn memory(InfoData { stats, .. }: &InfoData<'_>) -> String {
 
 fn persistence() -> String {
     lines(&[
-        // A node accepts clients only after it has loaded its data from disk, and requests wait
-        // while it receives a snapshot. If it reported `loading:1`, ioredis would not send any
-        // commands.
+        // Always report `loading:0`, because ioredis sends no commands while it sees `loading:1`. A
+        // node accepts clients only after it has loaded its data from disk, and requests simply
+        // wait while it receives a snapshot.
         ("loading", &0),
         ("async_loading", &0),
         ("rdb_bgsave_in_progress", &0),
@@ -220,9 +220,9 @@ fn error_stats(data: &InfoData<'_>) -> String {
     errors.iter().map(|(code, count)| format!("errorstat_{code}:count={count}\r\n")).collect()
 }
 
-/// Many applications switch to a cluster client if they see 1, and then lose `SELECT` and multi-key
-/// commands. Only the `redirect` setting requires such a client. Current cluster clients ignore
-/// this field.
+/// Reports `cluster_enabled:1` only with the `redirect` setting, which requires a cluster client.
+/// Many applications switch to a cluster client when they see 1, and then cannot use `SELECT` or
+/// multi-key commands. Current cluster clients ignore this field.
 fn cluster(data: &InfoData<'_>) -> String {
     lines(&[("cluster_enabled", &u8::from(data.stats.settings.redirect))])
 }

@@ -12,7 +12,8 @@ const CELLS_PER_STEP: usize = 8;
 const CELLS_MAX: usize = 128 << 20;
 const _: () = assert!(CELLS_MAX.isqrt() <= u16::MAX as usize, "every length must fit in 16 bits");
 
-/// If neither `with_length` nor `with_ranges` is set, the reply is the subsequence itself.
+/// The options of `LCS`. If neither `with_length` nor `with_ranges` is set, the reply is the
+/// subsequence itself.
 #[derive(Default)]
 struct Query {
     with_length: bool,
@@ -23,7 +24,7 @@ struct Query {
 
 /// `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`
 fn lcs(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    // Redis checks the types before the options.
+    // Redis checks the types of both keys before it parses the options.
     let view = view.open()?;
     let mut value = || -> Outcome<&[u8]> {
         let string = view.find(args.word()?)?.map(Record::string).transpose();
@@ -56,7 +57,8 @@ fn lcs(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> O
     Ok(())
 }
 
-/// Builds the reply. It is always small, because the shorter value is under 12,000 bytes.
+/// Builds the reply. It is always small, because `CELLS_MAX` limits the shorter string to under
+/// 12,000 bytes.
 fn build_reply(one: &[u8], other: &[u8], query: &Query) -> Reply {
     let steps = positions(one, other);
     let integer = |value: usize| Reply::Integer(value as i64);
@@ -66,8 +68,8 @@ fn build_reply(one: &[u8], other: &[u8], query: &Query) -> Reply {
     if !query.with_ranges {
         return Reply::bulk(steps.iter().rev().map(|[i, _]| one[*i]).collect::<Vec<u8>>());
     }
-    // Each part is contiguous in both values. Positions are in reverse order, so a part's last
-    // element is its start.
+    // Split the subsequence into parts that are contiguous in both strings. Positions are in
+    // reverse order, so a part's last element is its start.
     let parts = steps.chunk_by(|later, earlier| *later == earlier.map(|place| place + 1));
     let matches = parts.filter(|part| part.len() as i64 >= query.length_min).map(|part| {
         let (starts, length) = (part[part.len() - 1], part.len());
@@ -82,8 +84,8 @@ fn build_reply(one: &[u8], other: &[u8], query: &Query) -> Reply {
     Reply::map([("matches", matches), ("len", integer(steps.len()))])
 }
 
-/// Returns the position in both values of each byte of the subsequence, from the last byte to the
-/// first.
+/// Returns, for each byte of the subsequence from last to first, its positions in `one` and
+/// `other`.
 fn positions(one: &[u8], other: &[u8]) -> Vec<[usize; 2]> {
     // Cell (i, j) of the table holds the length of the longest common subsequence of `one[..=i]`
     // and `other[..=j]`, which is at most the square root of `CELLS_MAX`. To save memory, keep only

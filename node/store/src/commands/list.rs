@@ -338,7 +338,8 @@ fn move_item(
         return Ok(());
     };
     reply.bulk(&item);
-    // Push before popping, so that rotating a single-item list keeps its expiration time.
+    // Push before popping. Otherwise, rotating a single-item list would briefly delete the key and
+    // lose its expiration time.
     db.edit(destination, Kind::List, push_event(to), |editor| chunks::push(editor, to, [item]))?;
     db.edit(source, Kind::List, pop_event(from), |editor| chunks::trim(editor, from, 1))
 }

@@ -117,7 +117,7 @@ pub(super) fn choose<'a>(
     } else if count < 0 {
         chosen.extend((0..wanted).filter_map(|_| collection.at(view.random_below(all))));
     } else {
-        // Floyd's sampling algorithm needs one random number per chosen rank.
+        // Floyd's sampling algorithm, which needs only one random number per chosen element.
         let mut ranks = BTreeSet::new();
         for last in all - wanted..all {
             view.budget().hold_map_entry()?;

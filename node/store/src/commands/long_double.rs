@@ -100,7 +100,7 @@ fn exponent(text: &[u8]) -> Option<i32> {
 /// Rounds `value` × 10^`power` to the nearest representable number. Returns `None` if it is far out
 /// of range.
 fn round_decimal(value: BigInt, power: i32) -> Option<LongDouble> {
-    // Not even the longest possible `value` can bring such a power back into range.
+    // Such a power of ten overflows or underflows even if `value` has the maximum number of digits.
     if power.unsigned_abs() as usize > 2 * TEXT_BYTES_MAX {
         return None;
     }
@@ -109,8 +109,8 @@ fn round_decimal(value: BigInt, power: i32) -> Option<LongDouble> {
     if power >= 0 {
         return round(value * fives, power);
     }
-    // The quotient needs more bits than a mantissa has. An extra sticky bit represents the
-    // remainder, so that an inexact quotient is never mistaken for a tie.
+    // Shift the dividend so that the quotient has more bits than a mantissa. An extra sticky bit
+    // represents the remainder, so that an inexact quotient is never mistaken for a tie.
     let shift = (bit_count(&fives) - bit_count(&value) + MANTISSA_BITS + 2).max(0);
     let dividend = value << shift;
     let quotient = &dividend / &fives;

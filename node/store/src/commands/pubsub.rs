@@ -57,8 +57,9 @@ const PUBSUB: &[Spec] = &[
     }),
 ];
 
-/// The log command that a node uses to update its subscriber counts and renew their lease. A client
-/// cannot forge it, because a node never proposes a client's `SUBSCRIBE`.
+/// The log command that a node uses to update its subscriber counts and renew the lease that keeps
+/// those counts valid. A client cannot forge it, because a node never proposes a client's
+/// `SUBSCRIBE`.
 pub struct SubscriberUpdate(CommandBuf);
 
 impl SubscriberUpdate {
@@ -84,8 +85,8 @@ impl SubscriberUpdate {
 }
 
 impl Store {
-    /// Applies a node's [`SubscriberUpdate`]. If the update is relative to counts whose lease has
-    /// expired, returns false and changes nothing for that node.
+    /// Applies a node's [`SubscriberUpdate`]. If the update is incremental but the node's lease has
+    /// expired, its earlier counts are gone, so this ignores the update and returns false.
     pub fn update_subscribers(
         &mut self,
         applying: Applying,

@@ -54,7 +54,7 @@ pub(super) fn double(text: &[u8], message: &'static str) -> Outcome<f64> {
     Ok(number)
 }
 
-/// Stores -0 as 0, as Redis does in small sets.
+/// Sets a member's score. Stores -0 as 0, as Redis does in small sorted sets.
 fn set_score(set: &mut Editor<'_>, name: &[u8], score: f64) -> Outcome {
     set.set(name, &(score + 0.0).to_le_bytes())?;
     Ok(())

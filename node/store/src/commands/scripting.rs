@@ -78,7 +78,8 @@ const FUNCTION: &[Spec] = &[
         .tips("nondeterministic_output request_policy:all_shards response_policy:special"),
 ];
 
-/// The step budget bounds every script, so none runs long enough to be killed.
+/// Defines `SCRIPT KILL` or `FUNCTION KILL`. Both always fail with `NOTBUSY`, because the step
+/// budget stops every script before it would need to be killed.
 const fn kill(name: &'static str) -> Spec {
     local(name, 2, "noscript allow_busy @scripting", |_, _| {
         Err(Reply::error("NOTBUSY No scripts in execution right now."))

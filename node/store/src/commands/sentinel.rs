@@ -50,7 +50,8 @@ fn serving(cluster: &ClusterView) -> Option<&MemberView> {
 /// Returns the `+switch-master` messages for a leader change, one for each master name.
 pub fn switch_master_messages(cluster: &ClusterView, previous_id: u32, new_id: u32) -> Vec<String> {
     let Some(new) = cluster.member(new_id) else { return Vec::new() };
-    // The previous leader may have been removed. Clients use only the new address.
+    // The previous leader may no longer be a member. Any address will do in its place, because
+    // clients use only the new address.
     let previous = cluster.member(previous_id).unwrap_or(new);
     let addresses = format!("{} {} {} {}", previous.host, previous.port, new.host, new.port);
     names(cluster).into_iter().map(|name| format!("{name} {addresses}")).collect()

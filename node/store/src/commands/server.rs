@@ -27,7 +27,7 @@ pub(super) const COMMANDS: &[Spec] = &[
         .tips("request_policy:all_shards response_policy:agg_min"),
 ];
 
-/// The only parameter that is part of the replicated state.
+/// The only `CONFIG` parameter that is part of the replicated state.
 const EVENTS: &str = "notify-keyspace-events";
 const GET_EVENTS: Spec = read("config|get", 3, "admin noscript loading stale", config_get_events);
 const SET_EVENTS: Spec = write("config|set", 4, "admin noscript loading stale", config_set_events);
@@ -88,8 +88,8 @@ fn wait(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     }
 }
 
-/// `WAITAOF numlocal numreplicas timeout`. A write is on the disks of a quorum, which is reported
-/// as one local copy plus the replicas.
+/// `WAITAOF numlocal numreplicas timeout`. Every acknowledged write is already durable on a quorum,
+/// which the reply reports as one local copy plus the replica copies.
 fn waitaof(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     if !matches!(integer(argv[1])?, 0 | 1) {
         return Err(Reply::error("ERR value is out of range, value must between 0 and 1"));
@@ -148,8 +148,8 @@ fn config_get(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply,
 }
 
 /// `CONFIG SET parameter value [parameter value …]` changes only the `SLOWLOG` parameters, on this
-/// node and until it restarts. Any other parameter can be set to its current value, because some
-/// tools set parameters unconditionally.
+/// node and until it restarts. Setting any other parameter to its current value succeeds as a
+/// no-op, because some tools set parameters unconditionally.
 fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let (pairs, []) = argv[2..].as_chunks::<2>() else { return Err(syntax_error()) };
     let parameters = parameters(context);
@@ -190,8 +190,8 @@ fn set_failed(name: &str, why: &str) -> Reply {
     Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"))
 }
 
-/// `CONFIG GET notify-keyspace-events`. It is a read, so that it observes every earlier
-/// `CONFIG SET`.
+/// `CONFIG GET notify-keyspace-events`. It runs as a store read instead of a local command, so that
+/// it observes every earlier `CONFIG SET`.
 fn config_get_events(_: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let flags = view.open()?.store.event_flags();
     reply.map(1);
@@ -200,7 +200,8 @@ fn config_get_events(_: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrite
     Ok(())
 }
 
-/// `CONFIG SET notify-keyspace-events flags`. It is a write, so it applies to the whole cluster.
+/// `CONFIG SET notify-keyspace-events flags`. It is a replicated write, so it applies to the whole
+/// cluster.
 fn config_set_events(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     const INVALID: &str = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
     let [_, letters] = args.words()?;

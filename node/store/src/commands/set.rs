@@ -55,7 +55,7 @@ fn fit_intset<'a>(mut members: impl ExactSizeIterator<Item = &'a [u8]>) -> bool 
     members.len() <= INTEGERS_MAX && members.all(|member| parse_i64(member).is_some())
 }
 
-/// See [`fit_intset`].
+/// Returns true if Redis would store this set as an `intset`. See [`fit_intset`].
 pub(super) fn is_intset(set: Collection<'_>) -> bool {
     fit_intset(members(set))
 }
@@ -267,8 +267,8 @@ fn difference<'a>(view: View<'a>, keys: Args<'_>) -> Outcome<Members<'a>> {
         remaining.insert(member);
     }
     for other in others {
-        // Iterate over the smaller side, which is fast both for many small sets and for one huge
-        // set.
+        // Iterate over the smaller of the two sets. This keeps the difference fast whether we
+        // subtract many small sets or one huge set.
         if other.len() < remaining.len() {
             for member in members(*other) {
                 charge_lookup(view, member)?;

@@ -51,7 +51,7 @@ fn destination_position(command: Command<'_>) -> Option<usize> {
 /// The argument of `BY` or `GET`, which maps an item to a string.
 #[derive(Clone, Copy)]
 enum Pattern<'a> {
-    /// `#`
+    /// `#`, which maps an item to itself.
     Item,
     /// A pattern without `*` never finds a value.
     Constant,
@@ -96,7 +96,7 @@ impl<'a> Pattern<'a> {
 struct Sort<'a> {
     key: &'a [u8],
     by: Pattern<'a>,
-    /// Set by a `BY` without `*`.
+    /// Whether to skip sorting, as requested by a `BY` pattern without `*`.
     keeps_order: bool,
     offset: usize,
     count_max: usize,
@@ -104,7 +104,7 @@ struct Sort<'a> {
     is_descending: bool,
     is_alpha: bool,
     destination: Option<&'a [u8]>,
-    /// The first option that can read other keys.
+    /// The name of the first option (`BY` or `GET`) that can read other keys, for the ACL check.
     reading_option: Option<&'static str>,
 }
 
@@ -200,7 +200,8 @@ impl<'a> Sort<'a> {
         } else if self.destination.is_none() && is_intset(source) {
             items.sort_by_cached_key(|item| parse_i64(item));
         } else {
-            // A set has no order to preserve. Redis sorts it this way for `STORE` and in scripts.
+            // A set has no order to preserve, so sort it alphabetically, as Redis does for `STORE`
+            // and in scripts.
             items = self.sorted(view, items, Pattern::Item, true)?;
         }
         items.truncate(window.end);

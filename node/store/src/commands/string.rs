@@ -134,7 +134,8 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// `IFEQ` is from Valkey 8.1 and Redis 8.4, and `IFNE` is from Redis 8.4.
+    /// Parses the options. `IFEQ` was introduced in Valkey 8.1 and Redis 8.4, and `IFNE` in Redis
+    /// 8.4.
     fn parse(mut args: Args<'a>) -> Outcome<Options<'a>> {
         use Condition::{Always, IfAbsent, IfDifferent, IfEqual, IfPresent};
         let mut parsed = Options::default();
@@ -216,7 +217,8 @@ fn set_with(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let Options { condition, get, keep_ttl, .. } = options;
-    // Validate before opening the store, so that an invalid time never reaches the log.
+    // Validate before `db.open()`, so that an invalid expiration time is rejected before the
+    // command is written to the log.
     options.deadline(command, 0)?;
     let mut db = db.open()?;
     let deadline = options.deadline(command, db.view().now_ms())?;
@@ -295,7 +297,8 @@ fn msetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     if compares || options.get || options.persist {
         return Err(syntax_error());
     }
-    // Validate before opening the store, so that an invalid time never reaches the log.
+    // Validate before `db.open()`, so that an invalid expiration time is rejected before the
+    // command is written to the log.
     options.deadline(command, 0)?;
     let mut db = db.open()?;
     let deadline = options.deadline(command, db.view().now_ms())?;
@@ -308,7 +311,8 @@ fn msetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     for [key, value] in pairs {
         let kept = if options.keep_ttl { db.find(key).map(Record::expires) } else { None };
         db.put(natural(key, value, deadline.or(kept).unwrap_or(ExpiresAt::NEVER)))?;
-        // As in Redis, these events are emitted in a different order than for `SET`.
+        // As in Redis, `expire` is emitted before `set` here, whereas `SET` emits them in the
+        // opposite order.
         if deadline.is_some() {
             db.notify(Class::Generic, "expire", key);
         }

@@ -28,8 +28,8 @@ fn denyoom_and_noscript_flags_take_effect() {
     }
 }
 
-/// Validates each command with the minimum number of arguments that it accepts. No handler may
-/// panic or reply without a store.
+/// Validates each command with the minimum number of arguments that it accepts. Validation has no
+/// store, so each handler must stop early, without panicking or replying.
 #[test]
 fn every_command_validates_with_minimum_arguments() {
     for spec in with_subcommands() {

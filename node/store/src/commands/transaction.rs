@@ -47,7 +47,8 @@ pub struct Watch<K> {
 /// The reply to a queued local command, such as `PING`. Such commands are not written to the log.
 #[derive(Clone, Debug)]
 pub struct LocalReply {
-    /// The number of logged commands that were queued before this one.
+    /// This command's position in the transaction, counting only the preceding commands that are
+    /// written to the log.
     pub position: usize,
     pub reply: Reply,
 }
@@ -128,7 +129,8 @@ pub(super) fn execute(
     local_replies: &[LocalReply],
     reply: &mut ReplyWriter,
 ) -> Outcome {
-    // Each queued command takes at least two arguments: its count and its name.
+    // Reserve memory for the maximum number of queued commands. Each takes at least two arguments:
+    // its argument count and its name.
     execution.budget().hold_items::<Command<'_>>(command.len() / 2)?;
     let Some(Transaction { watches, commands }) = Transaction::read(command) else {
         reply.error("ERR the log contains a transaction that cannot be read");
@@ -151,14 +153,15 @@ pub(super) fn execute(
     reply.array(commands.len() + local_replies.len());
     let mut local_replies = local_replies.iter().peekable();
     let mut compaction = store.keyspace.begin_compaction();
-    // Only the client's node has `local_replies`, so those replies must not count toward the size
-    // limit.
+    // Only the node serving the client has `local_replies`, so they must not count toward the size
+    // limit, or nodes could disagree on whether it was exceeded.
     let mut reply_bytes = 0;
     for (position, command) in commands.iter().enumerate() {
         while let Some(earlier) = local_replies.next_if(|it| it.position <= position) {
             earlier.reply.write(reply);
         }
-        // A sequence of short commands always terminates, so it needs no dry run.
+        // Top up the step budget for each command. A sequence of short commands always terminates,
+        // so it need not be postponed for a dry run as a potentially endless request would be.
         if rule!(TransactionStepsAreRefilled, store.version() >= 3) {
             execution.budget().refill(ORDINARY_STEPS);
         }
@@ -246,7 +249,8 @@ mod tests {
         apply(store, slot, time_ms, &words(line))
     }
 
-    /// Executes a transaction with one command per line. It has watched the key `k` since slot 10.
+    /// Executes a transaction with one command per element of `lines`. The transaction has watched
+    /// the key `k` since log slot 10.
     fn exec(store: &mut Store, slot: u64, time_ms: u64, lines: &[&str]) -> Reply {
         let commands: Vec<_> = lines.iter().map(|line| words(line)).collect();
         let watches = [Watch { db: 0, key: b"k".to_vec(), slot: 10 }];
@@ -330,7 +334,8 @@ mod tests {
             assert_ne!(exec(&mut store, 12, 1, &["SET a 1"]), Reply::NullArray, "{line}");
         }
         // The watched key does not exist, so `FLUSHALL` does not modify it and the transaction
-        // runs. In a hash slot with many keys, `FLUSHALL` would also mark missing keys as modified.
+        // runs. In a database with many keys, `FLUSHALL` would conservatively also mark missing
+        // keys as modified.
         let mut store = Store::new();
         run(&mut store, 9, 1, "SET a v");
         run(&mut store, 11, 1, "FLUSHALL");

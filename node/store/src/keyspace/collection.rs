@@ -85,7 +85,8 @@ impl<'a> Collection<'a> {
         self.len() == 0
     }
 
-    /// Returns the sum of the [weights](element::weight) in a list.
+    /// Returns the number of items in a list, which is the sum of its chunks'
+    /// [weights](element::weight).
     pub(crate) fn weight(self) -> usize {
         match self {
             Collection::Packed(_, bytes) => packed::elements(bytes).map(element::weight).sum(),
@@ -93,8 +94,8 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Returns the number of leading elements of a list whose total weight is at most `weight`, and
-    /// the remainder of `weight`.
+    /// Locates the list item at index `weight`. Returns the rank of the chunk that contains it, and
+    /// the item's offset within that chunk.
     pub(crate) fn find_weight(self, mut weight: usize) -> (usize, usize) {
         let bytes = match self {
             Collection::Packed(_, bytes) => bytes,
@@ -128,8 +129,8 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Returns the deadlines of the elements starting at `rank`. Ends at the first element without
-    /// a deadline, because no later element has one.
+    /// Iterates over the deadlines of the elements from `rank` onward. Elements with deadlines sort
+    /// first, so iteration stops at the first element without one.
     pub(crate) fn deadlines_from(self, rank: usize) -> impl Iterator<Item = ExpiresAt> + use<'a> {
         let (bytes, tree) = match self {
             Collection::Packed(_, bytes) => (bytes, None),
@@ -141,7 +142,7 @@ impl<'a> Collection<'a> {
         packed.chain(entries.map(|(position, _)| ExpiresAt(position.0)))
     }
 
-    /// Like [`Self::partition_point`], for the deadlines.
+    /// Like [`Self::partition_point`], but applies the predicate to the elements' deadlines.
     pub(super) fn count_deadlines(self, is_before: impl Fn(ExpiresAt) -> bool) -> usize {
         let Collection::Trees(trees) = self else {
             return self.deadlines_from(0).take_while(|it| is_before(*it)).count();
@@ -253,8 +254,8 @@ impl Trees {
         let (other_next, more) =
             expiring.by_name().scan(cursor, count, SharedElement::memory_bytes);
         found.extend(more);
-        // A field has the same position in both tables, so the scan finds it even if it moves
-        // between them.
+        // A field's position is the same in the tables with and without deadlines, so the scan
+        // finds the field even if it moves between them.
         let Some(next) = [next, other_next].into_iter().filter(|next| *next != 0).min() else {
             return (0, found);
         };
@@ -298,7 +299,8 @@ impl Trees {
         Some(old)
     }
 
-    /// Drops the elements, but keeps their totals. See [`Table::keep_only_totals`].
+    /// Drops the elements, but keeps their totals (state hash, memory and count). See
+    /// [`Table::keep_only_totals`].
     pub(super) fn keep_only_totals(&mut self) {
         self.table.keep_only_totals();
         self.by_score = None;

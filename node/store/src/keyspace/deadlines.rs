@@ -13,8 +13,9 @@ impl Key for (ExpiresAt, Position) {
     }
 }
 
-/// Deadlines in log time and in wall time are kept in separate trees, because the offset between
-/// the two clocks varies. Two keys with the same deadline and position have separate entries.
+/// Deadlines in log time and in wall time are stored in separate trees, because the offset between
+/// the two clocks varies. Each key has its own entry, even if another key has the same deadline and
+/// position.
 #[derive(Clone, Default)]
 pub(crate) struct Deadlines([Tree<(ExpiresAt, Position), ()>; 2]);
 
@@ -78,7 +79,8 @@ impl Deadlines {
         (sum_ms / (SAMPLES * self.len().max(1)) as u128) as u64
     }
 
-    /// Returns the earliest deadline that has not yet passed at `time_ms`. Both are in log time.
+    /// Returns the earliest deadline that has not yet passed at `time_ms`. The argument and the
+    /// result are in log time.
     pub(crate) fn next_ms(&self, time_ms: u64, behind_ms: i64) -> Option<u64> {
         let after_ms = time_ms.saturating_add(1);
         let wall_after_ms = after_ms.saturating_add_signed(behind_ms);

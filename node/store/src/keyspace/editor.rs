@@ -14,9 +14,9 @@ use crate::budget::{Budget, Limit, TREE_STEPS};
 const ELEMENT_BYTES: usize = 64;
 /// Approximate additional memory for a field with a deadline.
 const DEADLINE_BYTES: usize = 32;
-/// The memory of a [`OldElement`], excluding its element.
+/// The memory of an [`OldElement`], excluding the element that it holds.
 const OLD_ELEMENT_BYTES: usize = 16;
-/// One step covers searching this many bytes of a packed collection.
+/// Searching this many bytes of a packed collection costs one step.
 const PACKED_BYTES_PER_STEP: usize = 64;
 
 pub(crate) struct Editor<'a> {
@@ -30,9 +30,11 @@ pub(crate) struct Editor<'a> {
 enum Target<'a> {
     /// A copy of the packed collection. When the edit finishes, a new record replaces the old one.
     Packed(Vec<u8>),
-    /// That copy, after it has outgrown the packed encoding.
+    /// The copy of a packed collection, after it has outgrown the packed encoding and been
+    /// converted to trees.
     Unpacked(Trees),
-    /// The record's own trees, and the list of old elements for the undo log.
+    /// The trees inside the record, edited in place, and the list that collects old elements for
+    /// the undo log.
     InPlace(&'a mut Trees, &'a mut Vec<OldElement>),
 }
 

@@ -4,7 +4,7 @@
 
 use super::table::Position;
 
-/// The limits of a [`KeyList`].
+/// The capacity of a [`KeyList`]. A list that overflows is treated as containing all keys.
 const KEYS_MAX: usize = 16_384;
 const NAMES_BYTES_MAX: usize = 1 << 20;
 
@@ -50,8 +50,8 @@ pub struct Publication {
     pub payload: Box<[u8]>,
     /// The subscribed patterns that match the channel.
     pub patterns: Vec<Box<[u8]>>,
-    /// False if the store counted no subscribers. Such a message is delivered only to subscribers
-    /// that are being rerouted to another node.
+    /// False if the replicated subscriber counts showed no subscribers. Such a message is delivered
+    /// only to subscribers that a gateway is rerouting to another node.
     pub has_subscribers: bool,
     /// Whether `payload` was dropped because the message had no subscribers and was too long.
     pub is_payload_dropped: bool,

@@ -15,13 +15,14 @@ const HAS_WEIGHT: u32 = 1 << 31;
 /// This bit in the length field marks a hash field with a deadline.
 const HAS_DEADLINE: u32 = 1 << 30;
 
-/// The *weight* of a list chunk is the number of items in it, stored in the first byte of its
-/// value.
+/// Returns the *weight* of a list chunk: the number of list items in it, which is stored in the
+/// first byte of its value.
 pub(super) fn weight([_, value]: Element<'_>) -> usize {
     value.first().map_or(0, |count| (*count).into())
 }
 
-/// The pointer always points to bytes, never to a `u64`.
+/// A reference-counted element. The [`Pointer`] always holds bytes; its `u64` type parameter is
+/// only a placeholder.
 #[derive(Clone)]
 pub(super) struct SharedElement(Pointer<u64>);
 

@@ -1,5 +1,6 @@
 //! The fields of a large hash that have deadlines. They are stored separately from the other
-//! fields, so setting the first deadline in a hash moves only that one field.
+//! fields, so giving a field the hash's first deadline does not require reorganizing the entire
+//! hash.
 
 use super::element::SharedElement;
 use super::table::{ENTRY_BYTES, Item, Position, Table, Totals};

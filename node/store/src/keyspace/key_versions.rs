@@ -46,7 +46,8 @@ impl KeyVersions {
     pub(crate) fn set_store_version(&mut self, version: u32) {
         let was_shared = !self.has_section_per_database;
         self.has_section_per_database = rule!(WatchIgnoresOtherDatabases, version >= 3);
-        // The new sections have no record of earlier changes, so treat all their keys as modified.
+        // The newly created per-database sections have no record of earlier changes, so treat all
+        // their keys as modified.
         if rule!(WatchSurvivesNewStoreVersion, was_shared && self.has_section_per_database)
             && let Some(newest) = self.changes_in(0).into_iter().map(|(_, slot)| slot).max()
         {
@@ -85,8 +86,8 @@ impl KeyVersions {
         }
     }
 
-    /// Marks all keys in `table` as modified. For a large table it marks the entire database,
-    /// including missing keys, because that is faster.
+    /// Marks all keys in `table` as modified. For a large table it is faster to mark the entire
+    /// database, even though that also affects watched keys that do not exist.
     pub(crate) fn touch_table(&mut self, db: u8, table: &Table<Record>) {
         const ONE_BY_ONE_MAX: usize = 128;
         match table.len() {
@@ -125,8 +126,8 @@ impl KeyVersions {
             .collect()
     }
 
-    /// Returns the changes in each section, up to the last one in use. A snapshot always includes
-    /// the first section.
+    /// Returns the modified buckets of each section, for a snapshot. Unused trailing sections are
+    /// omitted, but the first section is always included.
     pub(crate) fn save(&self) -> impl Iterator<Item = Vec<(u32, u64)>> {
         let section_count = self.pages.len().div_ceil(SECTION_PAGES).max(1);
         (0..section_count).map(move |section| self.changes_in(section))

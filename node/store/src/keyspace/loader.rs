@@ -22,7 +22,7 @@ impl IncompleteRecord {
         Some(())
     }
 
-    /// Drops the elements loaded so far, but keeps their totals.
+    /// Drops the elements loaded so far, but keeps their totals (state hash, memory and count).
     pub(crate) fn keep_only_totals(&mut self) {
         self.trees().keep_only_totals();
     }

@@ -12,7 +12,8 @@ const ELEMENTS_MAX: usize = 128;
 const BYTES_MAX: usize = 4 << 10;
 /// Marks the first byte of a two-byte length.
 const TWO_BYTES: u8 = 0x80;
-/// Marks a deadline. No length starts with this byte.
+/// The marker byte that precedes a deadline. It is unambiguous, because no encoded length starts
+/// with this byte.
 const DEADLINE: u8 = 0xff;
 const DEADLINE_BYTES: usize = 9;
 

@@ -21,7 +21,8 @@ pub(super) enum Target<'a, T> {
     Value(&'a T),
 }
 
-/// Its size is included in the accounted memory, so its layout is fixed.
+/// The header of a byte allocation. Its size is part of the memory accounting, which must match on
+/// all nodes, so its layout is fixed.
 #[repr(C)]
 struct Header {
     references: AtomicU32,

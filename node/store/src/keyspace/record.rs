@@ -24,7 +24,8 @@ use super::unexpired::Unexpired;
 /// Maximum combined length of the key and the value in a short record.
 pub(crate) const SHORT_BYTES_MAX: usize = 4 << 10;
 const EXPIRES: u8 = 0x80;
-/// The state hash of a long string is a sum over blocks of this length.
+/// A long string is hashed in blocks of this length, and the block hashes are summed, so that a
+/// partial write rehashes only the affected blocks.
 const BLOCK_BYTES: usize = 1 << 10;
 
 /// How to interpret the bytes of a value. For a string, this determines `OBJECT ENCODING`, which in
@@ -90,7 +91,8 @@ struct Long {
 
 #[derive(Clone)]
 enum LongValue {
-    /// `sum` is the sum of the hashes of all blocks.
+    /// `sum` is the sum of the hashes of the string's blocks (see [`BLOCK_BYTES`]), for the state
+    /// hash.
     String {
         bytes: Arc<Vec<u8>>,
         form: Form,
@@ -108,7 +110,8 @@ pub(crate) enum Value<'a> {
 fn sum_of_blocks(bytes: &[u8], range: Range<usize>) -> u128 {
     let blocks = bytes.chunks(BLOCK_BYTES).enumerate().take(range.end.div_ceil(BLOCK_BYTES));
     let blocks = blocks.skip(range.start / BLOCK_BYTES);
-    // Hashing the entire block with a seed would be slower.
+    // Mix in the block index by rehashing the block's hash with it as the seed. Hashing the entire
+    // block with a seed would be slower.
     let hash = |(at, block)| xxh3_128_with_seed(&xxh3_128(block).to_le_bytes(), at as u64);
     blocks.map(hash).fold(0, u128::wrapping_add)
 }
@@ -181,7 +184,8 @@ impl Record {
         let has_passed = |expires: ExpiresAt| expires.has_passed(time_ms, behind_ms);
         has_passed(self.expires())
             || self.expiring_hash().is_some_and(|hash| {
-                // Checking the first field usually avoids the searches.
+                // Fast path: usually the first field has not expired, which avoids the searches in
+                // `Unexpired::new`.
                 hash.deadlines_from(0).next().is_some_and(has_passed)
                     && Unexpired::new(hash, time_ms, behind_ms).len() == 0
             })
@@ -290,7 +294,8 @@ impl Record {
         )
     }
 
-    /// The accounted memory of this record. It depends only on the content, not on the build.
+    /// The memory that this record is charged in the store's accounting. It depends only on the
+    /// content, not on the build.
     pub(crate) fn memory_bytes(&self) -> usize {
         const LONG: usize = 208;
         match self.0.target() {

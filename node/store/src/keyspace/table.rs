@@ -59,7 +59,7 @@ impl Secret {
     }
 }
 
-/// Tree memory per record. An entry takes 16 bytes, and nodes are about two-thirds full.
+/// The B-tree memory per record. An entry takes 16 bytes, and tree nodes are about two-thirds full.
 pub(crate) const ENTRY_BYTES: usize = 24;
 
 /// A record in a table.
@@ -83,7 +83,7 @@ impl<R: Item> Default for Table<R> {
 /// Sums over all records of a table.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Totals {
-    /// A wrapping sum.
+    /// The wrapping sum of the records' hashes.
     pub(crate) state_hash: u128,
     pub(crate) memory_bytes: usize,
     /// The number of entries in the tree, including those in the trees of nested collections.
@@ -157,8 +157,8 @@ impl<R: Item> Table<R> {
         result
     }
 
-    /// Drops the records but keeps their totals, so that a snapshot can be verified with little
-    /// memory.
+    /// Drops the records but keeps their totals (state hash, memory and count), so that a snapshot
+    /// can be verified with little memory.
     pub(crate) fn keep_only_totals(&mut self) {
         self.tree = Tree::default();
     }

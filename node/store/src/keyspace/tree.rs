@@ -27,13 +27,14 @@ const PREFETCH_DISTANCE: usize = 8;
 const PREFETCH_BYTES: usize = 192;
 
 pub(crate) trait Key: Ord + Copy {
-    /// A number that is monotonically non-decreasing in the key. Used only to guess where a key is
-    /// in a node.
+    /// Maps the key to a number, such that a greater key never has a smaller number. Used only to
+    /// guess the key's index within a node.
     fn number(self) -> u64;
 }
 
 pub(crate) trait Value: Clone {
-    /// The tree maintains the sum of its values' weights. Either all weights are 0, or none is.
+    /// The value's weight. The tree maintains the sum of all weights. Within one tree, the weights
+    /// must be either all zero or all nonzero.
     fn weight(&self) -> usize {
         0
     }
@@ -53,14 +54,15 @@ pub(crate) struct Tree<K, V: Value> {
 
 enum Node<K, V: Value> {
     Leaf(Vec<(K, V)>),
-    /// Each child, with the key at which its range starts. The first child has no lower bound.
-    /// Entries with a child's start key can also be in earlier children. No child is empty.
+    /// The children, each paired with the lowest key of its range. The first child has no lower
+    /// bound. Because keys can repeat, entries equal to a child's lowest key may also be in earlier
+    /// children. No child is empty.
     Branch(Vec<(K, Tree<K, V>)>),
 }
 
 impl<K, V: Value> Node<K, V> {
-    /// Cloning or dropping a node updates a reference count in each value. Without prefetching, the
-    /// CPU would stall on one cache miss after another.
+    /// Prefetches all values of a leaf. Cloning or dropping a node updates a reference count in
+    /// each value, so without this the CPU would stall on one cache miss after another.
     fn prefetch_values(&self) {
         if let Node::Leaf(entries) = self {
             for (_, value) in entries {
@@ -119,8 +121,8 @@ impl<K: Key, V: Value> Tree<K, V> {
         self.weight
     }
 
-    /// Returns the number of leading entries whose total weight is at most `weight`, and the
-    /// remainder of `weight`.
+    /// Finds the entry that covers offset `weight`, where each entry spans as many units as its
+    /// weight. Returns the entry's rank and the offset within that entry.
     pub(crate) fn find_weight(&self, weight: usize) -> (usize, usize) {
         match &*self.node {
             _ if weight >= self.weight => (self.len, weight - self.weight),
@@ -297,7 +299,8 @@ impl<K: Key, V: Value> Tree<K, V> {
         old
     }
 
-    /// Also returns the upper part of this node, if the node was split.
+    /// Inserts into this subtree. Returns the replaced value, if any, and the new right sibling if
+    /// this node was split.
     fn insert_below(
         &mut self,
         mut wanted: SearchKey<K>,
@@ -352,7 +355,8 @@ impl<K: Key, V: Value> Tree<K, V> {
                 let at = wanted.child(children, &compare);
                 let old = children[at].1.remove_below(wanted, compare)?;
                 if children[at].1.len == 0 {
-                    // This branch's range must still start at the same key.
+                    // Removing the first child must not change the key at which this branch's range
+                    // starts.
                     let begin = children[0].0;
                     children.remove(at);
                     if let Some((first, _)) = children.first_mut() {
@@ -441,15 +445,18 @@ fn len_of<K, V: Value>(children: &[(K, Tree<K, V>)]) -> usize {
     children.iter().map(|(_, child)| child.len).sum()
 }
 
-/// Inserts an item. If that fills the node, splits off and returns its upper part.
+/// Inserts an item. If the node is then full, splits it and returns the items for its new right
+/// sibling.
 fn insert_or_split<K, T>(items: &mut Vec<(K, T)>, at: usize, item: (K, T)) -> Option<Vec<(K, T)>> {
-    // A cloned node has no spare capacity, and doubling it would exceed the size of a full node.
+    // Round the capacity up to a power of two. A cloned node has no spare capacity, and `Vec`'s
+    // default doubling could allocate more than a full node needs.
     items.reserve_exact((items.len() + 1).next_power_of_two() - items.len());
     items.insert(at, item);
     if items.len() < WIDTH_MAX {
         return None;
     }
-    // Snapshots are loaded in key order, so an even split would leave every node half empty.
+    // Split unevenly when appending: snapshots are loaded in key order, so an even split would
+    // leave every node half empty.
     let split_index = if at + 1 == items.len() { WIDTH_MAX / 4 * 3 } else { WIDTH_MAX / 2 };
     Some(items.split_off(split_index))
 }

@@ -32,7 +32,7 @@ pub(super) enum Change {
     Inserted(Box<[u8]>),
     /// This record was replaced or removed.
     Replaced(Record),
-    /// A key had the deadline `old`.
+    /// The deadline of `key` was changed. `old` is its previous deadline.
     Expires {
         key: Box<[u8]>,
         old: ExpiresAt,
@@ -97,7 +97,8 @@ impl Change {
             Change::Cleared(old) => old.memory_bytes(),
             Change::Swapped { .. } => 0,
             Change::Published(message) => message.memory_bytes(),
-            // Events have a separate limit, because they must never cause a write to fail.
+            // Keyspace events are not charged here. They have a separate limit, because they must
+            // never cause a write to fail.
             Change::Event(_) | Change::LostEvent => return 0,
         };
         CHANGE_BYTES + kept_bytes
@@ -141,8 +142,8 @@ impl Keyspace {
         self.undo.changes.len()
     }
 
-    /// How much more memory the data and the undo log use now than the data used before the
-    /// recorded changes.
+    /// Returns the memory growth since recording started: the current size of the data plus the
+    /// undo log, minus the earlier size of the data.
     pub(crate) fn changed_bytes(&self) -> usize {
         let bytes = self.memory_bytes() + self.undo.old_bytes;
         self.undo.bytes_before.map_or(0, |before| bytes.saturating_sub(before))
@@ -199,7 +200,8 @@ impl Keyspace {
     /// Performs the irreversible part of a change: marks the key as modified for `WATCH`, and frees
     /// the old value.
     fn complete(&mut self, db: u8, position: Position, change: Change) {
-        // A message does not copy any tree nodes.
+        // `change_count` is used to estimate how many tree nodes were copied on write. Publishing a
+        // message copies none, so it does not count.
         self.change_count += u64::from(!matches!(change, Change::Published(_) | Change::Event(_)));
         if let Change::Renamed { from, .. } = &change {
             let id = self.key_id(from.db, &from.key);

@@ -18,11 +18,12 @@ pub(crate) struct Unexpired<'a> {
     all: Collection<'a>,
     /// The ranks of the unexpired elements with deadlines in log time.
     front: Range<usize>,
-    /// The ranks of the other unexpired elements.
+    /// The ranks of the remaining unexpired elements: those with deadlines in wall time, and those
+    /// without a deadline.
     back: Range<usize>,
 }
 
-/// For a collection without deadlines.
+/// Wraps a collection that has no deadlines, so all of its elements are unexpired.
 impl<'a> From<Collection<'a>> for Unexpired<'a> {
     fn from(all: Collection<'a>) -> Self {
         Unexpired { all, front: 0..0, back: 0..all.len() }
@@ -55,8 +56,8 @@ impl<'a> Unexpired<'a> {
         self.all.range(self.front.clone()).chain(self.all.range(self.back.clone()))
     }
 
-    /// Returns the deadlines in the order of [`Self::iter`]. Ends at the first element without a
-    /// deadline, because no later element has one.
+    /// Iterates over the deadlines in the order of [`Self::iter`]. Elements with deadlines sort
+    /// first, so iteration stops at the first element without one.
     pub(crate) fn deadlines(&self) -> impl Iterator<Item = ExpiresAt> + use<'a> {
         let front = self.all.deadlines_from(self.front.start).take(self.front.len());
         front.chain(self.all.deadlines_from(self.back.start))

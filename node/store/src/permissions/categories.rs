@@ -1,7 +1,7 @@
 //! ACL command categories. They determine which requests are rejected when the log is applied, so
 //! changing a command's categories requires a new store version.
 
-/// In the same order as in Redis.
+/// The category names, in the same order as in Redis.
 const NAMES: [&str; 21] = [
     "keyspace",
     "read",
@@ -73,7 +73,7 @@ impl Categories {
     }
 }
 
-/// Returns 0 for an unknown name.
+/// Returns the bit for a category name, or 0 if the name is unknown.
 const fn bit(name: &[u8]) -> u32 {
     let mut index = 0;
     while index < NAMES.len() {

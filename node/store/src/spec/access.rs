@@ -17,7 +17,7 @@ use crate::state::{Outcome, Stop};
 pub struct Access<T>(Option<T>);
 
 impl<T> Access<T> {
-    /// For the call that only validates the arguments.
+    /// No store access. Passed to a handler when it is called only to validate the arguments.
     pub(crate) const NONE: Access<T> = Access(None);
 
     pub(crate) fn to(store: T) -> Access<T> {

@@ -42,8 +42,8 @@ pub struct ConnectionState {
     pub watched_count: usize,
     /// `None` unless the client is behind a gateway.
     pub upstream_kind: Option<UpstreamKind>,
-    /// The address of the client behind a gateway. Only the gateway vouches for it, so log output
-    /// uses `address` instead.
+    /// The address of the client behind a gateway, as reported by the gateway. The node cannot
+    /// verify it, so log messages use `address` instead.
     pub application_address: Option<String>,
     /// Whether the client is blocked on a key, as in `BLPOP`.
     pub is_blocked: bool,
@@ -69,7 +69,7 @@ pub struct Tracking {
     pub mode: TrackingMode,
     /// The id of the connection that receives the invalidation messages instead of this one.
     pub redirect: Option<u64>,
-    /// Whether that connection missed an invalidation message because it was closed.
+    /// Whether the `redirect` connection missed an invalidation message because it had been closed.
     pub is_redirect_broken: bool,
     /// The `NOLOOP` option.
     pub skips_own_writes: bool,
@@ -82,13 +82,13 @@ pub struct Tracking {
 /// Which keys a client receives invalidation messages for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TrackingMode {
-    /// All keys that it reads.
+    /// All keys that the client reads.
     Default,
-    /// The keys that it reads right after `CLIENT CACHING YES`.
+    /// The keys that the client reads right after `CLIENT CACHING YES`.
     OptIn,
-    /// The keys that it reads, except right after `CLIENT CACHING NO`.
+    /// The keys that the client reads, except right after `CLIENT CACHING NO`.
     OptOut,
-    /// All keys that start with one of its prefixes.
+    /// All keys that start with one of the client's prefixes.
     Broadcast,
 }
 
@@ -111,8 +111,8 @@ impl ConnectionState {
     ///
     /// An unauthenticated client gets only a small share of the node's memory, time and
     /// connections, because anyone who can reach the port can connect as one. With
-    /// `clients = "open"`, no client is unauthenticated: anyone may read and write all data, so
-    /// such a limit would protect nothing.
+    /// `clients = "open"`, no client is unauthenticated: anyone may then read and write all data,
+    /// so limiting that share would protect nothing.
     pub fn is_unauthenticated(&self) -> bool {
         self.identity.is_none()
     }
@@ -200,8 +200,8 @@ pub struct MemberView {
     /// The client port.
     pub port: u16,
     pub peer_port: u16,
-    /// Whether this node is currently receiving messages from the member. For this node itself,
-    /// whether clients should use it.
+    /// Whether this node is currently receiving messages from the member. In the node's entry for
+    /// itself, this says whether the node is able to serve clients.
     pub reachable: bool,
 }
 
@@ -212,8 +212,8 @@ pub struct ClusterView {
     pub uuid: String,
     pub name: String,
     pub own_id: u32,
-    /// The leader, or the last known leader, comes first, and the others are sorted by id. However,
-    /// this node comes last if clients should not use it.
+    /// The leader (or last known leader) comes first, followed by the others sorted by id.
+    /// Exception: this node comes last if it is unable to serve clients.
     pub members: Vec<MemberView>,
     /// `None` if there is currently no leader.
     pub leader: Option<u32>,

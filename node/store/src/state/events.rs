@@ -5,9 +5,9 @@
 //! write, and removing an expired key cannot fail. Events therefore have their own step and memory
 //! limits. Beyond those, events are *lost*, and the nodes disconnect their subscribers.
 //!
-//! Nodes also retain *unmatched* messages and events, which have no subscribers, for the benefit of
-//! subscribers that are being rerouted. These must not change an outcome either, so they have a
-//! separate limit.
+//! Nodes also retain *unmatched* messages and events, which have no subscribers, because a gateway
+//! may be in the middle of rerouting a subscriber to another node. Unmatched messages must not
+//! change the outcome of a write either, so they have a separate limit.
 
 use std::fmt;
 
@@ -22,8 +22,8 @@ use crate::keyspace::{ExpiresAt, Kind, Publication, Record, SUBSCRIBERS, Topic, 
 
 /// Maximum number of steps for the events of one log entry.
 const STEPS_MAX: usize = 1 << 25;
-/// Maximum memory per command for messages without subscribers. Beyond half of it, their payloads
-/// are dropped.
+/// Maximum memory per command for messages without subscribers. Once half of it is used, further
+/// messages are stored without their payloads.
 const UNMATCHED_BYTES_MAX: usize = 4 << 20;
 /// Approximate overhead per message without subscribers, excluding its bytes.
 const UNMATCHED_OVERHEAD_BYTES: usize = 256;
@@ -34,7 +34,7 @@ const FLAGS_KEY: &[u8] = b"notify-keyspace-events";
 /// The flag characters, in the order in which Redis prints them. A character's index is its bit
 /// number.
 const LETTERS: &[u8] = b"g$lshzxetdnKEm";
-/// The flags that `A` is an alias for: those before `n`.
+/// The flags that the alias `A` enables: all flags before `n` in [`LETTERS`].
 const ALL_BITS: u16 = (1 << Class::New as u16) - 1;
 /// `K` enables messages on the key's channel, and `E` enables them on the event's channel.
 const KEYSPACE_BIT: u16 = 1 << 11;

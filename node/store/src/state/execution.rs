@@ -10,23 +10,25 @@ use crate::budget::{Budget, Limit};
 use crate::keyspace::WrongType;
 use crate::resp::Reply;
 
-/// How a command helps to drain a full store.
+/// Whether and how a command frees data. This determines how far its request may exceed the data
+/// limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Consumption {
     None,
-    /// Like `DEL` or `LTRIM`. Some producers do this too.
+    /// The command deletes data, like `DEL` or `LTRIM`. Queue producers may also send such
+    /// commands.
     Deletes,
     /// The command dequeues or acknowledges a job.
     Takes,
 }
 
-/// The state shared by all commands in a transaction or a script. A single command is also a
-/// request.
+/// The state of one request, which is a single command, a transaction or a script. All commands in
+/// the request share it.
 pub(crate) struct Request<'a> {
     pub(crate) budget: Budget,
     pub(crate) user_id: UserId,
     log: &'a CallLog,
-    /// Whether a command that may add data has modified anything.
+    /// Whether any command that can grow the data has made a modification in this request.
     pub(crate) has_added: Cell<bool>,
     /// The highest `Consumption` among the commands that have modified anything.
     pub(crate) consumption: Cell<Consumption>,
@@ -52,8 +54,8 @@ pub enum Stop {
     /// The call was only meant to validate the arguments, and they are valid.
     Valid,
     PastDeadline,
-    /// Only `entry_points.rs` converts this into a reply, so neither a transaction nor a script can
-    /// continue after it.
+    /// The request hit a store limit. Only `entry_points.rs` converts this into a reply, so neither
+    /// a transaction nor a script can catch it and continue.
     Limit(Limit),
 }
 
@@ -74,8 +76,8 @@ impl<'a> Execution<'a> {
         Execution { db: db.into(), now_ms, seed: seed.into(), is_in_script: false, request }
     }
 
-    /// Returns the execution state for a command called from this script. It has its own selected
-    /// database.
+    /// Returns the execution state for a command called from this script. The command's selected
+    /// database is independent of the caller's.
     pub(crate) fn inner(&self, db: u8) -> Execution<'a> {
         Execution {
             is_in_script: true,

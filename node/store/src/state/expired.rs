@@ -2,24 +2,24 @@
 //! commands, so the work can be deferred. It must not delay clients, even if a million keys have
 //! the same deadline, but it must keep up with writers.
 //!
-//! It therefore uses a small share of the elapsed log time, and each write also removes keys in
-//! proportion to what it adds. An expired hash field counts as one key. A hash whose fields have
-//! all expired is removed as a whole.
+//! Keys are therefore removed at a fixed rate per millisecond of log time, and each write also
+//! removes keys in proportion to the data that it adds. An expired hash field counts as one key. A
+//! hash whose fields have all expired is removed as a whole.
 
 use super::{Class, Store, StoreStats};
 use crate::budget::Budget;
 use crate::keyspace::{Collection, DATABASES, Kind, Unexpired};
 
-/// The number of keys removed per millisecond of log time. This uses about a tenth of the elapsed
-/// time.
+/// The number of expired keys removed per millisecond of log time. At this rate, removal takes
+/// about 10% of the elapsed time.
 const KEYS_PER_MS: u64 = 200;
-/// Longer gaps between two entries are capped at this value. The leader proposes time marks at the
-/// same interval.
+/// At most this much of the gap between two log entries counts toward the removal quota. While
+/// expired keys remain, the leader proposes time marks (empty entries) at the same interval.
 const ELAPSED_MS_MAX: u64 = 10;
-/// Each entry removes this many additional keys, even if no time has passed.
+/// Each log entry removes up to this many additional expired keys, even if no time has passed.
 pub(super) const KEYS_PER_ENTRY: usize = 8;
-/// A write removes one key for each deadline that it adds, and one for every this many bytes that
-/// it adds.
+/// A write removes one expired key per this many bytes of data that it adds, plus one for each
+/// deadline that it sets.
 const BYTES_PER_KEY: usize = 256;
 
 impl Store {
@@ -32,8 +32,8 @@ impl Store {
         }
     }
 
-    /// Returns the argument for [`Store::remove_expired_after_write`], or `None` if no key has
-    /// expired.
+    /// Call this before a write, and pass the result to [`Store::remove_expired_after_write`].
+    /// Returns `None` if no key has expired.
     pub(crate) fn stats_if_expired(&self) -> Option<StoreStats> {
         self.has_expired_keys().then(|| self.stats())
     }
@@ -53,7 +53,8 @@ impl Store {
     }
 
     pub(super) fn remove_expired(&mut self, mut count_max: usize) {
-        // More events than this would force the nodes to disconnect their subscribers.
+        // Stop removing keys well before their `expired` events reach the event memory limit,
+        // because lost events force the nodes to disconnect their subscribers.
         let event_bytes_max = self.reply_bytes_max() / 2;
         for db in self.keyspace.used_below(DATABASES) {
             while count_max > 0
@@ -132,7 +133,8 @@ impl Store {
         names.len()
     }
 
-    /// Call this after removing `count` expired fields.
+    /// Updates the statistics and publishes the `hexpired` event. Call this after removing `count`
+    /// expired fields.
     pub(super) fn note_expired_fields(&mut self, db: u8, key: &[u8], count: usize) {
         if count > 0 {
             self.expired_field_count += count as u64;
@@ -140,7 +142,8 @@ impl Store {
         }
     }
 
-    /// Call this after removing an expired key.
+    /// Updates the statistics and publishes the `expired` event. Call this after removing an
+    /// expired key.
     fn note_expired(&mut self, db: u8, key: &[u8]) {
         self.expired_count += 1;
         self.notify(db, Class::Expired, "expired", key);

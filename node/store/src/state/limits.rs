@@ -102,14 +102,14 @@ impl Store {
         self.limits.data_bytes_max
     }
 
-    /// Returns a copy for a background thread. Its requests run out of steps as soon as `cancel` is
-    /// set.
+    /// Returns a copy of the store for a background thread. Once `cancel` is set, requests on the
+    /// copy abort as if they had run out of steps.
     pub fn cancellable_copy(&self, cancel: &lua::Cancel) -> Store {
         Store { cancel: Some(cancel.clone()), ..self.clone() }
     }
 
-    /// Returns the budget for a read. It includes only the working memory, because writes may use
-    /// up the free memory while a long read is running.
+    /// Returns the budget for a read. Unlike a write, a read gets only the working memory and none
+    /// of the unused data limit, because writes may fill the store while a long read is running.
     pub(crate) fn budget_for_read(&self, steps_max: usize) -> Budget {
         Budget::new(steps_max.min(self.steps_max()), self.working_bytes())
             .cancelled_by(self.cancel.clone())
@@ -129,9 +129,10 @@ impl Store {
         share.max(ORDINARY_STEPS).min(self.steps_max())
     }
 
-    /// Returns the number of steps after which a write of this length is postponed if it has had no
-    /// dry run. Postponed requests reduce this number as in [`Store::steps_for_write`]. Each byte
-    /// adds one step, so that a long `MSET` is not postponed.
+    /// Returns the step budget of a write that has had no dry run; a write that exceeds it is
+    /// postponed. Earlier postponed requests in the same entry shrink the budget, as in
+    /// [`Store::steps_for_write`]. Each request byte adds one step, so that a long `MSET` is not
+    /// postponed.
     pub(crate) fn steps_before_postponing(&self, request_bytes: usize) -> usize {
         let postponed_count = rule!(PostponedRequestsShareSteps, self.postponed_count);
         let share = BRIEF_STEPS.min(self.steps_max() / 8) / 8_usize.saturating_pow(postponed_count);
@@ -157,7 +158,8 @@ impl Store {
         outcome
     }
 
-    /// The memory of the data, excluding script sources, which have their own reserve.
+    /// The memory of the data, excluding cached script sources, which have their own allowance
+    /// above the data limit.
     pub(crate) fn bytes_without_scripts(&self) -> usize {
         self.memory_bytes() - self.keyspace.database(SCRIPTS).memory_bytes()
     }

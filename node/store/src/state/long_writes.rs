@@ -16,8 +16,8 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use super::Store;
 use crate::resp::{Command, CommandBuf};
 
-/// The store discards an unfinished write this long after its latest part, in log time. By then,
-/// its node or client is probably gone.
+/// The store discards an unfinished write if no new part arrives for this long (in log time). By
+/// then, the sending node or client is probably gone.
 const RETENTION_MS: u64 = 60_000;
 
 /// The header of a part, which locates its bytes within the write.
@@ -104,8 +104,9 @@ impl Store {
         PartOutcome::Complete(assembled)
     }
 
-    /// Every node reserves memory for one maximum-length write. Additional concurrent writes must
-    /// fit in the unused part of the data limit.
+    /// Whether there is enough memory to buffer a new long write. Every node reserves memory for
+    /// one maximum-length write; additional concurrent writes must fit in the unused part of the
+    /// data limit.
     fn has_room_for_parts(&self, total_bytes: usize) -> bool {
         let others = self.long_writes.0.values().map(|write| write.next.total_bytes);
         let all_bytes = others.fold(total_bytes, usize::saturating_add);

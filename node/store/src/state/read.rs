@@ -73,7 +73,8 @@ impl<'a> View<'a> {
     }
 
     /// Returns the record of a key, or `None` if the key does not exist or has expired by log time.
-    /// Returns an error if the key has expired only by the leader's clock.
+    /// Returns [`Stop::PastDeadline`] if the key has expired by the leader's clock but not yet by
+    /// log time.
     pub(crate) fn find(self, key: &[u8]) -> Outcome<Option<&'a Record>> {
         self.spend(2 + key.len() / STEP_BYTES)?;
         let record = self.store.keyspace.find(self.execution.db.get(), key);
@@ -83,7 +84,7 @@ impl<'a> View<'a> {
             return Err(Stop::PastDeadline);
         }
         if self.execution.log().looked_up(live.is_some()) {
-            // The client may cache this key, so record it for tracking.
+            // The client may cache this key, so record it for `CLIENT TRACKING`.
             self.execution.log().with_read_keys(|list| {
                 list.add(self.store.keyspace.key_id(self.execution.db.get(), key), Some(key));
             });
@@ -101,8 +102,8 @@ impl<'a> View<'a> {
         Ok(self.find(key)?.map_or(Ok(Collection::empty(kind)), |it| it.collection(kind))?)
     }
 
-    /// Whether a field's deadline has passed. Returns an error if it has passed only by the
-    /// leader's clock.
+    /// Whether a field's deadline has passed. Returns [`Stop::PastDeadline`] if it has passed by
+    /// the leader's clock but not yet by log time.
     pub(crate) fn has_passed(self, expires: ExpiresAt) -> Outcome<bool> {
         let has_passed = self.store.has_expired(expires);
         if !has_passed && expires.has_passed(self.now_ms(), self.behind_ms()) {
@@ -117,7 +118,8 @@ impl<'a> View<'a> {
         Ok((!self.has_passed(field.expires)?).then_some(field))
     }
 
-    /// Returns an error if any field has expired only by the leader's clock.
+    /// Returns the unexpired fields of a hash, or [`Stop::PastDeadline`] if any field has expired
+    /// by the leader's clock but not yet by log time.
     pub(crate) fn unexpired(self, hash: Collection<'a>) -> Outcome<Unexpired<'a>> {
         if !hash.has_deadlines() {
             return Ok(hash.into());
@@ -174,8 +176,9 @@ impl<'a> View<'a> {
 
     /// Returns an error if any key may have expired by the leader's clock, but not by log time.
     fn check_no_pending_expiry(self) -> Outcome {
-        // The index has only the earliest field deadlines, so it cannot tell when a hash's last
-        // field expires.
+        // A hash disappears when its last field expires, but the index has only each hash's
+        // earliest field deadline. Conservatively treat any expired field as a possibly expired
+        // key.
         let field_ms = self.database().field_deadlines.first_ms(self.behind_ms());
         if self.now_ms() > self.store.time_ms && field_ms.is_some_and(|ms| ms <= self.now_ms()) {
             return Err(Stop::PastDeadline);

@@ -7,7 +7,7 @@
 //! used one. Shards are shared with copies of the store, so a change copies at most one shard.
 //!
 //! A session belongs to the user ID that used it last, and each user ID is guaranteed a *share* of
-//! each shard. It may exceed its share until another one needs the space.
+//! each shard. A user ID may exceed its share until another user ID needs the space.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +22,11 @@ use crate::resp::gateway::{ChunkId, SessionId};
 
 const SHARD_COUNT: usize = 256;
 const SHARD_SESSIONS_MAX: usize = 256;
-/// The guaranteed share of one shard per user ID. Across all shards, this is 8,192 sessions.
+/// The number of sessions in each shard that a user ID is guaranteed. Across all shards, this is
+/// 8,192 sessions.
 const SHARE_SESSIONS: usize = 32;
-/// A new session may evict one that has been idle for this long.
+/// When a shard is full, a new session may evict a session that has been idle for at least this
+/// long.
 const IDLE_MS_MIN: u64 = 60_000;
 
 /// The limits that determine where a chunk ends. All nodes must end it at the same command, so
@@ -35,8 +37,8 @@ pub struct ChunkLimits {
     /// limits.
     pub reply_bytes_max: usize,
     pub write_steps_max: usize,
-    /// A chunk ends before a read whose reply is longer than this, or that would take the chunk's
-    /// total read steps over the limit.
+    /// A chunk ends before a read whose reply would exceed `read_bytes_max`, or that would take the
+    /// chunk's total read steps over `read_steps_max`.
     pub read_bytes_max: usize,
     pub read_steps_max: usize,
 }
@@ -69,17 +71,18 @@ pub enum Settled {
 #[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
 struct Session {
     id: SessionId,
-    /// The highest chunk number that was executed or voided.
+    /// The highest chunk number that was executed, or that was settled as never to be executed.
     last_number: u64,
     was_executed: bool,
     /// The log time of the last use.
     used_ms: u64,
-    /// The user ID that used the session last. Snapshots store it in the key of the piece.
+    /// The user ID that used the session last. Snapshots store it once per group of sessions, as
+    /// the group's key.
     #[borsh(skip)]
     user_id: UserId,
 }
 
-/// Sorted by id.
+/// The sessions of one shard, sorted by id.
 type Shard = Vec<Session>;
 
 #[derive(Clone)]
@@ -145,8 +148,8 @@ impl Store {
         self.use_number(id, true, user_id);
     }
 
-    /// Returns the final outcome of a chunk, and voids its number if it was not executed.
-    /// Idempotent.
+    /// Returns the final outcome of a chunk. If the chunk has not been executed, invalidates its
+    /// number so that it never will be. Idempotent.
     pub fn settle_chunk(&mut self, id: ChunkId) -> Settled {
         let Some(&session) = self.session(id.session).filter(|it| it.last_number <= id.number)
         else {
@@ -175,8 +178,8 @@ impl Store {
             let is_repeated =
                 id.number == previous.last_number && was_executed == previous.was_executed;
             let is_allowed = id.number > previous.last_number || is_repeated;
-            // Tests break these two rules to demonstrate the effect on clients, so the node must
-            // keep running in that case.
+            // Skip this assertion when a test has deliberately disabled either rule, because such
+            // tests need the node to keep running to show the effect on clients.
             assert!(
                 required!(
                     OpenKeepsExistingSession,
@@ -197,7 +200,8 @@ impl Store {
     }
 }
 
-/// The secret prevents a client from deliberately filling one shard.
+/// Returns the shard index of a session. The hash is seeded with a secret, so that a client cannot
+/// deliberately fill one shard.
 fn shard_of(secret: Secret, id: SessionId) -> usize {
     (xxh3_64_with_seed(&id.0.to_le_bytes(), secret.0) % SHARD_COUNT as u64) as usize
 }

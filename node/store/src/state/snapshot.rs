@@ -1,6 +1,7 @@
 //! Serializes the store's state as a snapshot, and loads it back. A snapshot consists of a header
-//! with the state hash, followed by snapshot chunks made up of *pieces*. A large collection is
-//! stored as one piece for its key, followed by one for each element.
+//! with the state hash, followed by snapshot chunks, each a sequence of *pieces* (one per key,
+//! element or other item of state). A large collection is stored as one piece for its key, followed
+//! by one for each element.
 //!
 //! A piece has these fields, with little-endian integers:
 //! ```text
@@ -16,21 +17,25 @@ use crate::keyspace::{
     Collection, DATABASES, ExpiresAt, Form, IncompleteRecord, Parts, Record, Secret, USERS, natural,
 };
 
-/// A snapshot chunk ends after the piece that brings it to this length.
+/// The target length of a snapshot chunk. A chunk ends after the first piece that brings it to at
+/// least this length.
 const CHUNK_BYTES: usize = 512 << 10;
 
 // For a string or a packed collection, the piece kind is the number of its `Form`. The other kinds
 // are listed below.
-/// A key with a large collection. The value is the number of its `Kind`.
+/// The piece kind for a key with a large collection. The piece's value is the collection's `Kind`
+/// number.
 const COLLECTION: u8 = 8;
 const ELEMENT: u8 = 9;
-/// A section of the `WATCH` table.
+/// The piece kind for one section of the `WATCH` table.
 const KEY_VERSIONS: u8 = 16;
-/// Selects the database for the records that follow. The value is the database number.
+/// The piece kind that selects the database for the following records. The piece's value is the
+/// database number.
 const DATABASE: u8 = 17;
-/// Bytes of an unfinished long write.
+/// The piece kind for the buffered bytes of an unfinished long write (a write split across several
+/// log entries).
 const LONG_WRITE: u8 = 18;
-/// A group of gateway sessions.
+/// The piece kind for a group of gateway sessions.
 const SESSIONS: u8 = 19;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -131,15 +131,17 @@ fn keys_that_expire_at_once_are_removed_in_batches() {
     check_state_hash(&store);
 }
 
-/// Returns two keys that have the same position when the secret is 1, as it is in most tests.
+/// Returns two keys whose hashes collide (they have the same position) when the hash secret is 1,
+/// as it is in most tests.
 fn keys_with_same_position() -> [Vec<u8>; 2] {
     let keys = [b"{a}1841271".to_vec(), b"{a}300927".to_vec()];
     assert_eq!(Secret(1).position_of_key(&keys[0]), Secret(1).position_of_key(&keys[1]));
     keys
 }
 
-/// A client that knew the secret could craft keys with the same position, so the secret must come
-/// from the log. It must survive a snapshot, and later entries must not change it.
+/// A client that knew the hash secret could craft colliding keys, so the secret comes from the
+/// random seed of the first log entry. The secret must survive a snapshot, and later entries must
+/// not change it.
 #[test]
 fn key_positions_depend_on_the_seed_of_the_first_entry() {
     let order = |seeds: [u64; 2], reloads: bool| {
@@ -158,8 +160,8 @@ fn key_positions_depend_on_the_seed_of_the_first_entry() {
     assert_ne!(order([7, 8], false), order([6, 8], false));
 }
 
-/// Two keys can have the same position and the same deadline. All nodes must remove the same key
-/// first, because one log entry may remove only one of them.
+/// Two keys can have both the same hash position and the same deadline. All nodes must remove them
+/// in the same order, because a log entry's removal quota may run out between the two.
 #[test]
 fn expired_keys_with_equal_hashes_are_removed_in_the_same_order_on_all_nodes() {
     let keys = keys_with_same_position();
@@ -180,8 +182,9 @@ fn expired_keys_with_equal_hashes_are_removed_in_the_same_order_on_all_nodes() {
     }
 }
 
-/// A binary that does not implement a command leaves the state unchanged when it finds that command
-/// in the log. A binary that does implement it must do the same until the store version is raised.
+/// An older binary that does not implement a command leaves the state unchanged when it finds that
+/// command in the log. To avoid divergence, a newer binary must also ignore the command until the
+/// store version is raised.
 #[test]
 fn command_from_a_later_store_version_is_applied_like_an_unknown_command() {
     let [mut newer, mut older] = [Store::new(), Store::new()];

@@ -50,7 +50,7 @@ pub struct Users {
     revision: u32,
     /// Sorted by name.
     users: Vec<(User, Permissions)>,
-    /// The index in `users` for each password.
+    /// Maps each user ID (one per password) to the user's index in `users`.
     index_by_id: BTreeMap<UserId, usize>,
 }
 
@@ -58,7 +58,8 @@ pub struct Users {
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub enum UsersRequest {
     List,
-    /// Has no effect unless the users are still at this `revision`.
+    /// Changes one user. Has no effect unless `revision` still matches the current revision of the
+    /// user list.
     Change {
         revision: u32,
         name: String,

@@ -153,8 +153,8 @@ impl<'a> Db<'a> {
         Ok(result)
     }
 
-    /// Like [`Db::edit`], for a hash. `change` may access only the fields in `names`, because other
-    /// fields may have expired.
+    /// Like [`Db::edit`], for a hash. `change` may access only the fields in `names`, because only
+    /// those are checked for expiry and removed beforehand.
     pub(crate) fn edit_fields<'n, T>(
         &mut self,
         key: &[u8],
@@ -244,14 +244,14 @@ impl<'a> Db<'a> {
 }
 
 impl Store {
-    /// Whether a key was modified after log slot `slot`. May return a false positive if another key
-    /// was modified (`key_versions.rs`).
+    /// Whether a key was modified after log slot `slot`. May return a false positive, because
+    /// several keys share each bucket of the `WATCH` table (`key_versions.rs`).
     pub(crate) fn was_changed_after(&mut self, db: u8, key: &[u8], slot: u64) -> bool {
-        /// After this many removals, a retry of the transaction usually finds no more expired
-        /// fields.
+        /// The maximum number of expired fields to remove here. This is usually enough that a retry
+        /// of the transaction finds none left.
         const FIELDS_MAX: usize = 128;
-        // Removing an expired key or field also counts as a change, but the `WATCH` table reflects
-        // it only after the request.
+        // Removing an expired key or field also counts as a change. Check for that explicitly,
+        // because the `WATCH` table is updated only when the request commits.
         self.remove_if_expired(db, key)
             || (self.has_expired_fields(db) && self.remove_expired_fields(db, key, FIELDS_MAX) > 0)
             || self.may_have_changed_after(self.keyspace.key_id(db, key), slot)

@@ -43,7 +43,8 @@ pub(crate) struct Node {
     sender: Sender,
     /// The most recent bulk string reply. It is substituted for the argument `<reply>`.
     last_string: Word,
-    /// The reads that returned no error, and the writes that had an effect.
+    /// The names of the commands that have succeeded: reads that returned no error, and writes that
+    /// had an effect.
     pub(crate) succeeded: BTreeSet<&'static str>,
 }
 
@@ -125,7 +126,7 @@ impl Node {
         Origin { applying: self.applying, node, sender: self.sender, protocol: Protocol::Resp3 }
     }
 
-    /// Applies a log command from `node`, and returns its first step.
+    /// Applies a log command from `node`, and returns the result of its first step.
     fn apply<'a>(&mut self, node: u32, command: Command<'a>) -> Applied<'a> {
         let origin = self.origin(node);
         steps(&mut self.store, origin, command).remove(0).0
@@ -293,7 +294,8 @@ impl Node {
         results.costs.push(cost);
     }
 
-    /// Commands are separated by commas. Returns how many were executed, and the last reply.
+    /// Applies a gateway chunk whose commands are separated by commas in `words`. Returns how many
+    /// were executed, and the last reply.
     fn apply_chunk(&mut self, head: ChunkHead, words: &[Word]) -> String {
         let mut commands = words.split(|word| word == b",");
         let first = commands.next().expect("a chunk has a command");
@@ -344,7 +346,8 @@ impl Node {
         }
     }
 
-    /// Only operators see the error message, so it is not recorded and may change.
+    /// Applies a user change and returns its outcome. The error message is not recorded in the
+    /// golden log: only operators see it, so it is free to change.
     fn change_user(&mut self, revision: u32, name: &str, words: &[Word]) -> String {
         let digest = |password: &[u8]| {
             std::array::from_fn(|index| password.get(index).copied().unwrap_or_default())

@@ -93,7 +93,7 @@ fn read(version: u32) -> Files {
     files
 }
 
-/// All command table entries that exist in a store version.
+/// Returns all command table entries that exist in a store version.
 fn specs(version: u32) -> impl Iterator<Item = &'static Spec> {
     let all = COMMANDS.iter().flat_map(|spec| [spec].into_iter().chain(spec.subcommands));
     let all = all.flat_map(|spec| [spec].into_iter().chain(spec.variant()));
@@ -122,7 +122,8 @@ impl Run {
     fn log(&mut self, name: &str, text: &str) -> String {
         let mut today = String::new();
         let mut node = Node::new(self.version);
-        // Later differences in a section are usually consequences of the first one.
+        // Report only the first difference in each section, because later ones are usually
+        // consequences of it.
         let mut section_differs = false;
         for (number, line) in (1..).zip(text.lines()) {
             if line.is_empty() {
@@ -151,8 +152,9 @@ impl Run {
         today
     }
 
-    /// Returns the command properties that determine whether a command is executed when it is
-    /// applied: for a given user, from a script, in a full store, or in a gateway's chunk.
+    /// Formats the command table and compares it with `recorded`. Includes every property that
+    /// decides whether a logged command is executed: for a given user, from a script, in a full
+    /// store, or in a gateway's chunk.
     fn table(&mut self, recorded: &str) -> String {
         let mut today = format!("{CHUNK_LIMITS:?}\n");
         for spec in specs(self.version) {

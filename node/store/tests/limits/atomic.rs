@@ -59,7 +59,7 @@ const LINES: &[&str] = &[
     "INCR l0",
     "GET big",
 ];
-/// After these commands, most others would find no data.
+/// Commands that are chosen only rarely, because after them most other commands would find no data.
 const RARE_LINES: &[&str] = &[
     "SELECT @",
     "SWAPDB 0 1",
@@ -100,7 +100,8 @@ fn any_line(random: &mut SmallRng) -> String {
     line
 }
 
-/// The script continues after every error that it can catch.
+/// Returns a random script of `count` commands, each wrapped in `pcall` so that the script
+/// continues after every catchable error.
 fn any_script(random: &mut SmallRng, count: usize) -> CommandBuf {
     let call = |_| format!("pcall(redis.pcall, '{}') ", any_line(random).replace(' ', "', '"));
     script(&String::from_iter((0..count).map(call)))
@@ -147,7 +148,8 @@ fn request_under_tiny_limits_is_all_or_nothing() {
         let reference = unlimited.apply(&request, 1 << 20);
         let limits = any_limits(random, before.store.memory_bytes() as u64, reference.cost);
 
-        // The other node keeps no reply, and its trees have different shapes.
+        // `other` simulates a node that the client is not connected to: it discards the reply. It
+        // is loaded from a snapshot, so its trees also have different shapes.
         let (mut own, mut other) = (before.clone(), before.reloaded());
         own.store.set_limits(limits);
         other.store.set_limits(limits);

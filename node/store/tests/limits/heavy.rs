@@ -66,7 +66,7 @@ fn long_requests_that_finish_take_no_steps_from_others_in_their_entry() {
     }
 }
 
-/// PITFALLS 67: a short transaction requests gigabytes of replies.
+/// PITFALLS 67: a short transaction can request gigabytes of replies.
 #[test]
 fn data_is_not_deleted_if_the_reply_is_too_long() {
     let mut node = Node::new(SMALL_NODE);
@@ -143,7 +143,7 @@ fn workers_drain_a_full_store_while_producers_are_rejected() {
     node.run(&add);
 }
 
-/// This is how Laravel's queue migrates its due jobs.
+/// Laravel's queue uses such a script to move delayed jobs to the ready list when they are due.
 #[test]
 #[ignore = "slow"]
 fn script_moves_20_000_due_jobs_of_1_kb() {
@@ -158,7 +158,8 @@ fn script_moves_20_000_due_jobs_of_1_kb() {
     assert_eq!(node.run_line("LLEN ready"), Reply::Integer(20_000));
 }
 
-/// If these copies were free, an infinite loop would run for hours.
+/// Copying a value into a reply must cost steps. Otherwise an infinite loop of such calls would run
+/// for hours before hitting the step limit.
 #[test]
 fn script_is_charged_for_replies_even_if_they_are_discarded() {
     let mut node = Node::new(Limits { steps_max: 1_000_000, ..SMALL_NODE });

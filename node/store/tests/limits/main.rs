@@ -24,7 +24,7 @@ struct Node {
 struct Applied {
     cost: Cost,
     rejection: Option<Limit>,
-    /// Only the part of the reply that the node kept.
+    /// The reply, truncated to the number of bytes that the node was told to keep.
     reply: Vec<u8>,
 }
 
@@ -42,7 +42,8 @@ impl Node {
         Applying { slot: self.slot, time_ms: 1, seed: self.slot }
     }
 
-    /// A node that the client is not connected to keeps 0 bytes of the reply.
+    /// Applies a request, keeping at most `kept_bytes` of the reply. Pass 0 to simulate a node that
+    /// the client is not connected to.
     fn apply(&mut self, request: &CommandBuf, kept_bytes: usize) -> Applied {
         let (log, mut reply) = (CallLog::default(), ReplyWriter::new(Protocol::Resp2, kept_bytes));
         let cost = self.store.apply_command(

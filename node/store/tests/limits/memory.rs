@@ -10,12 +10,14 @@ use super::*;
 
 /// The number of elements in each operand.
 const COUNT: usize = 20_000;
-/// The actual peak may be this many times the accounted peak. The allocator counts a vector twice
-/// during reallocation, and also counts its unused half.
+/// The actual peak memory may be up to this many times the peak charged to the budget. The slack is
+/// needed because the measurement counts both buffers of a vector during reallocation, as well as
+/// its unused capacity.
 const FACTOR: usize = 3;
-/// Memory that does not scale with the operands. It amounts to less than 5 bytes per element.
+/// An allowance for memory that does not scale with the operands. It amounts to less than 5 bytes
+/// per element.
 const FIXED_BYTES: usize = 96 << 10;
-/// A limit that most large results exceed.
+/// A working memory limit low enough that most commands with large results exceed it.
 const SMALL_BYTES: usize = 128 << 10;
 
 const SCRIPT: &str = "return #redis.call('LRANGE', KEYS[1], 0, -1)";
@@ -95,7 +97,8 @@ fn expanded(node: &mut Node, line: &str) -> CommandBuf {
 
 fn prepared(case: &str) -> (Node, CommandBuf) {
     let mut node = Node::new(Limits::default());
-    // The `WATCH` table has a fixed size, but allocates its pages on first use.
+    // Write many keys first, so that the lazily allocated pages of the `WATCH` table do not count
+    // toward the measured command.
     node.run_line(&format!("MSET {}", numbered("page# v", 2_000)));
     let mut created = BTreeSet::new();
     for word in case.split([' ', ':']).filter(|word| created.insert(*word)) {
@@ -105,8 +108,8 @@ fn prepared(case: &str) -> (Node, CommandBuf) {
     (node, request)
 }
 
-/// Returns the result and the actual peak memory. Replies have a separate limit, so only enough for
-/// an error is kept.
+/// Applies a request, and returns its result and its actual peak memory. Replies have a separate
+/// limit, so only enough of the reply is kept to hold an error message.
 fn measured(node: &mut Node, request: &CommandBuf) -> (Applied, usize) {
     let mut applied = None;
     let peak_bytes = allocator::peak_of(|| applied = Some(node.apply(request, 200)));
@@ -131,7 +134,8 @@ fn actual_memory_stays_within_a_factor_of_the_accounted_memory() {
     for case in cases() {
         let (mut node, request) = prepared(case);
         let (hash, data_bytes_max) = (node.store.state_hash(), node.store.memory_bytes() as u64);
-        // A command that charges only after allocating shows a high peak in this run.
+        // First run with a tight limit. A command that allocates before charging its budget is
+        // exposed by a high actual peak.
         node.store.set_limits(Limits {
             data_bytes_max,
             working_bytes: SMALL_BYTES as u64,

@@ -111,7 +111,8 @@ const CALL: &str = "return redis.pcall(unpack(ARGV))";
 const ASK: &str = "return redis.acl_check_cmd(unpack(ARGV)) or redis.error_reply('NOPERM asked')";
 const LIBRARY: &str =
     "#!lua name=l\nredis.register_function('f', function(_, a) return redis.pcall(unpack(a)) end)";
-/// The ways to execute a command.
+/// The argument prefixes that select how a command is run: directly, or through a script or
+/// function.
 const PREFIXES: [&[&str]; 6] = [
     &[],
     &[],
@@ -165,7 +166,8 @@ fn random_commands_and_scripts_are_denied_as_in_redis() {
                 continue;
             }
             let mut prefix = *PREFIXES.choose(random).unwrap();
-            // If such a command is invalid, the store and Redis may extract different keys from it.
+            // If a command with the `movablekeys` flag is invalid, the store and Redis may extract
+            // different keys from it.
             let has_movable_keys = commands::lookup(command[0].as_bytes())
                 .is_some_and(|spec| spec.flags.contains("movablekeys"));
             let is_complete = commands::check(CommandBuf::of(&command).as_command()).is_ok();
@@ -211,7 +213,7 @@ fn acl_dryrun_of_each_command_matches_redis() {
             let words = dry_run(spec, random);
             let [ours, theirs] =
                 [pair.ours(&words), pair.theirs(&words)].map(|it| String::from_utf8(it).unwrap());
-            // Redis 8.0 does not have some of the commands.
+            // Ignore errors from Redis, because Redis 8.0 lacks some of our commands.
             if ours != theirs && !theirs.starts_with('-') && !is_unchecked_in_redis(&words[3..]) {
                 differences
                     .insert(spec.name, format!("{words:?} under `{rules}`: {ours}, but {theirs}"));

@@ -20,7 +20,8 @@ pub(crate) const BITMAPS: Grammar = Grammar {
     choices: &[
         ("$offset", &["#8", "#40", "#40", "#200", "#200", "#9000", "$odd"]),
         ("$odd", &["-1", "x", "''", "4294967296", "#", "#-1", "#70000"]),
-        // The quotes prevent `#3` from being expanded to a random number.
+        // The empty quotes keep the grammar from expanding `#3` to a random number, so the command
+        // gets a literal `#3`.
         ("$place", &["$offset", "$offset", "$offset", "#''0", "#''3"]),
         ("$bit", &["0", "1", "0", "1", "0", "1", "2", "x"]),
         ("$range", &["", "$index", "$index $index", "$index $index $unit", "#30 #90 BIT"]),

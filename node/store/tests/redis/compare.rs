@@ -38,10 +38,10 @@ const GENERIC_LINES: &[&str] = &[
     "PEXPIREAT $key 99999999999999",
     "PEXPIRETIME $key",
 ];
-/// The store's time. It does not advance.
+/// The store's clock, which is fixed for the whole test.
 const NOW_MS: u64 = 1_700_000_000_000;
-/// The keyspace event flags for each round. For any two classes, some round enables only one of
-/// them.
+/// The keyspace event flags for each round. For any two event classes, some round enables one but
+/// not the other, which exposes events published under the wrong class.
 const ROUNDS: [&str; 8] = ["KEAn", "KAn", "Eg$ls", "Ehztn", "Kg$hz", "Klstn", "Eglht", "E$szn"];
 
 /// Compares the replies and the keyspace events of random commands in RESP2 and RESP3, and the
@@ -56,7 +56,7 @@ pub(crate) fn compare_with(real: &Real, grammar: &Grammar) {
     for (seed, flags) in ROUNDS.into_iter().enumerate() {
         let mut pair = Pair::with_events(real, [Protocol::Resp2, Protocol::Resp3][seed % 2], flags);
         let mut random = SmallRng::seed_from_u64(seed as u64);
-        // In the long rounds, collections outgrow the packed encoding.
+        // The first two rounds are longer, so that collections outgrow the packed encoding.
         for count in 0..if seed < 2 { 6_000 } else { 1_000 } {
             if count % 200 == 199 {
                 pair.restart_from_snapshot();
@@ -72,7 +72,8 @@ pub(crate) fn compare_with(real: &Real, grammar: &Grammar) {
     }
 }
 
-/// Redis lists the subcommands, the last item of `COMMAND INFO`, in random order.
+/// Sorts the subcommands (the last item of a `COMMAND INFO` reply), because Redis lists them in
+/// random order.
 fn with_sorted_subcommands(_words: &[String], mut reply: Reply) -> Reply {
     if let Reply::Array(commands) = &mut reply
         && let [Reply::Array(items)] = &mut commands[..]
@@ -115,7 +116,8 @@ pub(crate) struct Pair {
     store: Store,
     sender: Sender,
     redis: Connection,
-    /// Receives all Pub/Sub messages from Redis, if keyspace events are enabled.
+    /// A connection subscribed to all of Redis's Pub/Sub channels. Present only if keyspace events
+    /// are enabled.
     subscriber: Option<Connection>,
     protocol: Protocol,
     history: Vec<Vec<String>>,
@@ -174,7 +176,7 @@ impl Pair {
         let messages =
             self.store.take_messages().into_iter().filter(|message| message.has_subscribers);
         let ours = Vec::from_iter(messages.map(|it| text(&it.channel, &it.payload)));
-        // The reply to `PING` arrives after all earlier messages.
+        // Use `PING` as a barrier: its reply arrives after all earlier messages.
         let subscriber = self.subscriber.as_mut().expect("events are enabled");
         subscriber.send(&[vec![b"PING".to_vec()]]);
         let mut theirs = Vec::new();
@@ -198,8 +200,8 @@ impl Pair {
             .snapshot_chunks(|chunk| loader.add(chunk))
             .expect("each chunk holds complete pieces");
         let loaded = loader.finish().expect("the state hash matches the records");
-        // The memory limit determines which writes are executed, so all nodes must account for the
-        // same amount.
+        // Writes are rejected based on accounted memory, so a node loaded from a snapshot must
+        // report exactly the same amount.
         assert_eq!(loaded.memory_bytes(), self.store.memory_bytes());
         self.store = loaded;
     }
@@ -239,7 +241,8 @@ impl Pair {
             Err(error) => return error.to_bytes(self.protocol),
         };
         let mut checked = commands::validate(spec, command);
-        // For data commands, the store itself must check the permissions.
+        // Skip the permission check for valid data commands, because the store must perform that
+        // check itself.
         if checked.is_err() || !spec.is_data() {
             checked =
                 commands::check_permissions(self.store.users(), self.sender.user_id, spec, command)

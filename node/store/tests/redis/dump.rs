@@ -72,7 +72,7 @@ fn comparable(words: &[String], reply: Reply) -> Reply {
         ("SMEMBERS", reply) => any_order(reply, 1),
         ("HGETALL", reply) => any_order(reply, 2),
         ("XINFO", Reply::Array(mut items)) => {
-            // These two pairs describe Redis's internal radix tree.
+            // Drop the two name-value pairs that describe Redis's internal radix tree.
             items.drain(2..6);
             Reply::Array(items)
         }
@@ -97,7 +97,7 @@ fn with_footer(value: &[u8]) -> Vec<u8> {
     [&checked[..], &Crc::<u64>::new(&CRC_64_REDIS).checksum(&checked).to_le_bytes()].concat()
 }
 
-/// Enables deep payload validation in Redis.
+/// Creates a pair whose Redis server performs deep validation of `RESTORE` payloads.
 fn strict_pair(real: &Real) -> Pair {
     let mut pair = Pair::new(real, Protocol::Resp2);
     assert_eq!(pair.theirs(&["CONFIG", "SET", "sanitize-dump-payload", "yes"]), OK);

@@ -74,7 +74,8 @@ fn expiry_blocking_pop_and_restore_events_match_redis() {
     let mut pair = Pair::with_events(&real, Protocol::Resp2, "KEAn");
     for lines in [
         "SETEX k 1000 v; PSETEX k 1000000 v; EXPIRE k 1000; GETEX k EX 1000; PEXPIRE k -1",
-        // Redis removes such a key lazily, when a command accesses it.
+        // Redis removes a key with a past deadline lazily, so `EXISTS` is needed to trigger the
+        // removal.
         "SET k v PXAT 1; EXISTS k; SET k v; SET k v PXAT 1; EXISTS k",
         "RPUSH l a b c d e; BLPOP no l 0; BRPOP l 0; BLMOVE l m LEFT RIGHT 0; BRPOPLPUSH l l 0",
         "BLMPOP 0 2 no l LEFT COUNT 9; BRPOPLPUSH m n 0",
@@ -154,7 +155,7 @@ fn each_key_expires_once_whether_a_write_or_the_sweep_finds_it() {
     for number in 0..COUNT {
         apply(&mut store, NOW_MS, &format!("SET old{number} v PX 10"));
     }
-    // The sweep reaches these keys last.
+    // These keys have a later deadline, so background expiration reaches them last.
     for key in ["a", "b", "c", "d", "e", "f", "undone"] {
         apply(&mut store, NOW_MS, &format!("SET {key} v PX 20"));
     }

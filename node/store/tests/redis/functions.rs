@@ -112,7 +112,7 @@ fn payload(reply: &[u8]) -> Vec<u8> {
 fn payloads_transfer_between_the_store_and_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
-    // Redis compresses the longer library source.
+    // The first library's source is long enough for Redis to compress it in the dump.
     for text in [library("one", &["a", "b", "c", "d"]), library("two", &["e"])] {
         check(&mut pair, &["FUNCTION", "LOAD", &text]);
     }
@@ -173,7 +173,7 @@ fn libraries_are_in_the_state_hash_and_in_snapshots() {
     store.clone().snapshot_chunks(|chunk| loader.add(chunk)).unwrap();
     let mut loaded = loader.finish().unwrap();
     assert_eq!(loaded.script_counts(), ScriptCounts { scripts: 1, libraries: 1, functions: 2 });
-    // The new thread has an empty cache.
+    // Run on a new thread, whose thread-local cache of compiled scripts is empty.
     let reply = std::thread::spawn(move || apply(&mut loaded, &["FCALL", "b", "0"])).join();
     assert_eq!(reply.unwrap(), Reply::bulk("one"));
 

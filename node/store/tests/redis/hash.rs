@@ -66,7 +66,8 @@ pub(crate) const HASHES: Grammar = Grammar {
                 "EX 0 PX 0",
             ],
         ),
-        // The store and Redis have different clocks, so no relative TTL may result in a deadline.
+        // Relative TTLs are all zero or invalid. The store and Redis have different clocks, so a
+        // valid one would give them different deadlines.
         ("$now", &["0", "-1", "x", "70368744177664", "9223372036854775807"]),
         ("$seconds", &["9000000000", "9000000001", "9000000002", "1", "$now"]),
         ("$ms", &["9000000000000", "9000000000001", "9000000001999", "70368744177663", "$now"]),

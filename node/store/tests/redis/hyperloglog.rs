@@ -38,7 +38,8 @@ fn growing_hyperloglog_matches_redis_in_bytes_and_counts() {
     for round in 0..80 {
         let elements = Vec::from_iter((0..round * round).map(|it| format!("{round}:{it}")));
         pair.check_line(format!("PFADD k {}", elements.join(" ")).trim_end());
-        // With two keys, Redis does not cache the cardinality in the string.
+        // Pass a second key, because with a single key Redis would cache the cardinality in the
+        // value and change its bytes.
         pair.check_line("PFCOUNT k missing");
         assert!(pair.ours(&["GET", "k"]) == pair.theirs(&["GET", "k"]), "round {round}");
     }

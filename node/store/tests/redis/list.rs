@@ -36,7 +36,8 @@ pub(crate) const LISTS: Grammar = Grammar {
         ("$end", &["LEFT", "RIGHT", "left", "right", "up"]),
         ("$popped", &["", "COUNT $count", "COUNT 1 COUNT 1"]),
         ("$index", &["$near", "$near", "$near", "$near", "$near", "$near", "$max", "$min"]),
-        // In `LSET`, Redis 8.0 ignores the high bits of an index.
+        // `LSET` gets only these small indexes, because Redis 8.0 ignores the high bits of its
+        // index.
         ("$near", &["0", "1", "-1", "-2", "-70", "#20", "#400", "x"]),
         ("$max", &["9223372036854775807"]),
         ("$min", &["-9223372036854775808"]),

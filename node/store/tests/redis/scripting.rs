@@ -182,7 +182,8 @@ fn oldest_eval_scripts_are_evicted_but_loaded_scripts_are_not() {
     for number in 0..503 {
         apply(&mut store, &["EVAL", &format!("return {number}"), "0"]);
         apply(&mut store, &["SCRIPT", "LOAD", "return 1"]);
-        // A script from `SCRIPT LOAD` does not occupy a position in the eviction ring.
+        // A script loaded with `SCRIPT LOAD` does not count toward the limit of 500 scripts cached
+        // by `EVAL`.
         assert_eq!(store.script_counts().scripts, 1 + number.clamp(1, 500), "{number}");
     }
     let [a, b, c, d] = [0, 1, 2, 3].map(|number| sha(&format!("return {number}")));

@@ -27,7 +27,8 @@ pub(crate) const SETS: Grammar = Grammar {
     choices: &[
         ("$member", &["a", "b", "''", "#9", "#400"]),
         ("$members", &["", "$member", "#400 #400 #400 #400 #400 #400 #400 #400 $members"]),
-        // Both sides must keep the same members, so random pops are covered by a separate test.
+        // `$count` is used only with `SRANDMEMBER`. A random `SPOP` would leave the store and Redis
+        // with different members, so a separate test covers it.
         ("$count", &["", "0", "2", "1000", "-3", "x", "1 2", "-9223372036854775808"]),
         ("$keys", &["$key", "$key $key", "$key $key $key", "$key missing $key"]),
         ("$target", &["k3", "k3", "k3", "k3", "k2", "text"]),

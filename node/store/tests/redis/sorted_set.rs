@@ -55,7 +55,8 @@ pub(crate) const BY_SCORE: Grammar = Grammar {
         ("$forty", &["$five $five $five $five $five $five $five $five"]),
         ("$add", &["", "", "NX", "XX", "GT", "LT", "CH", "INCR"]),
         ("$rank", &["0", "-1", "#5", "#200", "-3", "-200", "$extreme"]),
-        // With a negative offset, Redis 8.0 returns different results for large and small sets.
+        // No negative offsets: for those, Redis 8.0 returns different results for large and small
+        // sorted sets.
         ("$offset", &["0", "#5", "#200", "x", "9223372036854775807"]),
         ("$extreme", &["x", "9223372036854775807", "-9223372036854775808"]),
         ("$bound", &["$score", "#9", "(1", "(5", "-inf", "+inf", "(inf", "("]),
@@ -78,7 +79,8 @@ pub(crate) const BY_SCORE: Grammar = Grammar {
     comparable,
 };
 
-/// Redis defines lexicographic ranges only for members with equal scores.
+/// All members have score 0, because Redis defines lexicographic ranges only for members with equal
+/// scores.
 const BY_NAME: Grammar = Grammar {
     lines: &[
         "ZADD $key 0 a 0 '' $five",
@@ -109,7 +111,8 @@ fn comparable(words: &[String], reply: Reply) -> Reply {
     }
 }
 
-/// For a large set, Redis's `ZSCAN` prints each score with 17 digits.
+/// Parses scores into numbers before comparison, because for a large sorted set, Redis's `ZSCAN`
+/// prints each score with 17 digits.
 fn with_parsed_numbers(reply: Reply) -> Reply {
     match reply {
         Reply::Array(items) => Reply::Array(items.into_iter().map(with_parsed_numbers).collect()),
@@ -121,7 +124,7 @@ fn with_parsed_numbers(reply: Reply) -> Reply {
     }
 }
 
-/// Redis preserves the sign of zero only in large sets.
+/// Replaces -0 with 0, because Redis preserves the sign of zero only in large sorted sets.
 fn without_negative_zero(reply: Reply) -> Reply {
     match reply {
         Reply::Array(items) => Reply::Array(items.into_iter().map(without_negative_zero).collect()),

@@ -7,8 +7,9 @@ use store::{Applying, Limits, Sender, Store};
 use crate::compare::{Grammar, Pair, compare};
 use crate::real::Real;
 
-/// The `0-*` IDs are consecutive, so that random IDs often match an entry. The store and Redis have
-/// different clocks, so idle times are either close to zero or longer than an hour.
+/// Entries are added with `0-*`, which assigns consecutive IDs, so that randomly chosen IDs often
+/// match an entry. The store and Redis have different clocks, so the grammar produces only idle
+/// times that are close to zero or longer than an hour.
 pub(crate) const STREAMS: Grammar = Grammar {
     lines: &[
         "XADD $key 0-* $fields",
@@ -251,8 +252,8 @@ fn short_entries_are_trimmed_in_the_same_blocks_as_in_redis() {
     }
 }
 
-/// Blocks hold between one and dozens of entries. Deletions empty some of them, including the last
-/// one.
+/// Entry lengths vary so much that a stream block holds anywhere from one to dozens of entries.
+/// Deletions empty some blocks, including the last one.
 #[test]
 #[ignore = "needs Redis"]
 fn entries_of_all_lengths_behave_as_in_redis() {
@@ -345,7 +346,7 @@ fn consumers_that_never_acknowledge_stop_at_the_reserve() {
             reply = apply(store, 1, &line.replace('#', &number.to_string()));
         }
         assert!(reply.starts_with("-OOM") && store.memory_bytes() <= bytes_max, "{line}: {reply}");
-        // Commands that add nothing work even far beyond the limit.
+        // Commands that add no data still work when the store is far above its memory limit.
         store.set_limits(Limits { data_bytes_max: 1, ..Limits::default() });
         assert_eq!(apply(store, 2, "XCLAIM s g c 0 1-0 JUSTID"), "*1 $3 1-0");
         assert!(apply(store, 2, "XREADGROUP GROUP g c NOACK COUNT 1 STREAMS s >").starts_with('*'));

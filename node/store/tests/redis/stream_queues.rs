@@ -8,8 +8,8 @@ use store::resp::{Protocol, Reply};
 use crate::compare::{Grammar, Pair, compare_with};
 use crate::real::Real;
 
-/// Streams are deleted often, so that their IDs stay low. Each ID has a distinct time in `$old`,
-/// because the order of entries with equal idle times is undefined.
+/// Streams are deleted often, so that their entry IDs stay low. In `$old`, each ID has a distinct
+/// delivery time, because the order of pending entries with equal idle times is undefined.
 const QUEUES: Grammar = Grammar {
     lines: &[
         "XADD $key 0-* a #9",
@@ -109,7 +109,8 @@ fn trims_across_blocks_treat_references_as_in_redis_8_8() {
         "XADD s ACKED MAXLEN ~ 900 2001 a 1",
         "XGROUP DELCONSUMER s g c",
         "XTRIM s MAXLEN 0 ACKED",
-        // Reuse IDs that the earlier `ACKED` trims have already checked.
+        // Empty the stream and reset its last ID, so that the next entry reuses an ID that the
+        // earlier `ACKED` trims have already scanned.
         "XTRIM s MAXLEN 0",
         "XSETID s 5",
         "XADD s ACKED MAXLEN 0 6 a 1",
@@ -120,7 +121,8 @@ fn trims_across_blocks_treat_references_as_in_redis_8_8() {
     }
 }
 
-/// Most edge cases of the counters occur in very short streams.
+/// Uses very short streams, because that is where most edge cases of the consumer group lag
+/// counters occur.
 #[test]
 #[ignore = "needs Redis"]
 fn lag_after_deletions_and_trims_matches_redis_8_8() {

@@ -18,7 +18,8 @@ pub(crate) fn chunk(number: u64, further: &str) -> Chunk {
     chunk
 }
 
-/// Settles a chunk on a new upstream connection.
+/// Opens a new upstream connection to a node and settles chunk `number` there (asks for its final
+/// outcome). Returns the reply frames.
 pub(crate) fn settle(cluster: &mut Cluster, index: usize, number: u64) -> String {
     let upstream = Upstream::open(cluster, index);
     upstream.request(cluster, &Request::Settle(ChunkId { session: SESSION, number }));

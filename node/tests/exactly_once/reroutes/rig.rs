@@ -12,7 +12,8 @@ use store::resp::{RequestLimits, RequestParser};
 use crate::exactly_once::cluster::{Cluster, as_text, configuration, id_of};
 use crate::exactly_once::dispatch;
 
-/// The client's address. The neighbor has none.
+/// The address of the client under test. The neighbor (the second client) connects without an
+/// address.
 pub(crate) const ADDRESS: &str = "10.0.0.9:4711";
 const STEPS_MAX: usize = 1_000;
 
@@ -92,7 +93,8 @@ impl Rig {
             wires: BTreeMap::new(),
             next_tick_us: 0,
         };
-        // This opens a session, so that the next write is sent immediately.
+        // An initial write opens a gateway session, so that the test's first write is sent without
+        // delay.
         rig.step();
         assert_eq!(rig.ask("DEL nothing"), ":0");
         rig
@@ -122,7 +124,7 @@ impl Rig {
         [as_text(std::mem::take(&mut self.received_by_neighbor)), own]
     }
 
-    /// All workers send these commands at the same moment.
+    /// Sends these commands from all workers at the same instant.
     pub(crate) fn send_as_workers(&mut self, lines: &str) {
         for worker in Vec::from_iter(self.workers.keys().copied()) {
             self.send_as(worker, lines);

@@ -14,7 +14,7 @@ use super::{LONG_GET, ask, begin_long_read, tracker};
 use crate::exactly_once::cluster::{Cluster, id_of};
 
 const STREAM: &str = "k:stream";
-/// The options of `CLIENT TRACKING ON`. The client with `REDIRECT` uses RESP2.
+/// The `CLIENT TRACKING ON` options to test, one per client. The client with `REDIRECT` uses RESP2.
 const OPTIONS: [&str; 5] = ["", " NOLOOP", " OPTIN", " BCAST PREFIX k", " REDIRECT"];
 
 /// What a client does with a reply.
@@ -36,7 +36,7 @@ struct CachingClient {
     id: ClientId,
     /// With `REDIRECT`, the connection that receives the invalidations.
     target: Option<ClientId>,
-    /// One entry per pending request.
+    /// What to do with the reply to each pending request, oldest first.
     uses: VecDeque<Use>,
     cache: BTreeMap<String, Reply>,
 }
@@ -45,7 +45,7 @@ fn random_key(random: &mut SmallRng) -> String {
     format!("k{}", random.random_range(0..30))
 }
 
-/// Returns the replies that have arrived, each with whether it is a push.
+/// Returns the replies that have arrived, each paired with a flag that is true for a RESP3 push.
 fn receive(cluster: &mut Cluster, index: usize, id: ClientId) -> Vec<(bool, Reply)> {
     let mut bytes = cluster.nodes[index].data.clients.table.get_mut(id).unwrap().take_replies();
     let (mut replies, mut start) = (Vec::new(), 0);
@@ -99,7 +99,7 @@ impl CachingClient {
         let written = random_key(random);
         let write = format!("SET {written} {}", random.random::<u32>());
         if variant == 1 {
-            // The read joins the batch of this write.
+            // Send a write first, so that the read is executed in the same batch.
             self.request(cluster, &write, Use::Remove(written.clone()));
         }
         if self.options == " OPTIN" {
@@ -121,7 +121,8 @@ impl CachingClient {
     }
 
     fn receive(&mut self, cluster: &mut Cluster) {
-        // A real client can read its two connections in any order. This order is the harder one.
+        // A real client may read its two connections in either order. Read the invalidations first,
+        // which is the harder case because they can overtake replies.
         if let Some(target) = self.target {
             for (_, message) in receive(cluster, self.index, target) {
                 self.invalidate(&message);
@@ -164,7 +165,8 @@ impl CachingClient {
             _ => panic!("{message:?}"),
         };
         self.cache.retain(|key, _| !is_invalid(key));
-        // With two connections, an invalidation can overtake its reply.
+        // With `REDIRECT`, an invalidation can arrive before the reply that it invalidates, so that
+        // reply must not be cached.
         for reply_use in self.uses.iter_mut().filter(|_| self.target.is_some()) {
             if let Use::Cache(read) | Use::CacheAndRemove { read, .. } = reply_use
                 && is_invalid(read)

@@ -11,10 +11,12 @@ const SCRIPT: &str = "local\tn=redis.call('INCR',KEYS[1]);\
     redis.call('XADD',KEYS[2],'MAXLEN',500,n..'-0','n',n);\
     redis.call('PUBLISH','feed:news',n);\
     return(n)";
-/// The subscriber gets each number through its channel and through two patterns.
+/// How many times the subscriber receives each number: once through its channel subscription, and
+/// once through each of its two patterns.
 const NAME_COUNT: usize = 3;
 
-/// Lower and upper bounds on the feed's latest number.
+/// Bounds on the latest number that the feed's writer has written: at least `acknowledged`, and at
+/// most `sent_count`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Written {
     acknowledged: u64,
@@ -25,14 +27,17 @@ pub struct Written {
 pub enum Role {
     Writer,
     Subscriber {
-        /// All later numbers must arrive.
+        /// An upper bound on the feed's latest number when the subscriptions took effect. All
+        /// higher numbers must be delivered.
         subscribed_at: Option<u64>,
-        /// The last number, and the names through which it has arrived.
+        /// The last number received, and the channel and patterns through which it has arrived so
+        /// far.
         last: Option<(u64, BTreeSet<Bytes>)>,
     },
     Reader {
         sent_at: u64,
-        /// The id that `$` resolved to, as first reported to the gateway.
+        /// The stream id that the `$` in `XREAD` resolved to, as the node first reported it to the
+        /// gateway.
         blocked_at: Option<u64>,
     },
     Cache {

@@ -12,7 +12,7 @@ pub struct Tap {
     request: Option<Request>,
     /// The number of replies that the gateway has received for `request`.
     executed_count: usize,
-    /// Whether the last of these replies was `QUEUED`.
+    /// Whether the last reply that the gateway received was `QUEUED`.
     is_in_transaction: bool,
     is_blocked: bool,
     is_shared: bool,
@@ -20,7 +20,7 @@ pub struct Tap {
 }
 
 impl Tap {
-    /// `bytes` must be complete commands.
+    /// Observes bytes from the gateway to the node. `bytes` must contain only complete commands.
     pub fn gateway_writes(&mut self, mut bytes: &[u8]) {
         let (mut parser, limits) =
             (RequestParser::default(), RequestLimits::authenticated(1 << 20));
@@ -91,7 +91,8 @@ impl Tap {
         blocked
     }
 
-    /// A chunk of blocks begins either with `MULTI` or with a pop.
+    /// Returns true if the current request is a `Request::Blocks` chunk that starts with a blocking
+    /// pop. Such a chunk starts with either `MULTI` or a pop, and only the pop has arguments.
     fn has_shared_pops(&self) -> bool {
         let Some(Request::Blocks(chunk)) = &self.request else { return false };
         let first = Command::decode(&chunk.further).words().next();

@@ -27,12 +27,12 @@ pub struct Wire {
     pub gateway: usize,
     /// `None` after the gateway has closed the connection, or has crashed.
     pub socket: Option<Socket>,
-    /// `None` for a client's connection.
+    /// The node at the other end, or `None` for a connection to a client.
     pub node: Option<NodeId>,
     pub tap: Tap,
     /// Whether the node or the client has closed the connection.
     is_closed_remotely: bool,
-    /// Indexed by [`Direction`].
+    /// The bytes in flight in each direction, indexed by [`Direction`].
     pipes: [Pipe; 2],
 }
 
@@ -63,7 +63,8 @@ impl Pipe {
         }
     }
 
-    /// Returns the bytes that arrive together.
+    /// Removes and returns the bytes for the next delivery: usually all of them, sometimes a random
+    /// prefix.
     fn take(&mut self, chance: &mut Chance) -> BytesMut {
         match chance.one_in(4) {
             true => self.bytes.split_to(chance.between(1, self.bytes.len() as u64) as usize),
@@ -158,8 +159,8 @@ impl Simulation {
     fn is_stalled(&self, wire: &Wire, direction: Direction) -> bool {
         let host = &self.gateways.hosts[wire.gateway];
         let is_cut = |node| {
-            // Without `hints`, a dead process's machine stays silent instead of closing the
-            // connection.
+            // Unless the plan sets `hints` (closed connections are noticed immediately), a
+            // connection to a dead node process goes silent instead of closing.
             let is_dead = !self.plan.hints && self.process(node).is_none() && wire.socket.is_some();
             is_dead || host.cut_until_us.get(&(node, direction)) > Some(&self.time_us)
         };
@@ -214,7 +215,8 @@ impl Simulation {
                 self.trace(|| format!("wire {} EOF at the gateway", connection.0));
                 self.at_gateway(gateway, |gateway, now_us| gateway.ended(now_us, socket));
             }
-            // The gateway notices a break before the node does.
+            // Postpone the node's EOF until the gateway has closed its end, so that the gateway
+            // notices a broken connection first.
             (Direction::FromGateway, Some(_)) => self.schedule_flow(connection, direction),
             (Direction::FromGateway, None) => {
                 self.gateways.wires.remove(&connection);

@@ -253,8 +253,8 @@ impl Process {
         result.is_removed =
             result.notes.iter().any(|note| matches!(note, paxos::Note::Removed { .. }));
         self.node.take_outcomes();
-        // A real node exposes these counters on its HTTP endpoints. The simulator counts them as
-        // events instead.
+        // A real node exposes these counters on its HTTP endpoints. The simulator adds them to its
+        // coverage counters instead.
         result.counts = std::mem::take(&mut self.node.counts);
         result.throttles = self.snapshots.throttled_for().next().is_some();
         result.frames = std::mem::take(&mut self.outbox.frames.borrow_mut());
@@ -344,7 +344,7 @@ impl Process {
     /// Shuts down a process that was told to stop. It first writes and fsyncs all pending records,
     /// as far as disk space allows.
     pub fn finish(&mut self) -> Result<(), journal::Error> {
-        // First finish the write that is already running, then write the records that wait for it.
+        // First finish the write in progress, then write the records that are queued after it.
         self.finish_write()?;
         self.appender.append_waiting()?;
         self.finish_write()

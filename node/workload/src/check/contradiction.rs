@@ -9,10 +9,11 @@ use crate::history::{Action, History, Operation, Outcome};
 
 /// Time limit for shrinking. If it runs out, the counterexample is longer than necessary.
 const TIME_LIMIT: Duration = Duration::from_secs(5);
-/// Maximum number of search states for one attempt.
+/// Maximum number of search states when checking one candidate during shrinking.
 const CONFIGURATIONS_MAX: usize = 20_000;
 
-/// A counterexample this short is easy to explain, so the search stops.
+/// Stop looking at further keys once a counterexample has at most this many operations, because it
+/// is then easy to explain.
 const SHORT_ENOUGH: usize = 3;
 
 /// Returns operations whose responses contradict each other, in invocation order. If several keys
@@ -37,12 +38,12 @@ pub fn contradiction(history: &History) -> Vec<Operation> {
     shortest
 }
 
-/// Marks operations as *unknown* for as long as the history remains a violation, and returns the
-/// unmarked ones. An unknown operation may or may not have happened, so marking cannot introduce a
-/// violation.
+/// Shrinks a counterexample by changing outcomes to *unknown* wherever the history still violates
+/// linearizability, and returns the operations that are left. An unknown operation may or may not
+/// have happened, so this cannot introduce a new violation.
 fn shrink(mut operations: Vec<Operation>, deadline: Instant) -> Vec<Operation> {
-    // Start with the reads: without them, many of the unknown writes have the same effect, which
-    // makes the search fast.
+    // Eliminate reads first. Writes whose values are no longer read become interchangeable, which
+    // makes the later searches fast.
     operations.sort_by_key(|operation| (operation.action != Action::Get, operation.invoked_ns));
     let mut size = operations.len();
     while size > 1 {

@@ -53,8 +53,8 @@ struct Configuration {
     first_open: usize,
     /// Indexes of the operations after `first_open` that are already linearized, sorted.
     beyond: Vec<usize>,
-    /// Maps the index of a group in `Search::indeterminate_groups` to the number of its linearized
-    /// operations. Groups with none are omitted.
+    /// For each group in `Search::indeterminate_groups`, by index: how many of its operations have
+    /// been linearized. Groups with a count of zero are omitted.
     used: BTreeMap<usize, usize>,
     /// The value of each key after the linearized operations.
     values: Vec<Value>,

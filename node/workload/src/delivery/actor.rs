@@ -14,7 +14,7 @@ use super::{
 use crate::random_commands::RandomBelow;
 use crate::routes::IncidentKind;
 
-/// The [`Actor::stay_ms`] of an actor that does not disconnect early.
+/// The [`Actor::stay_ms`] for actors that stay connected instead of disconnecting early.
 const LONG_STAY_MS: u64 = 30_000;
 const TIMEOUTS_MS: [u64; 6] = [0, 0, 0, 5, 30, 300];
 
@@ -63,7 +63,7 @@ enum Step {
     Subscribe(Subscription),
 }
 
-/// A command awaiting its reply, with its position in the record.
+/// A command awaiting its reply, with the indexes that locate it in the [`Record`].
 #[derive(Clone, Copy, Debug)]
 enum Pending {
     Push {
@@ -79,7 +79,8 @@ enum Pending {
     CreateGroup,
     Read,
     Publish(usize),
-    /// Remains pending after the confirmation, because messages follow.
+    /// A subscription. It stays pending after it is confirmed, because messages keep arriving on
+    /// the connection.
     Subscribe(usize),
 }
 
@@ -89,11 +90,13 @@ enum Pending {
 pub struct Actor {
     /// The pause before each pipeline.
     pub think_ms: u64,
-    /// After this time, the actor closes its connection if [`Actor::may_leave`] allows it.
+    /// How long the actor stays connected. It then closes its connection if [`Actor::may_leave`]
+    /// allows it.
     pub stay_ms: u64,
     pipelines: VecDeque<Vec<Step>>,
     asked: VecDeque<Pending>,
-    /// Whether it sends requests after [`Record::end`].
+    /// Whether this is the final producer, which is the only actor that still sends requests after
+    /// [`Record::end`].
     is_last: bool,
     has_failed: bool,
 }
@@ -162,7 +165,8 @@ impl Record {
         for (round, queue) in self.used_queues() {
             let mut left = Vec::from_iter(next());
             if queue == Queue::Stream {
-                // An entry stays in its stream when a client reads it, but it becomes pending.
+                // Reading a stream entry does not remove it, but marks it as pending. Only entries
+                // that are not pending count as remaining.
                 let pending = next();
                 left.retain(|entry| pending.iter().all(|it| at(it, &[0]) != at(entry, &[0])));
                 left = left.into_iter().map(|entry| at(entry, &[1, 1]).unwrap_or(entry)).collect();
@@ -241,7 +245,8 @@ impl Actor {
             }
             pipelines.push(steps);
         }
-        // A slow producer pushes during or after a fault on the blocked clients' nodes.
+        // Some producers pause for seconds, so that they push during or after a fault on the nodes
+        // where clients are blocked.
         let think_ms_max = pick(below, &[60, 60, 60, 60, 60, 1_000, 1_000, 8_000]);
         let think_ms = below(think_ms_max);
         Actor::new(pipelines, think_ms, LONG_STAY_MS)
@@ -272,7 +277,7 @@ impl Actor {
         }
     }
 
-    /// Returns the kind of incident that losing the connection now would be.
+    /// Returns the kind of incident to report if the connection is lost now.
     pub(super) fn incident_if_closed(&self) -> IncidentKind {
         match self.asked.front() {
             Some(Pending::Pop { .. }) => IncidentKind::WaiterClosed,

@@ -9,12 +9,13 @@ use std::collections::BTreeSet;
 
 use super::{Element, GATEWAY, Message, Outcome, Pop, Queue, Record, Round, Subscriber};
 
-/// How much faster a node's clock may run than the record's clock.
+/// The tolerated clock drift: a node's clock may run this many percent faster than the clock that
+/// timestamps the history.
 const DRIFT_PERCENT: u64 = 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Finding {
-    /// No later reply can make the record correct.
+    /// A definite violation, which no later reply can resolve.
     #[error("{0}")]
     Violation(String),
     /// A reply or message is missing. This becomes a violation if it persists in the absence of
@@ -110,9 +111,10 @@ impl Record {
         messages.filter(|message| channels.contains(&self.publishes[*message].channel)).collect()
     }
 
-    /// Returns the number of receivers of each message. The `PUBLISH` reply may be higher, because
-    /// it also counts subscribers whose connections were closing. It need not count a subscriber
-    /// behind a gateway, which may be in the middle of a reroute.
+    /// Returns how many subscribers received each message, and checks that the `PUBLISH` reply
+    /// counted all directly connected ones. The reply may be higher, because it includes
+    /// subscribers whose connections were closing. It may omit a subscriber behind a gateway, which
+    /// might have been in the middle of a reroute.
     fn count_receivers(&self) -> Result<Vec<usize>, Finding> {
         let mut receivers = vec![0; self.publishes.len()];
         let mut direct = receivers.clone();
@@ -205,7 +207,8 @@ impl Round {
 
     /// Traces each element from its push to the client that popped it, or to the end of the run.
     fn check_elements(&self, number: usize) -> Result<(), Finding> {
-        // Each of these pops may have taken one element. Pops with fewer queues are matched first.
+        // Each pop with an unknown outcome may explain one missing element. Pops that wait on fewer
+        // queues are matched to missing elements first.
         let mut unknown =
             Vec::from_iter(self.pops.iter().filter(|it| it.request.outcome == Outcome::Unknown));
         unknown.sort_by_key(|pop| pop.queues.len());

@@ -1,5 +1,5 @@
-//! Coverage counters for blocked clients and subscribers. A run in which these effects never occur
-//! has not tested them.
+//! Coverage counters for blocked clients and subscribers. They show whether a run actually
+//! exercised each scenario.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,8 +9,8 @@ use crate::routes::Route;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
-    /// A `BLPOP` received an element that was pushed after it was sent. The next three variants are
-    /// the equivalents for their commands.
+    /// A `BLPOP` received an element that was pushed after the `BLPOP` was sent. The next three
+    /// variants mean the same for `BLMOVE`, `BZPOPMIN` and `XREADGROUP`.
     WokenBlpop,
     WokenBlmove,
     WokenBzpopmin,
@@ -39,8 +39,8 @@ impl Effect {
 }
 
 impl Record {
-    /// Returns a copy with only the pops and subscribers of one route. The copy is only suitable
-    /// for counting, not for checking.
+    /// Returns a copy with only the pops and subscribers that used `route` (direct or gateway). The
+    /// copy is incomplete, so use it only for statistics, not for checking.
     pub fn of(&self, route: Route) -> Record {
         let mut record = self.clone();
         for round in &mut record.rounds {

@@ -17,8 +17,9 @@ use crate::check::Verdict;
 use crate::routes::{IncidentKind, Route, Routes};
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(150);
-/// The possible fractions of a round's actors that connect through the gateway. When all of them
-/// do, a lost element cannot be attributed to a direct client's lost connection.
+/// The fraction of a round's actors that connect through the gateway, chosen at random from this
+/// list. In a gateway-only round, the check is stricter: no direct client's dropped connection can
+/// excuse a lost element.
 const GATEWAY_SHARES: [f64; 4] = [0.0, 0.0, 0.5, 1.0];
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of reads in one pipeline.
@@ -97,7 +98,8 @@ impl Shared {
         tasks.join_all().await;
     }
 
-    /// Tries each node in turn. Returns false if none accepts all requests.
+    /// Runs the final producer against each node in turn, until one node accepts all its requests.
+    /// Returns false if none does.
     async fn run_last_producer(&self) -> bool {
         for node in 0..self.direct().nodes.len() {
             let mut actor = self.record().last_producer();
@@ -127,8 +129,8 @@ impl Shared {
         exchanged.is_ok() && !actor.has_failed()
     }
 
-    /// Sends the actor's requests and feeds it the replies. Updates `since_ns` on each successful
-    /// reply.
+    /// Sends the actor's requests and passes it the replies. Sets `since_ns` to the time of the
+    /// latest successful reply.
     async fn exchange(
         &self,
         actor: &mut Actor,
@@ -169,27 +171,29 @@ impl Shared {
         }
     }
 
-    /// An actor behind the gateway waits for its reply, so that the final check detects a hung
-    /// request.
+    /// Whether the actor may disconnect now. An actor behind the gateway must wait for any
+    /// outstanding reply, so that the final check detects a hung request.
     fn may_leave(&self, actor: &Actor, route: Route) -> bool {
         let record = self.record();
         actor.may_leave(&record) && !(route == Route::Gateway && actor.is_owed_a_reply(&record))
     }
 
-    /// Reads the queues and checks the record, until nothing is overdue.
+    /// Repeatedly reads the queues and checks the record, until no reply or message is overdue or
+    /// `timeout` elapses.
     async fn settle(&self, timeout: Duration) -> Verdict {
         let (deadline, mut client) =
             (Instant::now() + timeout, Client::new(self.direct().clone(), 0));
         let mut previous = None;
         loop {
-            // Copy the record first, so that the reads see the effects of all its replies.
+            // Copy the record before reading the queues, so that the reads reflect every operation
+            // that the copy lists as complete.
             let mut record = self.record().clone();
             let is_late = Instant::now() >= deadline;
             if let Some(replies) = read_queues(&mut client, &record).await {
                 record.record_remaining(&replies);
                 let Err(finding) = record.check() else { return Verdict::Holds };
-                // A `BLMOVE` may have run between two reads, so a finding only counts when it
-                // repeats.
+                // The queues are not read atomically, so a concurrent `BLMOVE` can cause a spurious
+                // finding. Report a finding only if it repeats.
                 let is_final = is_late || matches!(finding, Finding::Violation(_));
                 if is_final && previous.is_some_and(|previous| is_late || previous == finding) {
                     return Verdict::Violated(finding.to_string());
@@ -209,7 +213,7 @@ async fn read_queues(client: &mut Client, record: &Record) -> Option<Vec<Reply>>
         for result in client.run(commands).await {
             replies.push(match result {
                 CommandResult::Done(reply) => reply,
-                // No worker has reached this stream.
+                // No worker has created this stream's consumer group yet.
                 CommandResult::Rejected(word) if word == "NOGROUP" => Reply::Error(word),
                 CommandResult::Rejected(_) | CommandResult::Unknown(_) => return None,
             });

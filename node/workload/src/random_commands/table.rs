@@ -125,7 +125,8 @@ pub(super) const ROWS: &[Row] = &[
     script("EVAL $script 2 @set @list $number", EXCEED_MEMORY).fails("OOM"),
     script("INCR v:undone; DEL @hash; EVAL $script 2 @set @list $number", EXCEED_MEMORY)
         .fails("EXECABORT"),
-    // `SRANDMEMBER` exceeds the step limit. It is charged up front, so it fails immediately.
+    // `SRANDMEMBER` exceeds the step limit. Its steps are charged up front, so it fails
+    // immediately.
     write("INCR v:undone; SADD v:set:0 $member; SRANDMEMBER v:set:0 -9999999999999; DEL @list")
         .fails("EXECABORT"),
     script("EVAL_RO $script 0", "return assert(not redis.call('GET', 'v:undone'))").read(),
@@ -150,7 +151,7 @@ const DELETE_OLDEST: &str = "-- delete the oldest entry
     local option = ({'KEEPREF', 'DELREF', 'ACKED'})[ARGV[1] % 3 + 1]
     return oldest and redis.call('XDELEX', KEYS[1], option, 'IDS', 1, oldest[1])[1]";
 
-/// These expiration times are in wall-clock time.
+/// Sets absolute (wall-clock) expiration times on all fields of a hash.
 const EXPIRE_ALL_FIELDS: &str = "-- expire all fields
     local names, ms = redis.call('HKEYS', KEYS[1]), redis.call('TIME')[1] * 1000 + ARGV[1]
     return names[1] and redis.call('HPEXPIREAT', KEYS[1], ms, 'FIELDS', #names, unpack(names))";
@@ -168,8 +169,8 @@ const GROW: &str = "-- grow
     end
     return redis.call('LTRIM', KEYS[2], 0, 200)";
 
-/// Stores the results of reads whose order or selection is unspecified. They must be identical on
-/// all nodes, even on one that restored its state from a snapshot.
+/// Writes the results of reads whose order or selection is unspecified back into the store. The
+/// results must be identical on all nodes, even on a node that restored its state from a snapshot.
 const STORE_CHOICES: &str = "-- store choices
     local seen = {
         redis.call('HGETALL', KEYS[1]), redis.call('HRANDFIELD', KEYS[1], 3),
@@ -189,13 +190,13 @@ const STORE_TIME_AND_CHANCE: &str = "-- store time and chance
     local seen = {time = redis.call('TIME'), chance = math.random(1e9), [ARGV[1]] = tostring({})}
     return redis.call('RPUSH', KEYS[1], cjson.encode(seen))";
 
-/// The write is not rolled back.
+/// A script that fails after a write. As in Redis, the write is not rolled back.
 const FAIL_AFTER_WRITE: &str = "-- fail after a write
     redis.call('LPUSH', KEYS[1], ARGV[1])
     return redis.call('INCR', KEYS[1], 'too many arguments')";
 
-/// The last command is too large, so the writes are rolled back. This takes far less time than
-/// filling the memory.
+/// A script whose last command exceeds the working memory limit, so its earlier writes are rolled
+/// back. This takes far less time than actually filling the memory.
 const EXCEED_MEMORY: &str = "-- exceed the memory
     redis.call('SADD', KEYS[1], ARGV[1])
     redis.call('DEL', KEYS[2])
@@ -204,11 +205,13 @@ const EXCEED_MEMORY: &str = "-- exceed the memory
     for i = 1, 4200 do words[i] = word end
     return redis.call('EXISTS', unpack(words))";
 
-/// `$number` makes the sources differ, so that a later `SCRIPT LOAD` rarely masks a lost one.
+/// `$number` makes each loaded script different, so that a lost `SCRIPT LOAD` is rarely masked by a
+/// later load of the same script.
 const LOADED: &str = "-- loaded
     return ARGV[1] and redis.call('ZINCRBY', KEYS[1], $number, 'loaded') or 1";
 
-/// `calls` must not persist between calls, because a restarted node would have a different value.
+/// The Lua variable `calls` must be reset for every call. If it persisted, a restarted node would
+/// have a different value and diverge.
 const LIBRARY: &str = "#!lua name=variety
     local calls = $number
     redis.register_function('shuffle', function(keys, args)

@@ -18,12 +18,14 @@ const WAIT_TIMEOUT_MS: &str = "20000";
 
 #[derive(Clone, Debug)]
 pub struct Server {
-    /// The clients are spread over the target's nodes. A redirect is an error. An absolute path
-    /// denotes a Unix socket.
+    /// The nodes to spread the clients over. A redirect is treated as an error. An address that is
+    /// an absolute path denotes a Unix socket.
     pub target: Target,
-    /// `SET` and `GET` keys consist of this prefix and twelve digits. It must not contain `#`.
+    /// `SET` and `GET` keys consist of this prefix and twelve digits. The prefix must not contain
+    /// `#`, which request templates use as a placeholder.
     pub key_prefix: &'static str,
-    /// For Redis: a write only counts as complete once this command returns.
+    /// For Redis: if set, a write counts as complete only once this `WAIT` or `WAITAOF` command
+    /// returns.
     pub wait: Option<Wait>,
 }
 
@@ -56,7 +58,7 @@ impl Wait {
 }
 
 impl Server {
-    /// Blocks this thread, which must not belong to a runtime.
+    /// Runs a measurement. Blocks the calling thread, which must not belong to a Tokio runtime.
     pub fn measure(&self, workload: Workload, length: Length) -> Result<Measured> {
         block_on(async {
             if workload.shares_connection {
@@ -83,7 +85,8 @@ impl Server {
         })
     }
 
-    /// Writes the keys with these numbers, until `ends_early` is set. Blocks like [`Server::measure`].
+    /// Populates the keys whose numbers are in `numbers`, stopping early if `ends_early` is set.
+    /// Blocks like [`Server::measure`].
     pub fn fill(
         &self,
         workload: Workload,

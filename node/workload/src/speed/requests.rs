@@ -69,7 +69,8 @@ pub(super) struct Requests {
     random: SmallRng,
     get: Template,
     write: Template,
-    /// `LTRIM` or the release of a lock. The other kinds have no second request.
+    /// The workload's secondary write: `LTRIM` for lists, or the release script for locks. Other
+    /// workloads have none.
     second: Template,
     /// The number of the lock that the client holds.
     held: Option<u32>,
@@ -80,7 +81,7 @@ impl Requests {
         let key = &format!("{key_prefix}############");
         let value = &"v".repeat(workload.value_bytes);
         let member = &format!("###{}", "v".repeat(workload.value_bytes.saturating_sub(3)));
-        // Clients share no locks, so that each call writes.
+        // Each client has its own locks, so that every call succeeds and writes.
         let lock = &format!("lock:{client:04}:######");
         let elements = &ELEMENTS.to_string();
         let (write, second): (&[&str], &[&str]) = match workload.write {

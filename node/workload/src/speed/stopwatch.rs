@@ -31,10 +31,12 @@ const WARM_UP_MAX: Duration = Duration::from_secs(1);
 
 pub struct Stopwatch {
     count_from: Instant,
-    /// The end of the measured phase. See [`Stopwatch::needs_first_sample`].
+    /// The end of the measured phase. A closed loop extends it until one request has been measured
+    /// (see [`Stopwatch::needs_first_sample`]).
     stop_at: Cell<Instant>,
     ends_early: Arc<AtomicBool>,
-    /// `None` in a closed loop. Idle clients queue on this lock.
+    /// The request schedule of an open loop, or `None` in a closed loop. Idle clients queue on this
+    /// lock.
     arrivals: Option<Mutex<Arrivals>>,
     measured: RefCell<Measured>,
 }
@@ -131,8 +133,9 @@ impl Stopwatch {
         }
     }
 
-    /// A closed loop continues until it has measured one request. Otherwise, a server that stalls
-    /// during a short measurement would have no throughput and a latency of 0.
+    /// Whether a closed loop must keep running because it has not measured any request yet.
+    /// Otherwise, a server that stalls during a short measurement would be reported with zero
+    /// throughput and zero latency.
     fn needs_first_sample(&self) -> bool {
         self.arrivals.is_none() && self.measured.borrow().latencies.count() == 0
     }
@@ -146,8 +149,8 @@ impl Stopwatch {
     async fn finish(&self, pipeline: usize) -> Measured {
         let (now, mut measured) = (Instant::now(), self.measured.take());
         let end = now.min(self.stop_at.get());
-        // An overloaded server never even received the last requests. Count them as having waited
-        // until now.
+        // If the server is overloaded, the last scheduled requests were never sent. Count them as
+        // having waited until now.
         if let Some(arrivals) = &self.arrivals {
             let mut arrivals = arrivals.lock().await;
             while arrivals.next < end {
@@ -183,7 +186,7 @@ impl Arrivals {
         due
     }
 
-    /// `time` must not be zero.
+    /// Sleeps on the kernel timer. `time` must not be zero, because that would disarm the timer.
     async fn sleep(&self, time: Duration) {
         let it_value = time.try_into().expect("the time is valid");
         let spec = Itimerspec { it_interval: Timespec::default(), it_value };
@@ -199,9 +202,9 @@ impl Arrivals {
 mod tests {
     use super::*;
 
-    /// Measures a server that takes `stall` for its first request, and 10 ms for each later one.
-    /// Any `rate` must overload this server, because the kernel timer does not advance Tokio's
-    /// paused clock.
+    /// Measures a server that takes `stall` for its first request, and 10 ms for each later one. If
+    /// `rate` is set, it must overload this server so that clients never sleep on the kernel timer,
+    /// which does not advance Tokio's paused clock.
     async fn measure(rate: Option<f64>, duration: Duration, stall: Duration) -> Measured {
         let workload = Workload { rate, ..Workload::ONE_CLIENT };
         let client = move |(), _, stopwatch: Rc<Stopwatch>| async move {

@@ -113,9 +113,9 @@ async fn full_disks_on_all_nodes_reject_new_data_and_accept_deletions() {
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
-/// Other files fill the disks, so no snapshot fits and the nodes cannot trim their logs. Deletions
-/// then use up the remaining journal space. The nodes must report this, and resume once space is
-/// freed.
+/// Unrelated files fill the disks, so there is no room for a snapshot and the nodes cannot trim
+/// their logs. `DEL` commands then use up the remaining journal space. The nodes must report that
+/// the journal is blocked, and resume once space is freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
 async fn nodes_without_space_even_for_deletions_report_it_and_recover() {
@@ -168,8 +168,8 @@ async fn deletions_free_disks_that_the_log_has_filled() {
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
-/// The log has filled only n3's disk, so n3 misses some writes, and also the deletions that follow
-/// them.
+/// The log fills the disk of n3 only, so n3 misses some writes and the `FLUSHALL` that follows
+/// them. It must recover by installing a snapshot from the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
 async fn single_full_disk_is_freed_by_a_snapshot_from_the_leader() {
@@ -220,7 +220,8 @@ fn hole_bytes(cluster: &mut TestCluster, id: u32) -> u64 {
     files.map(|file| file.len().saturating_sub(file.blocks() * 512)).sum()
 }
 
-/// Fills all disks, and deletes a key in a command that needs several new blocks in the journal.
+/// Fills all disks, and checks that deletions still succeed, using `DEL` commands large enough to
+/// need several new disk blocks in the journal.
 async fn assert_deletion_works_on_full_disks(disks: &[Tmpfs], cluster: &TestCluster) {
     disks.iter().for_each(|disk| fill(&disk.path.join("filler")));
     let mut client = Client::new(cluster.target(), 0);

@@ -19,7 +19,7 @@ use super::{has_redis_cli, has_ruby_redis, node_js, python, redis_rs_builder};
 use crate::show;
 use e2e::local_cluster::{TIMEOUT, TestCluster, counter, spec};
 
-/// The clients increment this key, and never get a reply.
+/// The key that the clients increment. The relay drops the reply to every command on this key.
 const KEY: &str = "unanswered";
 
 /// A cluster of one node. All clients connect through a relay, which counts the writes.
@@ -54,8 +54,8 @@ impl Relayed {
         Relayed { cluster, relay, arrived }
     }
 
-    /// Call this after a client has given up on its write. Checks that its number of attempts
-    /// matches `node/clients/errors.md`.
+    /// Checks that the number of times the client library sent its write matches the table in
+    /// `node/clients/errors.md`. Call this after the client has stopped retrying.
     async fn check(&self, name: &str, version: &str) {
         let sent = self.arrived.load(Ordering::SeqCst);
         assert!(sent > 0, "{name} gave up before it sent its write");
@@ -88,8 +88,8 @@ impl Relayed {
     }
 }
 
-/// Forwards all data in both directions, except the reply to the write. Instead of forwarding that
-/// reply, it closes the connection.
+/// Relays data between client and node, and counts the writes to `KEY` in `arrived`. When the reply
+/// to such a write arrives, closes the connection instead of forwarding the reply.
 fn forward(mut client: TcpStream, mut node: TcpStream, arrived: &AtomicU32) {
     let should_drop_next_reply = Arc::new(AtomicBool::new(false));
     let kept = should_drop_next_reply.clone();

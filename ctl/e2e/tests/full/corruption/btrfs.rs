@@ -21,7 +21,8 @@ pub(super) struct Btrfs {
 }
 
 impl Btrfs {
-    /// The error is the reason for skipping the test. `.ci/run` matches on its wording.
+    /// Creates and mounts the file system. On failure, returns the reason for skipping the test.
+    /// `.ci/run` matches on the wording of that reason.
     pub(super) fn mount() -> Result<Btrfs, String> {
         if !rustix::process::geteuid().is_root() {
             return Err("a btrfs in a loop file needs root".to_owned());
@@ -44,8 +45,8 @@ impl Btrfs {
         self.dir.path().join("image")
     }
 
-    /// Makes the block that contains this byte unreadable. No process may write to the file during
-    /// the call.
+    /// Makes the block that contains byte `offset` of the file unreadable. No process may write to
+    /// the file during the call.
     pub(super) fn make_unreadable(&self, path: &Path, offset: usize) {
         self.flip_bit_in_image(path, offset);
         let file = File::open(path).unwrap();
@@ -55,11 +56,12 @@ impl Btrfs {
         });
     }
 
-    /// Flips a bit of this byte in the image, bypassing the file system. Reads succeed as long as
-    /// the block is cached.
+    /// Flips a bit in byte `offset` of the file by editing the disk image directly, bypassing the
+    /// file system. Reads still succeed as long as the block is in the page cache.
     pub(super) fn flip_bit_in_image(&self, path: &Path, offset: usize) {
         let file = File::options().read(true).write(true).open(path).unwrap();
-        // Write the same byte again, because a block that was only allocated has no checksum.
+        // Rewrite the byte with its current value, because btrfs has no checksum for a block that
+        // was allocated but never written.
         let mut byte = [0];
         file.read_exact_at(&mut byte, offset as u64).unwrap();
         file.write_all_at(&byte, offset as u64).unwrap();
@@ -84,7 +86,7 @@ impl Drop for Btrfs {
     }
 }
 
-/// Returns the address that btrfs uses for this block of a file.
+/// Returns the btrfs logical address of block number `block` of the file.
 fn address_of(path: &Path, block: usize) -> usize {
     let extents = run(&format!("filefrag -v -b{BLOCK_BYTES}"), &[path]).unwrap();
     // An extent line looks like `0:  0..  15:  3328..  3343:  16:`.

@@ -47,7 +47,7 @@ pub(super) enum Outcome {
     Repaired,
     /// The node detects the corruption and refuses to start. Replacing it under a new id works.
     Refused,
-    /// Like `Refused`, but it is a peer that detects that the node has lost state.
+    /// Like `Refused`, but the node is fenced because a peer detects that it has lost state.
     Fenced,
 }
 
@@ -60,18 +60,19 @@ pub(super) struct Cell {
 
 pub(super) type Contents = BTreeMap<Kind, Vec<u8>>;
 
-/// Three nodes, of which n1 and n2 have files of all kinds.
+/// A three-node cluster for one cell of the corruption table. n1 and n2 have every `Kind` of file.
 pub(super) struct Experiment {
     cluster: TestCluster,
     /// n1's disk, if the cell needs btrfs.
     disk: Option<Btrfs>,
     keys: Keys,
-    /// Earlier contents of n1's files.
+    /// Earlier contents of n1's files, used for `Corruption::Stale`.
     older: Contents,
 }
 
 impl Cell {
-    /// Panics if the result matches no `Outcome`. `foreign` holds the files of another cluster.
+    /// Runs this cell in a new cluster. Panics if the node's behavior matches no `Outcome`.
+    /// `foreign` holds the files of another cluster.
     pub(super) async fn run(self, foreign: &Contents) -> Outcome {
         let disk = (self.corruption == Corruption::Unreadable).then(|| Btrfs::mount().unwrap());
         let mut experiment = Experiment::start(disk, Keys::new("own")).await;
@@ -82,7 +83,8 @@ impl Cell {
                 experiment.cluster.node(1).resume();
             }
             State::Stopped => {
-                // Repairing the open segment requires the marker that a clean shutdown writes.
+                // Shut down cleanly, because repairing the open segment requires the journal marker
+                // that is written on shutdown.
                 if self.kind == Kind::OpenSegment {
                     stop_node(&mut experiment.cluster, 1).await;
                 }
@@ -134,8 +136,8 @@ impl Experiment {
         experiment.restart().await.unwrap();
         experiment.take_snapshots().await;
         experiment.take_snapshots().await;
-        // Both segments get writes that no snapshot covers, and that are missing from their older
-        // contents.
+        // Save the older contents of the closed and the open segment, then add writes to both. The
+        // older contents lack these writes, and no snapshot covers them.
         experiment.older.insert(Kind::ClosedSegment, experiment.content(1, Kind::OpenSegment));
         experiment.fill_segment().await;
         experiment.older.insert(Kind::OpenSegment, experiment.content(1, Kind::OpenSegment));
@@ -152,7 +154,7 @@ impl Experiment {
     }
 
     fn content(&self, id: u32, kind: Kind) -> Vec<u8> {
-        // The node may be renaming a spare file at this moment.
+        // Retry, because the node may be renaming a spare file at this moment.
         test_support::wait::blocking::eventually("a file", || {
             fs::read(file_of(&self.cluster, id, kind)).ok()
         })
@@ -225,18 +227,19 @@ impl Experiment {
         }
     }
 
-    /// Writes through n1. Corruption in a spare file can only surface once the node reuses that
-    /// file.
+    /// Makes n1 use its file of this kind by sending it writes. Corruption in a spare file can only
+    /// surface once the node reuses that file.
     async fn use_file(&mut self, kind: Kind) {
         match kind {
-            // These keys fill four segments, more than the node has spares for.
+            // 60 keys fill four journal segments, so the node uses up all its spare segments.
             Kind::SpareSegment => self.keys.write(&self.cluster, 1, 60).await,
             Kind::SpareSnapshot => self.take_snapshots().await,
             _ => self.keys.write(&self.cluster, 1, 1).await,
         }
     }
 
-    /// Kills and restarts n1. Waits until it serves and both peers accept it, or until it exits.
+    /// Kills and restarts n1. Waits until it is serving and connected to both peers. If it exits
+    /// instead, returns the matching `Outcome` as the error.
     async fn restart(&mut self) -> Result<(), Outcome> {
         let node = self.cluster.node(1);
         node.kill();
@@ -262,7 +265,7 @@ impl Experiment {
         self.cluster.node(new.id).start().unwrap();
         self.change_members(&member_args("add", &new), |it| it.member(new.id).is_some()).await;
         self.change_members(&["replace", "n1", &new.name], |it| it.is_voter(new.id)).await;
-        // Without n3, a write needs the vote of the new node.
+        // Stop n3, so that a write needs the new node to reach a quorum.
         stop_node(&mut self.cluster, 3).await;
         self.keys.write(&self.cluster, new.id, 1).await;
         self.keys.assert_at(&self.cluster, new.id).await;

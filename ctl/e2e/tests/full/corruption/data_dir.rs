@@ -33,7 +33,7 @@ pub(super) fn list(data_dir: &Path) -> BTreeMap<Kind, PathBuf> {
     let mut paths = files_below(data_dir);
     paths.sort();
     let mut found = BTreeMap::new();
-    // The highest numbers come first.
+    // Iterate in reverse, so that the newest (highest-numbered) segment and snapshot come first.
     for path in paths.into_iter().rev() {
         let name = path.strip_prefix(data_dir).unwrap().to_str().unwrap();
         let kind = match name.replace(|letter: char| letter.is_ascii_digit(), "").as_str() {
@@ -77,14 +77,15 @@ fn files_below(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Returns the offsets of the bytes that are certain to matter. Zeros may be padding, and a reused
-/// segment has leftover bytes after its content that are never read at startup.
+/// Returns the offsets in `file` whose bytes definitely hold data. Excludes zeros, which may be
+/// padding, and the leftover bytes after the content of a reused segment, which are never read at
+/// startup.
 pub(crate) fn used_offsets(file: &[u8]) -> Vec<usize> {
     (0..content_len(file)).filter(|offset| file[*offset] != 0).collect()
 }
 
-/// For a segment, returns the end of the last group that carries the segment's number
-/// (`journal/src/frame.rs`).
+/// Returns the length of the file's content. In a journal segment, the content ends with the last
+/// record group that is tagged with the segment's number (see `journal/src/frame.rs`).
 fn content_len(file: &[u8]) -> usize {
     if !file.starts_with(b"JOURNAL") {
         return file.len();

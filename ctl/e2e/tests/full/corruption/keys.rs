@@ -38,7 +38,8 @@ impl Keys {
         }
     }
 
-    /// Checks that node `id` has exactly these keys. Each node serves reads from its own store.
+    /// Checks that node `id` has all the written keys and no others. Each node serves reads from
+    /// its local store, so this checks that node's copy.
     pub(super) async fn assert_at(&self, cluster: &TestCluster, id: u32) {
         let mut client = client_of(cluster, id);
         for number in 0..self.count {
@@ -55,7 +56,7 @@ fn value(number: usize) -> Vec<u8> {
     format!("{number:05}").repeat(VALUE_BYTES / 5).into_bytes()
 }
 
-/// Returns a client that knows only node `id`.
+/// Returns a client that connects only to node `id`.
 pub(super) fn client_of(cluster: &TestCluster, id: u32) -> Client {
     Client::new(Target::open(vec![cluster.spec.listen(id).client.to_string()]), 0)
 }

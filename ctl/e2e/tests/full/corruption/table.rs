@@ -31,14 +31,17 @@ const HARMLESS: Expected = &[Outcome::Harmless];
 const REPAIRED: Expected = &[Outcome::Repaired];
 const REFUSED: Expected = &[Outcome::Refused];
 const FENCED: Expected = &[Outcome::Fenced];
-/// The node notices a bad block only if its first write covers just part of that block.
+/// Either outcome is acceptable: the node notices a bad block in a spare segment only if its first
+/// write there covers just part of the block.
 const SERVES: Expected = &[Outcome::Harmless, Outcome::Repaired];
 /// This kind of corruption is impossible, because the file has no content.
 const NONE: Expected = &[];
 
-/// At startup, a node cannot tell that `skipped` or `longest_lease_us` is missing or stale. That
-/// has no effect here, because the journal contains no skipped request and the lease duration never
-/// changes.
+/// Expected outcomes when the file is corrupted while the node is stopped.
+///
+/// At startup, a node cannot detect that the file `skipped` or `longest_lease_us` is missing or
+/// stale. That is harmless in these tests, because the journal contains no skipped request and the
+/// lease duration never changes.
 #[rustfmt::skip]
 const STOPPED: &[Row] = &[
     //                       bit flip  truncated removed   EIO       stale     from n2   from another cluster
@@ -62,11 +65,11 @@ const STOPPED: &[Row] = &[
     (Kind::AdminSocket,     [NONE,     NONE,     HARMLESS, NONE,     NONE,     NONE,     NONE]),
 ];
 
-/// In the first five rows, the `HARMLESS` cells are those where the replacement file has identical
-/// content.
+/// Expected outcomes when the file is corrupted while the node is running. In the first five rows,
+/// the `HARMLESS` cells are those where the replacement file has identical content.
 ///
-/// No cell truncates `applying` to zero bytes. The node maps this file, so it would crash once with
-/// `SIGBUS`.
+/// No cell truncates the file `applying` to zero bytes: the node memory-maps it, and would crash
+/// once with `SIGBUS`.
 #[rustfmt::skip]
 const RUNNING: &[Row] = &[
     //                       bit flip  truncated removed   EIO       stale     from n2   from another cluster
@@ -161,7 +164,8 @@ fn run_all(cells: Vec<Cell>, foreign: &Contents) -> Results {
     results.into_inner().unwrap()
 }
 
-/// A panic fails only this cell, and its message includes the cell's name.
+/// Runs the cell on a thread named after it, so that a panic fails only this cell and the panic
+/// message identifies the cell.
 fn run_on_own_thread(cell: Cell, foreign: &Contents) -> Option<Outcome> {
     thread::scope(|scope| {
         let thread = thread::Builder::new().name(name_of(&cell));

@@ -18,8 +18,8 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Starts a gateway on free ports that holds requests for as long as the tests are willing to
-    /// wait.
+    /// Starts a gateway on free ports. It queues requests for up to two minutes while the cluster
+    /// is unavailable, which matches the test timeout.
     pub(crate) fn start(arguments: &str) -> Gateway {
         Gateway::start_with(&[], &format!("{arguments} --listen 127.0.0.1:0 --hold 2m"))
     }
@@ -126,7 +126,7 @@ impl Client {
         self.expect(replies);
     }
 
-    /// Returns all lines up to `last`.
+    /// Reads and returns all lines up to and including `last`.
     pub(crate) fn read_through(&mut self, last: &str) -> String {
         let mut received = String::new();
         while !received.ends_with(&format!("{last}\r\n")) {
@@ -135,14 +135,15 @@ impl Client {
         received.replace("\r\n", "|")
     }
 
-    /// Sets the key `large`, and returns the reply to a `GET` of it.
+    /// Sets the key `large` to a 900 KB value, and returns the reply expected from `GET large`.
     pub(crate) fn set_large(&mut self) -> String {
         let value = format!("$900000|{}", "123456789".repeat(100_000));
         self.call(&format!("*3|$3|SET|$5|large|{value}"), "+OK");
         value
     }
 
-    /// Checks that the connection is closed at this point, without a reset.
+    /// Checks that the gateway closes the connection cleanly, without more data and without a
+    /// reset.
     #[track_caller]
     pub(crate) fn expect_eof(self) {
         assert_eq!(std::io::read_to_string(self.0).unwrap(), "");

@@ -23,7 +23,8 @@ fn client_is_rerouted_if_only_its_upstream_drops_all_packets() {
         address.rsplit(':').next().unwrap().to_owned()
     });
     subscriber.call("SUBSCRIBE c", "*3|$9|subscribe|$1|c|:1");
-    // The node still gets the write, and executes it.
+    // Drop only the node's outgoing packets on these connections, so it still receives and executes
+    // the write.
     let rule =
         format!("type filter hook output priority 0; tcp dport {{ {} }} drop;", ports.join(","));
     site.lab.output("n1", &format!("nft 'table {TABLE} {{ chain out {{ {rule} }}; }}'")).unwrap();

@@ -43,9 +43,9 @@ async fn node_removed_while_down_disturbs_no_other_node() {
 }
 
 /// A removed node starts after the other nodes have restarted. They reject its connections but no
-/// longer know that it was a member, so it never finds out about its removal and keeps trying to
-/// connect. It must not disrupt the other nodes, and it must shut down when an operator gives it
-/// the current member list.
+/// longer know that it was a member, so they cannot tell it about its removal, and it keeps trying
+/// to connect. The removed node must not disrupt the others, and must shut down when an operator
+/// gives it the current member list.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejected_removed_node_stops_when_given_the_member_list() {
     for peers in [PeerSecurity::Plain, PeerSecurity::Tls] {
@@ -64,8 +64,8 @@ async fn rejected_removed_node_stops_when_given_the_member_list() {
             last_lines(&cluster.node(absent).log_path(), 200).contains("rejected this node")
         })
         .await;
-        // The removed node hears from no leader, so it could try to start an election. Give it time
-        // for this, then check that no other node has promised its ballot.
+        // The removed node hears from no leader, so it might start an election. Give it time to
+        // try, then check that no other node has made a promise to its ballot.
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_no_promise_to(&mut cluster, absent).await;
         // The status of the removed node must name the problem and the solution.
@@ -73,7 +73,8 @@ async fn rejected_removed_node_stops_when_given_the_member_list() {
         let mut alone = None;
         until("the status explains why the node is isolated", async || {
             alone = status_of(&cluster, absent).await.isolation;
-            // On a busy machine, an attempt can also fail before the node has read the rejection.
+            // Retry until the status shows the rejection. On a busy machine, a connection attempt
+            // can fail for another reason before the node reads the rejection.
             alone.as_ref().is_some_and(|alone| alone.contains("rejected this node"))
         })
         .await;
@@ -91,7 +92,8 @@ async fn rejected_removed_node_stops_when_given_the_member_list() {
 }
 
 /// PITFALLS 113: while one member is stopped, all others are replaced. When this member restarts,
-/// it knows none of the new members. An operator must be able to give it the address of one.
+/// it knows none of the new members. An operator must be able to reconnect it by giving it the
+/// address of a new member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_that_knows_only_removed_peers_can_be_introduced() {
     for (peers, by_export) in [(PeerSecurity::Plain, true), (PeerSecurity::Tls, false)] {
@@ -123,8 +125,9 @@ async fn member_that_knows_only_removed_peers_can_be_introduced() {
             }
             false => member_args("meet", &new[0]),
         };
-        // First, the operator names a wrong node, with an unreachable address or an invalid key.
-        // The member must reject this node, and must still accept the correct one afterwards.
+        // First, the operator introduces a bogus node, with an unreachable address or an invalid
+        // key. The restarted member must reject that introduction, and must still accept a correct
+        // one afterward.
         let mut outsider = new[0].clone();
         outsider.id += 50;
         match peers {
@@ -147,7 +150,7 @@ async fn member_that_knows_only_removed_peers_can_be_introduced() {
 }
 
 /// PITFALLS 10: a member starts with a stale copy of its data, so it has forgotten its newer
-/// promises. It must exit at every start until its current data is restored.
+/// promises. It must exit at every start until its up-to-date data directory is restored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_with_a_stale_disk_is_fenced() {
     let mut cluster = start(3, |spec| spec.peers = PeerSecurity::Tls).await;
@@ -180,7 +183,7 @@ async fn member_with_a_stale_disk_is_fenced() {
     cluster.wait_until_caught_up(TIMEOUT).await.unwrap();
 }
 
-/// Checks that no other node has promised a ballot of the removed node.
+/// Checks that no other node has made a promise to a ballot of the removed node.
 async fn assert_no_promise_to(cluster: &mut TestCluster, removed: u32) {
     cluster.wait_for_leader(TIMEOUT, |id| id != removed).await.unwrap();
     for id in (1..=3).filter(|id| *id != removed) {

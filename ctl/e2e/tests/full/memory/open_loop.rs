@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Size of each socket's send buffer. It is small, so that only a few writes wait in the kernel.
 const SEND_BUFFER_BYTES: u32 = 16 << 10;
 
-/// The results of all writes.
+/// Counts of the writes that the workload generated, by outcome.
 #[derive(Debug, Default)]
 pub(crate) struct Arrivals {
     pub(crate) count: u64,

@@ -70,7 +70,8 @@ async fn hash_slot_moving_to_a_new_master_aborts_the_migration() {
         let is_ready = |it: &Redis| it.call("CLUSTER INFO").contains("state:ok");
         (is_ready(old) && is_ready(&new) && old.call("CLUSTER NODES").contains(&id)).then_some(())
     });
-    // The new master may already hold keys from this hash slot, even though it owns no slots.
+    // While a hash slot is migrating, its new master may already hold some of its keys, even though
+    // that master owns no slots yet.
     old.call(&format!("CLUSTER SETSLOT {slot} MIGRATING {id}"));
     assert!(problems(&pair).await.contains("a hash slot is migrating"));
     old.call(&format!("CLUSTER SETSLOT {slot} STABLE"));
@@ -132,8 +133,8 @@ async fn job_taken_on_the_target_aborts_the_migration_and_names_the_key() {
     }
 }
 
-/// The worker takes its job just as the queue is first copied. The next copy of the busy queue
-/// would put the job back.
+/// A worker blocked on the target pops a job as soon as the queue is first copied. The queue also
+/// changes on the source, so it is copied again, which would put that job back.
 #[tokio::test]
 async fn worker_blocked_on_the_target_is_detected_even_if_the_source_changes_too() {
     let Some(pair) = Pair::start() else { return };

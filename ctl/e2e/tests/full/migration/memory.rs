@@ -3,9 +3,9 @@
 
 use super::servers::{Cluster, INSTALLED, Redis};
 
-/// Each shape is a number of keys, a number of steps per key, and one step in Lua. `k` is the key,
-/// `i` the step number, and `x(n)` a string of n bytes. The sizes fall on both sides of each
-/// encoding's limits.
+/// The data sets to test. Each is (number of keys, steps per key, Lua code for one step). In the
+/// Lua code, `r` is `redis.call`, `k` the key, `i` the step number, and `x(n)` a string of n bytes.
+/// The sizes fall on both sides of each encoding's limits.
 const SHAPES: [(u32, u32, &str); 27] = [
     (1_000, 1, "r('SET', k, i)"),
     (1_000, 1, "r('SET', k, x(40), 'EX', 9999)"),

@@ -7,8 +7,8 @@ use ctl::migration::{self, Endpoint, Error, Event, Existing, Operator, Plan, Sum
 
 use super::servers::{INSTALLED, Redis};
 
-/// Calls its function with the name of each step. `stop` is the last moment at which applications
-/// are running.
+/// A scripted `Operator` that calls the wrapped function with the name of each migration step. The
+/// step `stop` is the last moment before the applications are stopped for the cutover.
 pub(super) struct Script<'a>(pub(super) &'a dyn Fn(&str));
 
 impl Operator for Script<'_> {
@@ -71,7 +71,7 @@ impl Pair {
         Some(Pair { source, target, plan })
     }
 
-    /// Sends `lines` to one of the servers when the migration reaches `step`.
+    /// Runs the migration, and sends the commands in `lines` to `server` when it reaches `step`.
     pub(super) async fn run(
         &self,
         step: &str,
@@ -146,7 +146,7 @@ async fn wrong_copy_is_repaired_and_one_that_stays_wrong_is_an_error() {
     pair.fill();
     assert!(matches!(pair.run("stop", &pair.target, "FLUSHALL").await, Err(Error::MarkerChanged)));
 
-    // This target reverses each list.
+    // On this target `RPUSH` is really `LPUSH`, so every list is copied in reverse order.
     let target = Redis::start(INSTALLED, "--rename-command RPUSH old --rename-command LPUSH RPUSH");
     let mut pair = Pair { target: target.unwrap(), ..pair };
     pair.plan.target.address = pair.target.address.to_string();

@@ -136,7 +136,8 @@ impl Following {
         writeln!(self.0.0.stdin.as_ref().unwrap()).unwrap();
     }
 
-    /// Presses Enter to cut over, then stops the watch for late writes with Ctrl-C.
+    /// Presses Enter to cut over, then sends Ctrl-C to stop the migration from watching for late
+    /// writes.
     pub(super) fn cut_over(mut self) -> CommandOutput {
         self.press_enter();
         let earlier = self.until(" your programs");

@@ -10,14 +10,14 @@ use e2e::local_cluster::call;
 use redis_client::{Client, Target};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// With this seed, the first faults kill, freeze and partition the leader, which the gateway is
-/// using. Then all nodes are killed.
+/// With this seed, the first faults kill, freeze and partition the leader, which is the node that
+/// the gateway is connected to. A later fault kills all nodes.
 const SEED_FOR_GATEWAY: &str = "29499";
 /// With this seed, the first faults corrupt disks and freeze a follower.
 const SEED_FOR_FREEZE: &str = "216";
 
-/// Returns the report named in the last line of the output, after checking that it is
-/// self-contained.
+/// Returns the HTML report whose path is in the last line of `out`, after checking that it
+/// references no external resources.
 fn report(out: &str) -> String {
     let last = out.lines().last().expect("some output");
     let (_, path) = last.split_once("Report: ").unwrap_or_else(|| panic!("no report: {out}"));
@@ -60,9 +60,9 @@ fn chaos_run_passes_and_its_report_lists_the_faults() {
     assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process may be left");
 }
 
-/// With this rule broken, a blocked client times out when another client takes the element, which
-/// happens constantly. Most other broken rules only matter if a fault hits at exactly the right
-/// moment.
+/// The test disables the rule `PopWithoutElementBlocksAgain`, so a blocked client times out
+/// whenever another client pops the element first, which happens constantly. Disabling most other
+/// rules would only show an effect if a fault hit at exactly the right moment.
 #[test]
 fn chaos_run_explains_the_effect_of_a_broken_rule() {
     let dir = tempfile::tempdir().unwrap();
@@ -76,15 +76,15 @@ fn chaos_run_explains_the_effect_of_a_broken_rule() {
     assert!(html.contains("Incorrect delivery to a blocked client or a subscriber"), "{html}");
 }
 
-/// The gateway closes a client whose upstream connection is hit by `CLIENT KILL`. No data is
-/// affected.
+/// If `CLIENT KILL` closes a client's upstream connection, the gateway disconnects that client. The
+/// run must report this as a failure, although no data is affected.
 #[tokio::test]
 async fn chaos_run_fails_if_clients_behind_the_gateway_are_closed() {
     let (dir, port) = (tempfile::tempdir().unwrap(), free_base_port());
     let mut child = start(&args(dir.path(), port, &["--chaos", "--seed", SEED_FOR_GATEWAY]));
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
     let mut out = lines_until(&mut stdout, "killing n");
-    // The next line comes when the node has recovered.
+    // Wait for the next output line, which is printed once the killed node has recovered.
     out += &lines_until(&mut stdout, "write");
     for port in [port, port + 10, port + 20] {
         let mut client = Client::new(Target::open(vec![format!("127.0.0.1:{port}")]), 0);
@@ -117,8 +117,8 @@ fn interrupted_chaos_run_leaves_a_report_and_no_frozen_node() {
 mod long_runs {
     use super::*;
 
-    /// The run's clients do not know about the `FLUSHALL`, so from their point of view the cluster
-    /// loses acknowledged writes.
+    /// The test sends a `FLUSHALL` that the run's own clients do not know about, so from their
+    /// point of view the cluster loses acknowledged writes.
     #[tokio::test]
     #[ignore = "long run"]
     async fn chaos_run_explains_a_lost_write() {

@@ -18,7 +18,7 @@ pub(super) struct Terminal<'a> {
 }
 
 impl Terminal<'_> {
-    /// Without PATH, the command cannot start ssh.
+    /// Builds a `paxosctl` command. Its `PATH` is invalid, so it cannot start ssh.
     fn command(&self, words: &str) -> Command {
         let mut command = Command::new(paxosctl_binary());
         command.args(words.split(' ')).current_dir(self.directory).stdin(Stdio::null());
@@ -39,7 +39,8 @@ impl Terminal<'_> {
         status["leader"]["name"].as_str().unwrap().to_owned()
     }
 
-    /// `banner` is what `run` printed at startup.
+    /// Checks the commands that work against the running cluster. `banner` is what `paxosctl run`
+    /// printed at startup.
     pub(super) fn uses_the_cluster(&self, banner: &str) {
         let [n1, n2, n3] = [0, 10, 20].map(|offset| self.port + offset);
         let binary = paxosctl_binary();
@@ -91,7 +92,7 @@ impl Terminal<'_> {
         };
         assert_eq!(first_line("-i a.toml logs"), "inventory: a.toml (from -i)");
         assert_eq!(first_line("status"), "inventory: b.toml (from PAXOS_INVENTORY)");
-        // A command that changes hosts never chooses a `run` cluster.
+        // A command that modifies hosts never auto-selects a local `paxosctl run` cluster.
         self.ctl("restart --yes").expect(2).prints("no cluster is selected");
         let default = self.directory.join(ctl::cli::DEFAULT_INVENTORY);
         fs::create_dir_all(default.parent().unwrap()).unwrap();
@@ -103,8 +104,8 @@ impl Terminal<'_> {
         let set =
             |mode| fs::set_permissions(self.directory.join(".run"), Permissions::from_mode(mode));
         set(0o777).unwrap();
-        // The command may pick another test's cluster. That cluster has no such node, so nothing is
-        // read.
+        // `paxosctl` may auto-select another test's cluster instead. Asking for the nonexistent
+        // node `none` ensures that it reads no logs there.
         let output = self.ctl("logs -n none").expect(2).prints("is world-writable");
         assert!(!output.stderr.contains(&format!("{} (found", self.dir())), "{}", output.stderr);
         self.ctl(&format!("-i {} logs", self.dir())).expect(0).never_prints("warning");

@@ -65,9 +65,9 @@ fn hidden_majority_is_not_lost(site: &Site, inventory: &Path) {
     hide("del");
 }
 
-/// The data of n1 and n2 is lost, and another process is listening on n1's port. If that process
-/// could be n1, `recover` must fail and leave n3 running. If it is certainly not n1, `recover` must
-/// proceed.
+/// Checks `recover` when the data of n1 and n2 is lost and some process is listening on n1's port.
+/// If that process could be n1, `recover` must fail and leave n3 running. If it is certainly not
+/// n1, `recover` must proceed.
 fn rejected_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) {
     let recover = || {
         eventually("the cluster has no leader", || {
@@ -162,7 +162,8 @@ fn data_is_restored_after_a_wipe_and_after_the_loss_of_a_majority() {
 
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     site.ctl(inventory, &["restore", "one.paxos", "--yes"]).expect(7).prints("--set-aside");
-    // An older release could not start from this backup, so the data must stay where it is.
+    // An older release could not start from this backup, so `restore` must fail before it sets the
+    // existing data aside.
     let binary = format!("[cluster]\nbinary = {:?}", node_with_test_hooks());
     let older = site.lab.dir().join("older.toml");
     fs::write(&older, fs::read_to_string(inventory).unwrap().replace("[cluster]", &binary))

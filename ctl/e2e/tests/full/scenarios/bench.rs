@@ -179,7 +179,8 @@ mod long_runs {
         assert_eq!(left_behind(dir.path()), [""; 0]);
     }
 
-    /// Each server is measured with both commands, and a wrong reply to either fails the measurement.
+    /// Each server is measured with both `WAIT` and `WAITAOF`, and a wrong reply to either fails
+    /// the measurement.
     #[test]
     #[ignore = "long run"]
     fn current_redis_and_valkey_use_the_better_of_wait_and_waitaof() {
@@ -218,7 +219,8 @@ mod long_runs {
         }
     }
 
-    /// A rejected command fails the measurement.
+    /// A rejected command fails the measurement, so this also shows that the servers accept every
+    /// command.
     #[test]
     #[ignore = "long run"]
     fn commands_on_collections_are_compared_with_redis() {
@@ -235,7 +237,7 @@ mod long_runs {
         }
     }
 
-    /// This also runs the daily scrub, with its pauses.
+    /// This also exercises the daily scrub, including the pauses that throttle it.
     #[test]
     #[ignore = "long run"]
     fn load_is_measured_with_and_without_a_scrub() {
@@ -263,7 +265,8 @@ mod long_runs {
             let sum: f64 = shares.map(|share| share.as_f64().unwrap()).sum();
             assert!((sum - 1.0).abs() < 1e-9, "{numbers}");
         }
-        // These two numbers do not depend on the speed of the machine.
+        // Unlike the timings, the log entry counts do not depend on the speed of the machine, so
+        // they can be checked exactly.
         assert_eq!(idle["log_entries"], 0, "{idle}");
         assert_eq!(message["log_entries"], 1, "{message}");
         assert_eq!(left_behind(dir.path()), Vec::<String>::new());

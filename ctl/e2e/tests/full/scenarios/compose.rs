@@ -56,7 +56,7 @@ impl Project {
         stdout_of(&docker(&["ps", "-aq", "--filter", &project, "--filter", &service]))
     }
 
-    /// Returns the leader that each node reports, or `None` for a node that knows no leader or is
+    /// Returns the leader that each node reports, or `None` for a node that reports no leader or is
     /// not responding.
     fn leaders(&self) -> BTreeMap<String, Option<u64>> {
         let ask = |id: u32| {

@@ -32,12 +32,13 @@ fn start_repairs_a_majority_and_status_suggests_a_fix_for_other_corruption() {
     let Some(site) = Site::new("repair", 3) else { return };
     let inventory = site.open_inventory();
     let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
-    // Writes this value, then corrupts its entry while all nodes are stopped.
+    // Writes `value`, stops all nodes, and corrupts the value's journal entry on each of `hosts`.
     let write_and_corrupt = |value: &str, hosts: &[&str]| {
         ctl(&format!("call SET k {value}")).expect(0);
         let journal = "/var/lib/paxos/journal/segment-*";
         for host in hosts {
-            // A journal marker is recognizable by the member addresses that it contains.
+            // Wait until a journal marker follows the value. A marker is recognizable by the member
+            // addresses that it contains.
             let last = format!("grep -aoh -e {value} -e :7380 {journal} | uniq | tail -n 2");
             let marked = format!("{value}\n:7380");
             eventually("a marker", || {
@@ -92,8 +93,9 @@ const MOUNT_IMAGE: &str = "mount -o loop /var/lib/image /var/lib/paxos";
 /// `EIO` for that block.
 fn flip_bit(site: &Site, host: &str, key: &str) {
     eventually("the disk is unmounted", || site.lab.output(host, "umount /var/lib/paxos").ok());
-    // One of the two marks may straddle a block boundary. The image also contains old versions of
-    // the block.
+    // Search for the value's end mark if its begin mark is not found, because either may straddle a
+    // block boundary. Change every match, because the image also contains old versions of the
+    // block.
     let flip = format!(
         "cd /var/lib; find_mark() {{ LC_ALL=C grep -Fabo \"<{key}-$1>\" image; }}; \
          {{ find_mark begin || find_mark end; }} | while IFS=: read -r at _; do \
@@ -156,8 +158,8 @@ fn unreadable_btrfs_blocks_lose_no_keys() {
 #[ignore = "needs root"]
 fn rebuild_needs_a_quorum_and_finishes_after_each_interruption() {
     let Some(site) = Site::new("rebuild", 3) else { return };
-    // A new node stops if its directory is removed while it is filling its spare segments. Small
-    // segments are filled immediately.
+    // A new node exits if its data directory is removed while it is still preallocating spare
+    // journal segments. Use small segments, which are preallocated immediately.
     let inventory = site.open_inventory_with(SMALL_FILES);
     let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
     ctl("up").expect(0);

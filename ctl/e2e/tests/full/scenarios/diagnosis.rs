@@ -47,8 +47,8 @@ impl Cluster {
         cluster
     }
 
-    /// Writes an inventory with this number of hosts. The hosts in `rejecting` get an encrypted
-    /// key, so their login fails. The HTTP endpoints deny access to this machine.
+    /// Writes an inventory with the first `hosts` hosts. The hosts in `rejecting` get an encrypted
+    /// ssh key, so logging in to them fails. The nodes' HTTP endpoints deny access to this machine.
     fn inventory(&self, hosts: usize, rejecting: &[&str]) -> PathBuf {
         let text = fs::read_to_string(self.site.open_inventory()).unwrap();
         let text = text.replace("\nscrape_from =", "\n# scrape_from =");
@@ -73,7 +73,8 @@ impl Cluster {
         CommandOutput::of(command.env_remove("SSH_AUTH_SOCK").output().unwrap())
     }
 
-    /// Replaces the firewall of `hosts` with one rule for packets from other machines.
+    /// Replaces the firewall on each of `hosts` with a single rule, which applies only to packets
+    /// from other machines.
     fn firewall(&self, hosts: &[&str], rule: &str) {
         let chain = format!("type filter hook input priority 0; iif lo accept; {rule};");
         let script = format!(
@@ -163,7 +164,8 @@ impl Cluster {
         watch.expect(11).never_prints(" start`");
     }
 
-    /// The HTTP ports are still blocked.
+    /// Checks the errors when only the leader's host rejects the ssh login. The HTTP ports are
+    /// still blocked from the previous case.
     fn leader_rejects_the_login(&self) {
         self.expect_ssh_error(&self.inventory(3, &["n1"]), &[("status", 12)]);
         self.expect_ssh_error(
@@ -217,7 +219,8 @@ impl Cluster {
             "cd /var/lib/paxos && mkdir -p replaced-recovery/snapshots replaced-Ab12Cd && \
              touch replaced-Ab12Cd/identity && chown -R paxos replaced-recovery replaced-Ab12Cd",
         );
-        // These files on n2 do not belong to a node.
+        // These files on n2 look like set-aside data but do not belong to a node, so `destroy` must
+        // keep them.
         on(
             "n2",
             "cd /var/lib/paxos && mkdir replaced-photos /opt/paxos/mine && \

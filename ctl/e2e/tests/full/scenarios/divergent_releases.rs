@@ -1,5 +1,5 @@
-//! Tests a release that diverges: it changes one letter of an error message that a script depends
-//! on. The upgrade must not change any data.
+//! Tests upgrading to a release that would diverge, because it changes one letter of an error
+//! message that a Lua script depends on. The upgrade must not change any data.
 
 use std::fs;
 use std::time::Duration;
@@ -91,7 +91,8 @@ fn upgraded_node_that_fails_replay_or_diverges_is_rolled_back() {
     cluster.upgrade_fails(&["-n", "n3"]);
     cluster.good_release_serves(100);
 
-    // A snapshot covers the script, so it is not replayed, and the deployment is confirmed.
+    // Once a snapshot includes the script's effect, the new release does not replay the script, so
+    // the deployment is confirmed.
     let admin = |words: &str| -> serde_json::Value {
         let command = format!("/opt/paxos/paxos-host node admin {words}");
         serde_json::from_str(&site.lab.output("n3", &command).unwrap()).unwrap()

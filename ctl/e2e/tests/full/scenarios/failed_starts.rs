@@ -1,9 +1,9 @@
 //! Tests each reason why a node may fail to start, on one node and on a majority.
 //!
-//! Each cell of the table causes the failure on lab hosts, checks the cause that `status` and
-//! `start` report, tries the destructive commands, follows the advice, and reads back all
-//! acknowledged writes. `CELLS='owner majority'` runs only the cells whose names contain all of
-//! these words.
+//! A cell is one case from `CASES`, applied to one node or to a majority. Each cell causes the
+//! failure on lab hosts, checks the cause that `status` and `start` report, tries the destructive
+//! commands, follows the advice, and reads back all acknowledged writes. `CELLS='owner majority'`
+//! runs only the cells whose names contain all of these words.
 
 mod cases;
 
@@ -64,7 +64,8 @@ mod long_runs {
         cluster.expect_all_keys();
     }
 
-    /// The unit's sandbox hides mounts, and the host starts its node without an operator.
+    /// Covers what is different under systemd: the unit's sandbox hides mounts, and the host starts
+    /// its node without an operator.
     #[test]
     #[ignore = "long run"]
     fn systemd_does_not_start_a_stale_copy_and_starts_the_node_when_its_volume_is_back() {
@@ -119,8 +120,8 @@ fn case(name: &str) -> &'static Case {
 fn check_cell(case: &Case, victims: &[&str]) {
     let Some(cluster) = Cluster::new() else { return };
     (case.prepare)(&cluster, victims);
-    // If following the advice can preserve the victims' data, give them the only copies of the last
-    // writes.
+    // If following the advice can preserve the victims' data, stop n3 before writing. The victims
+    // then hold the only copies of the writes, so destructive advice would lose them.
     let is_n3_behind = victims == MAJORITY && !case.needs_n3;
     match is_n3_behind {
         true => cluster.ctl("stop -n n3 --yes").expect(0),
@@ -147,7 +148,8 @@ fn check_cell(case: &Case, victims: &[&str]) {
         let status = cluster.ctl("status");
         let names_cause = status.stdout.contains(case.status_cause.unwrap_or(case.cause))
             && (victims == ONE_NODE || status.stdout.contains("(same for n2)"));
-        // A host restarts a failing node, and `status` may catch that process while it is starting.
+        // The host keeps restarting a failing node, so `status` may see it as starting. Retry in
+        // that case.
         (names_cause && !status.stdout.contains(" is starting: ")).then_some(status)
     });
     crate::show(&status.stdout);
@@ -218,8 +220,8 @@ impl Cluster {
         self.site.lab.power_on(host).unwrap();
     }
 
-    /// Runs the destructive command that would be right for real data loss, with all the general
-    /// confirmation flags, and checks that it is rejected.
+    /// Checks that the destructive command that would be right after real data loss (`recover` or
+    /// `member rebuild`) is rejected, even with all the general confirmation flags.
     fn expect_rejection(&self, case: &Case, guard: &Guard, victims: &[&str]) {
         let command = match (victims == MAJORITY, guard) {
             (true, _) => "recover --yes --accept-data-loss NAME --accept-damage",
@@ -240,8 +242,9 @@ impl Cluster {
         assert_eq!(fs::read_to_string(&self.inventory).unwrap(), inventory);
     }
 
-    /// Performs the manual step that the hint describes, then runs the commands that it quotes: the
-    /// shell commands as root on the hosts, and the first `paxosctl` command.
+    /// Follows the hint that `status` printed. First performs the manual step (`by_hand`), then
+    /// runs the hint's shell commands as root on the hosts, and finally runs its first `paxosctl`
+    /// command.
     fn follow_lossless_advice(
         &self,
         status: &CommandOutput,
@@ -260,7 +263,7 @@ impl Cluster {
                 self.on(host, command);
             }
         }
-        // Identical hints are merged, so one command starts all victims.
+        // `status` merges identical hints, so a single command starts all the failed nodes.
         let command = quoted.clone().find_map(|text| text.strip_prefix("paxosctl -i ")).unwrap();
         let (_inventory, arguments) = command.split_once(' ').unwrap();
         self.ctl(&format!("{arguments} --yes")).expect(0);

@@ -35,8 +35,8 @@ const ROUNDS_PER_RESTART: usize = 2;
 
 /// The timings of one round, measured from when packet dropping starts.
 struct Round {
-    /// The time until the next leader started phase 1. Before that, it had to detect that the old
-    /// leader was silent, have the other nodes confirm this, and let higher-priority candidates go
+    /// The time until the next leader started phase 1. This covers detecting that the old leader is
+    /// silent, having the other nodes confirm it, and waiting for higher-priority candidates to go
     /// first.
     phase1_began: Duration,
     led: Duration,

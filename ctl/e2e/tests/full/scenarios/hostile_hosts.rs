@@ -41,8 +41,8 @@ fn node_status(site: &Site, host: &str) -> serde_json::Value {
     serde_json::from_str(&site.lab.output(host, get).unwrap()).unwrap()
 }
 
-/// Returns a `/status` response in which `host` is the leader of a newer configuration without the
-/// member `removed_id`.
+/// Returns a forged `/status` response in which `host` is the leader of a newer configuration that
+/// has removed the member `removed_id`.
 fn forged_removal_status(site: &Site, host: &str, removed_id: u32) -> serde_json::Value {
     let mut page = node_status(site, host);
     page["role"] = "leader".into();
@@ -53,7 +53,8 @@ fn forged_removal_status(site: &Site, host: &str, removed_id: u32) -> serde_json
     page
 }
 
-/// Makes the stopped host run `posing_node.c` as its release, reporting `page` as its status.
+/// Starts an impostor on a host whose node is stopped: installs `posing_node.c` as the host's
+/// release, and makes it report `page` as its status.
 fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
     let (disk, binary) = (site.disk(host), site.path("posing_node"));
     let source =
@@ -65,7 +66,7 @@ fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
     let (name, directory) = (deploy::digest::name(&digest), disk.join("opt/paxos"));
     fs::create_dir(directory.join("releases").join(name)).unwrap();
     fs::copy(binary, directory.join(deploy::layout::release(name))).unwrap();
-    // Removing the member deleted this binary.
+    // Reinstall `paxos-host`, because removing a member deletes it from the host.
     fs::copy(host_binary(), directory.join("paxos-host")).unwrap();
     let path = directory.join("state.json");
     let mut state: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
@@ -82,8 +83,8 @@ fn write_status(site: &Site, host: &str, name: &str, page: &serde_json::Value) {
     fs::write(site.disk(host).join(&POSE[1..]).join(name), page.to_string()).unwrap();
 }
 
-/// n1 has a modified binary. First, n2's audit log pretends that a rollback is the cause. Then n1
-/// is down, and n2 claims that n1 is not a member.
+/// `status` must keep warning about n1's modified binary, whatever n2 claims. First, n2's audit log
+/// pretends that a rollback is the cause. Then n1 is down, and n2 claims that n1 is not a member.
 #[test]
 #[ignore = "needs root"]
 fn host_cannot_suppress_a_warning_about_another_host() {
@@ -126,8 +127,8 @@ fn host_cannot_suppress_a_warning_about_another_host() {
     site.ctl(inventory, &["status"]).prints("the node binary on n1 was modified");
 }
 
-/// n3 was removed. Its host claims that n3 is the leader of a newer configuration with n1, and that
-/// n2 was removed. If `paxosctl` believed this, it would fetch n3's key and give it to n1.
+/// After n3 is removed, its host claims that n3 leads a newer configuration that contains n1 but
+/// not n2. If `paxosctl` believed this, it would fetch n3's key and give it to n1.
 #[test]
 #[ignore = "needs root"]
 fn removed_host_cannot_pose_as_the_leader() {
@@ -150,7 +151,8 @@ fn removed_host_cannot_pose_as_the_leader() {
     assert_eq!(site.kill_node("n3"), 1, "the impostor is still running on n3");
 }
 
-/// To remain a member, the host of n3 claims to be the leader of a newer configuration without n3.
+/// The host of n3 fakes its own removal by claiming to lead a newer configuration without n3. If
+/// `paxosctl` believed this, it would skip the real removal, and n3 would remain a member.
 #[test]
 #[ignore = "needs root"]
 fn host_cannot_fake_its_own_removal() {
@@ -160,7 +162,7 @@ fn host_cannot_fake_its_own_removal() {
     let (honest, page) = (node_status(&site, "n3"), forged_removal_status(&site, "n3", 3));
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
     pose_as_node(&site, "n3", &page);
-    // Without n3's data, the plan has no step in which a quorum must confirm the removal.
+    // Hide n3's data, so that the plan omits the step in which a quorum must confirm the removal.
     site.lab.output("n3", "mv /var/lib/paxos /var/lib/hidden").unwrap();
     let removal_is_not_believed = || {
         let output = site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(9);
@@ -168,7 +170,8 @@ fn host_cannot_fake_its_own_removal() {
     };
     removal_is_not_believed();
 
-    // Now the host gives its name to a fabricated learner, and pretends to remove that learner.
+    // Second attempt: the host assigns the name n3 to a fabricated learner, and pretends to remove
+    // that learner.
     let mut page = honest;
     page["role"] = "leader".into();
     page["leader"] = 3.into();
@@ -313,7 +316,8 @@ fn host_cannot_suggest_a_command(site: &Site) {
     site.lab.output("n1", "cd /var/lib; rm paxos; mv '`evil`/paxos' .").unwrap();
 }
 
-/// Each byte of the response takes six bytes in JSON.
+/// Checks that `exec -o json` stays within a memory limit when a host's output is long, and each of
+/// its bytes expands to a six-byte JSON escape.
 fn json_of_a_long_response_takes_little_memory(site: &Site) {
     let response = r"head -c 8000000 /dev/zero | tr '\0' '\177' | tee /dev/stderr";
     let exec = site.command(&site.open_inventory(), &["exec", "-o", "json", "--", response]);
@@ -324,8 +328,8 @@ fn json_of_a_long_response_takes_little_memory(site: &Site) {
     assert!(output.stdout.trim().parse::<u64>().unwrap() > 96_000_000, "{output:?}");
 }
 
-/// The attacker runs a modified binary, and either makes it unreadable or puts the installed file
-/// back.
+/// `up` must replace a running modified binary, even if the attacker hides the change by making the
+/// file unreadable or by putting the original file back.
 fn hidden_binary_is_replaced(site: &Site) {
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     let inventory = &site.open_inventory();

@@ -99,8 +99,8 @@ fn interrupted_rolling_restart_changes_nothing_else() {
     site.ctl(inventory, &HEALTHY).expect(0);
     site.ctl(inventory, &["up", "--dry-run"]).expect(0).prints("2 nodes to restart");
 
-    // Second interruption: the lock is released while its holder is still running. The holder must
-    // stop, and must not take the lock again.
+    // Second interruption: the operator lock is forcibly released while the `up` that holds it is
+    // still running. That `up` must stop, and must not reacquire the lock.
     release.build("third");
     let (tool, _) = release.up_until_a_restart();
     kill_process(Pid::from_child(&tool), Signal::STOP).unwrap();

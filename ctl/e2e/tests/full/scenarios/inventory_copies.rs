@@ -26,8 +26,8 @@ fn lost_inventory_is_recovered_and_one_host_cannot_forge_it() {
     fs::copy(site.lab.known_hosts(), home.join(".ssh/known_hosts")).unwrap();
     init(&[&format!("{n1}/opt/elsewhere")]).expect(4).prints("/opt/elsewhere/inventory.toml");
 
-    // Forge n2's copy: it names a binary to run, and a directory that `up` would hand to the node's
-    // account.
+    // Forge n2's copy of the inventory: it names a binary to run, and a system directory whose
+    // ownership `up` would transfer to the node's account.
     let copy = site.lab.dir().join("hosts/n2/disk/opt/paxos/inventory.toml");
     let forged = fs::read_to_string(&copy)
         .unwrap()

@@ -204,7 +204,8 @@ impl Cluster {
         assert!(output.ends_with("\n7479\r\n"), "{output}");
         TcpStream::connect((self.releases.site.address("n1"), 7479)).unwrap();
 
-        // `up` does not move data. Its hint must contain the commands that do.
+        // `up` does not move the data when `data_dir` changes. Its hint must contain the commands
+        // that move it.
         self.edit("name = \"n2\"", "name = \"n2\"\ndata_dir = \"/var/lib/paxos-data\"");
         let output = self.ctl(&["up"]).expect(7);
         assert!(output.stderr.contains("is still in /var/lib/paxos"), "{}", output.stderr);

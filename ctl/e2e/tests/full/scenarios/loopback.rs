@@ -93,7 +93,8 @@ fn user_gets_a_cluster_and_commands_that_work_as_printed() {
         .prints("3/3 up")
         .prints("it needs Prometheus")
         .prints("debug build");
-    // The last command is `status`, which may still see the killed node.
+    // Do not check the exit code: the last printed command is `status`, which may still see the
+    // node that an earlier command killed.
     user.run(printed_commands(&output)).prints("OK\nhello\n").prints("LEADER");
     let readme = fs::read_to_string(checkout().join("README.md")).unwrap();
     crate::run::connect_as_in_readme(&readme, user.port);
@@ -110,7 +111,8 @@ fn user_gets_a_cluster_and_commands_that_work_as_printed() {
 #[ignore = "needs root"]
 fn neither_variables_nor_a_copy_of_the_checkout_reach_another_cluster() {
     let Some(user) = Newcomer::new(USER + 1) else { return };
-    // A command that read this inventory would fail.
+    // These variables name an inventory that does not exist, so any command that used them would
+    // fail.
     let exported = "export PAXOS_INVENTORY=production.toml HOSTS=production.toml";
     let output = user.run(&format!("{exported}; make ssh_up BASE_PORT={}", user.port)).expect(0);
     let output = output.never_prints("next: paxosctl status");
@@ -150,7 +152,8 @@ mod long_runs {
         let Some(mut root) = Newcomer::new(0) else { return };
         root.create().expect(0).prints("it needs Prometheus");
         root.ctl("call SET greeting hello").expect(0);
-        // The running sshd would keep its mounts, which hide Prometheus.
+        // Stop the cluster first, because its running sshd would keep the mounts that hide the
+        // Prometheus binary.
         root.run("make ssh_down").expect(0);
         root.has_prometheus = true;
         root.run("make ssh_up").expect(0).never_prints("it needs Prometheus");
@@ -165,7 +168,8 @@ mod long_runs {
         ));
         beside_run.prints("hello\n").prints("paxosctl -i ");
 
-        // Children exit with their parents, so some may be gone before `kill` reaches them.
+        // Simulate a reboot by killing all processes. Children exit with their parents, so some may
+        // be gone before `kill` reaches them.
         let machine = root.machine();
         root.run(&format!("echo 1 > {machine}/sshd.pid; kill -9 {}", pids(&machine)));
         root.ctl("check").expect(5).prints("`make ssh_up` to start");

@@ -48,7 +48,8 @@ fn binaries_are_static_and_help_lists_the_targets() {
 #[test]
 fn a_run_shows_live_lines_and_ends_with_a_verdict() {
     let (port, _leftovers) = own_port();
-    // A verdict needs 100 operations, and one client on a busy machine may complete only 40 in a second.
+    // Run for six seconds: the consistency check needs 100 operations for a verdict, and one client
+    // on a busy machine may complete only 40 per second.
     let made = documented("make run", &["DURATION=6s", &port]).expect(0);
     let made = made.prints("starting 3 servers").prints("with 3 servers, 1 clients");
     let ran = made.stdout.lines().find_map(|line| line.strip_prefix("ran ")?.split(' ').next());

@@ -233,8 +233,8 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     verify_writes(load.stop().await, &cluster.target(&["n1", "n3"]), &[]).await;
 }
 
-/// PITFALLS 113: all other members were replaced while n3 was stopped, so n3 knows none of the
-/// current members. `up` must start n3 and give it the address of a current member.
+/// PITFALLS 113: all other members were replaced while n3 was stopped, so n3 has the address of no
+/// other current member. `up` must start n3 and give it the address of a current member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
 async fn pitfall_113_member_returns_after_all_others_were_replaced() {
@@ -244,8 +244,9 @@ async fn pitfall_113_member_returns_after_all_others_were_replaced() {
     assert_eq!(cluster.ctl(&["call", "GET", "k"]).expect(0).stdout, "v\n");
 }
 
-/// PITFALLS 113: only n3 and n5 are left. They are a quorum, but n3 does not know n5. There is no
-/// leader that `up` could query for the current members, so `up` must give n3 the address of n5.
+/// PITFALLS 113: only n3 and n5 are left. Together they are a quorum, but n3 was stopped when n5
+/// joined and does not have its address. There is no leader that `up` could query for the current
+/// members, so `up` itself must give n3 the address of n5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
 async fn pitfall_113_two_members_that_do_not_know_each_other_form_a_quorum() {
@@ -361,7 +362,8 @@ fn pitfall_25_unsafe_change_is_rejected_with_a_suggested_fix() {
     audit.prints("member add n4").prints("member remove n3").prints("member lead n1");
 }
 
-/// A learner that is down would still trust the removed member's key when it restarts.
+/// Removing a member must warn if a learner is down, because after a restart that learner would
+/// still trust the removed member's key.
 #[test]
 #[ignore = "needs root"]
 fn removal_warns_if_a_learner_missed_it() {
@@ -374,7 +376,8 @@ fn removal_warns_if_a_learner_missed_it() {
     cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).never_prints(warning);
 }
 
-/// After a crash, the learner would trust the removed member's key again.
+/// Removing a member must warn if a learner has not fsynced the removal, because after a crash that
+/// learner would trust the removed member's key again.
 #[test]
 #[ignore = "needs root"]
 fn removal_warns_if_a_learner_has_not_persisted_it() {
@@ -387,7 +390,8 @@ fn removal_warns_if_a_learner_has_not_persisted_it() {
     };
     admin("chaos disk 10000 600");
     let output = cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0);
-    // On a slow machine, the fsync may finish before the command does.
+    // Expect the warning only if the change is still pending on n3. On a slow machine, the delayed
+    // fsync may finish before the command does.
     if admin("member list").replace(' ', "").contains(r#""change_under_way":true"#) {
         output.prints("a member that missed the removal");
     }

@@ -129,7 +129,9 @@ fn overview_shows_the_dead_node(watched: &MonitoredCluster<'_>, dead: &str) {
     assert!(http_get(address, path).1.contains(&format!("id=\"{anchor}\"")), "{link}");
 }
 
-/// The clients have stopped, and `dead` missed their last writes.
+/// Checks that `paxosctl status`, the status page and the overview dashboard show the same
+/// statistics. The clients must have stopped, and the node `dead` must have missed their last
+/// writes.
 fn status_page_and_overview_show_the_same_stats(watched: &MonitoredCluster<'_>, dead: &str) {
     let alive = if dead == "n1" { "n2" } else { "n1" };
     let in_overview = |title: &str| {
@@ -168,7 +170,8 @@ fn panel(title: &str) -> Value {
     panels::of(OVERVIEW).into_iter().find(|panel| panel["title"] == title).expect(title)
 }
 
-/// Returns the setting `id` of one column of a table, or null.
+/// Returns the Grafana field override `id` for one column of a table panel, or null if there is
+/// none.
 fn property(panel: &Value, column: &str, id: &str) -> Value {
     let overrides = panels::list(&panel["fieldConfig"], "overrides");
     let own = overrides.iter().filter(|it| it["matcher"]["options"] == column);
@@ -248,7 +251,7 @@ impl MonitoredCluster<'_> {
 
     /// Kills the leader and returns its name. A slow disk triggers a leadership transfer even with
     /// long timeouts. If that happens just before the kill, a follower dies instead, so this
-    /// function restarts it and retries.
+    /// function restarts that follower and retries.
     fn kill_leader(&self) -> String {
         eventually("a kill hits the leader", || {
             let leader = self.leader()?;
@@ -285,8 +288,9 @@ impl MonitoredCluster<'_> {
         result.iter().map(|sample| sample["metric"]["node"].clone()).collect()
     }
 
-    /// Returns the table of the overview. Grafana joins its queries by the label `node`, so each
-    /// query must return one value for each node, without other labels.
+    /// Returns the contents of the overview dashboard's node table. Grafana joins the table's
+    /// queries on the `node` label, so each query must return one value per node and no other
+    /// labels.
     fn table_of_nodes(&self) -> BTreeMap<String, Row> {
         let (panel, mut table) = (panel("Nodes"), BTreeMap::<String, Row>::new());
         for target in panels::list(&panel, "targets") {

@@ -5,8 +5,9 @@
 //! every command must show evidence that it had an effect. Otherwise the result is *unknown*, and
 //! the test fails (PITFALLS 53).
 //!
-//! Some clients connect through a gateway. They must not notice a single fault that hits a
-//! recovered cluster and leaves a majority. The first faults of each run are of this kind.
+//! Some clients connect through a gateway. A single fault must be invisible to them, provided that
+//! the cluster had recovered from the previous fault and a majority is unaffected. The first faults
+//! of each run are of this kind.
 //!
 //! `cargo xtask nemesis --seed 7 --seconds 600` repeats a schedule, or runs for longer. The seed
 //! determines which fault hits which node, and when. How the nodes react also depends on the
@@ -64,11 +65,13 @@ const SECONDS: u64 = 75;
 /// After each fault, writes must succeed again within this time.
 const RECOVERY: Duration = Duration::from_secs(180);
 const WRITES_AFTER: u64 = 20;
-/// After the last fault, each waiter and subscriber must get its elements and messages within this time.
+/// After the last fault, each waiter (a client blocked in a pop) and each subscriber must receive
+/// its elements or messages within this time.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Each kind of operation must succeed at least this many times for the run to be meaningful.
 const OK_MIN: usize = 40;
-/// Each outcome that is tracked for waiters and subscribers must occur at least this many times.
+/// Each effect that is tracked for blocked clients and subscribers must occur at least this many
+/// times for the run to be meaningful.
 const EFFECTS_MIN: u64 = 10;
 const KINDS: [&str; 8] =
     ["GET", "SET", "SET IFEQ", "SET IFEQ, another value", "DEL", "INCR", "APPEND", "EXEC"];
@@ -169,8 +172,8 @@ fn inject_faults(
     let mut leader_changes_ns = Vec::new();
     let mut deck = Deck::new(&Fault::ALL);
     let mut first_faults = behind_gateway::FIRST_FAULTS.into_iter();
-    // When the current run of faults that clients may notice started. It lasts until the cluster
-    // has recovered.
+    // The start of the current period in which gateway clients may legitimately notice faults. The
+    // period lasts until the cluster has recovered.
     let mut noticeable_since_ns = None;
     while acted.len() < Fault::ALL.len() || began.elapsed() < lasts {
         let first = first_faults.next();
@@ -211,8 +214,8 @@ fn inject_faults(
         );
         let do_all_run = fleet.running.iter().all(|id| fleet.process(*id).is_some());
         assert!(do_all_run, "a node is missing after {faults:?}\n{}", fleet.describe());
-        // The first faults are short and never combined, so they do not count and are injected
-        // again later.
+        // The initial `FIRST_FAULTS` are short and never combined with others, so they do not count
+        // toward covering every kind of fault. They are injected again later.
         if first.is_none() {
             acted.extend(faults);
         }
@@ -231,6 +234,7 @@ fn inject_faults(
     (acted, leader_changes_ns)
 }
 
+/// Asserts that every kind of client operation succeeded often enough for the run to be meaningful.
 /// `missing` is the result of [`Shared::missing`] after the last fault.
 fn clients_had_an_effect(shared: &Shared, history: &History, missing: &[String]) {
     let succeeded = checks::succeeded(history);

@@ -104,13 +104,14 @@ fn cluster_works_on_unusual_hosts() {
 
     hosts_move_to_ipv6(&site, &moved_inventory, &password);
 
-    // A mount point cannot be removed, so only its contents are.
+    // n3's data directory is a mount point and cannot be removed, so `destroy` removes only its
+    // contents.
     site.ctl(&moved_inventory, &["destroy", "--yes-destroy", &name]).expect(0);
     assert_eq!(on("n3", "ls -A /var/lib/paxos"), "lost+found\n");
 }
 
-/// The running nodes listen only on IPv4, and get IPv6 addresses. ssh still uses IPv4, because the
-/// lab's sshd has no other address.
+/// Moves the running nodes, which listen only on IPv4, to IPv6 addresses. ssh still uses IPv4,
+/// because the lab's sshd has no other address.
 fn hosts_move_to_ipv6(site: &Site, inventory: &Path, password: &str) {
     let hosts = ["n1", "n2", "n3"];
     let lab = site.lab.address_of("n1").unwrap().octets()[2];
@@ -160,9 +161,9 @@ fn offset_address(site: &Site, host: &str, offset: u8) -> String {
     format!("{a}.{b}.{c}.{}", d + offset)
 }
 
-/// Writes a copy of the inventory in which some hosts have new addresses. The change (`host`,
-/// `target`, `offset`) gives `host` an unused address next to `target`: the result of
-/// [`offset_address`]. At this address, ssh then expects the host key of `target`.
+/// Writes a copy of the inventory in which some hosts have new addresses. Each change (`host`,
+/// `target`, `offset`) gives `host` the address of `target` plus `offset` (see [`offset_address`]),
+/// and adds the ssh host key of `target` to `known_hosts` for that address.
 fn inventory_with_addresses(site: &Site, name: &str, changes: &[(&str, &str, u8)]) -> PathBuf {
     let mut text = fs::read_to_string(site.open_inventory()).unwrap();
     let known_hosts = site.lab.known_hosts();

@@ -66,7 +66,7 @@ fn pitfall_92_lock_names_its_holder_and_expires() {
     {
         assert!(output.stderr.contains(word), "no {word} in {}", output.stderr);
     }
-    // This run had already taken the lock on n1, and must have released it.
+    // The failed `up` had already taken the lock on n1, and must have released it.
     assert!(!site.is_locked("n1"));
     site.ctl(inventory, &["debug", "lock", "show"]).expect(0).prints("ann@desk").prints("held");
     site.ctl(inventory, &["debug", "lock", "release"]).expect(2).prints("--yes");
@@ -254,8 +254,8 @@ fn pitfall_97_command_that_would_lose_quorum_or_data_is_rejected() {
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
 }
 
-/// n2 receives messages from the leader, but cannot connect to any node. It does not lag, because
-/// no client is writing.
+/// n2 receives messages from the leader but cannot connect to any node, so it must not count toward
+/// the quorum. Its lag does not reveal the problem, because no client is writing.
 #[test]
 #[ignore = "needs root"]
 fn voter_that_cannot_send_does_not_count_towards_the_quorum() {
@@ -287,7 +287,7 @@ fn unreadable_host_blocks_only_commands_that_select_it() {
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
-    // `paxosctl` cannot read the facts of n2, because one of its files is a directory.
+    // Replace one of n2's files with a directory, so that `paxosctl` cannot read the host's state.
     let corrupt = "cd /opt/paxos && rm members.toml && mkdir members.toml";
     site.lab.output("n2", corrupt).unwrap();
     site.ctl(inventory, &["start", "-n", "n3"]).expect(0).prints("Plan: start 1 node");
@@ -344,9 +344,9 @@ fn a_new_release_replaces_the_running_one_node_by_node() {
     site.ctl(inventory, &HEALTHY).expect(0);
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
 
-    // Install a binary that handles `--version` but fails to start. The first node must roll back
-    // to its previous release, the other nodes must not be changed, and the cluster must keep
-    // serving clients.
+    // Install a binary that handles `--version` but fails to start. The first node to be upgraded
+    // must roll back to its previous release, the other nodes must not be changed, and the cluster
+    // must keep serving clients.
     if release.build_broken_release().is_none() {
         return;
     }
@@ -399,8 +399,9 @@ fn status_finishes_despite_a_dead_host() {
     ours.set_nonblocking(true).unwrap();
     let mut output = String::new();
     ours.read_to_string(&mut output).expect("the output is closed when the command exits");
-    // `status` prints one of two messages about n3. It prints the second one if the leader heard
-    // from n3 a moment ago: n3 is then known to be alive, although this machine cannot reach it.
+    // `status` reports n3 as "not responding", or as "not readable from here" if the leader heard
+    // from n3 a moment ago. In that case n3 is known to be alive, although this machine cannot
+    // reach it.
     let is_partial = |output: &str| {
         ["1 node not responding", "1 node not readable from here"]
             .iter()

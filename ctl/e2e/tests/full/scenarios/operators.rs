@@ -31,7 +31,8 @@ fn operators_reach_the_status_page_and_do_not_undo_each_others_changes() {
 }
 
 impl Team {
-    /// As after the installation in the README, clients need a password and `scrape_from` is empty.
+    /// Creates a setup like the one in the README: clients need a password, and `scrape_from` is
+    /// empty.
     fn new() -> Option<Team> {
         let site = Site::new("team", 3)?;
         let text = fs::read_to_string(site.open_inventory()).unwrap();
@@ -92,7 +93,8 @@ impl Team {
         assert!(get_cluster(&page).unwrap().starts_with("HTTP/1.1 200"));
     }
 
-    /// `older` is missing the `scrape_from` line that Ann added.
+    /// Checks that Bob's `up` does not silently undo Ann's change. His inventory, `older`, lacks
+    /// the `scrape_from` line that she added.
     fn outdated_inventory_changes_nothing(&self, older: &Path) {
         let bob = |args: &[&str]| self.ctl("bob", older, args);
         let page = || get_cluster(&format!("{}:7381", self.site.address("n1"))).unwrap();

@@ -27,7 +27,7 @@ fn copy_binaries(directory: &Path) -> Option<String> {
     sh(&format!("ls {to}")).lines().find(|arch| *arch != ARCH).map(str::to_owned)
 }
 
-/// Packs the result of [`copy_binaries`] into `folder/dist`.
+/// Packs the result of [`copy_binaries`] into `directory/dist`.
 fn pack(directory: &Path) -> CommandOutput {
     let at = directory.display();
     crate::dev_tools::xtask(&[

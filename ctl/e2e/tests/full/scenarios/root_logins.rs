@@ -21,7 +21,8 @@ fn inventory_of(site: &Site, user: &str) -> PathBuf {
     path
 }
 
-/// Runs the commands that use the node's files. They may fail.
+/// Runs the commands that access the node's files, and checks that none leaks the contents of the
+/// root-only file. The commands are allowed to fail.
 fn run_all(site: &Site, inventory: &Path) {
     let commands = [
         "status -o wide",
@@ -93,8 +94,8 @@ fn node_account_gains_no_privileges_when_the_operator_logs_in_as_root() {
     victim_is_unchanged(&site);
 }
 
-/// An unprivileged login owns all of its node's files. Then another operator logs in to the host as
-/// root.
+/// An unprivileged login owns all of its node's files, so it can replace the binaries. When another
+/// operator then logs in as root, those binaries must never run as root.
 #[test]
 #[ignore = "needs root"]
 fn root_never_runs_binaries_of_an_unprivileged_login() {
@@ -132,7 +133,8 @@ fn second_bootstrap_does_not_follow_the_accounts_symlinks() {
     on("mkdir -pm 1777 /var/lib/paxos; cd /var/lib/paxos; touch backup-x; chown 4242 backup-x");
     bootstrap().expect(4);
     on("rm /var/lib/paxos/backup-x");
-    // With an access control list, the group permission bits can apply to any account.
+    // A group-writable parent directory is rejected, because with an access control list the group
+    // permission bits can apply to any account.
     on("chmod g+w /var/lib");
     bootstrap().expect(4).prints("chmod go-w /var/lib");
     assert_eq!(on("ls -A /opt"), "", "a rejected command changes nothing");
@@ -170,8 +172,8 @@ fn systemd_does_not_follow_the_accounts_symlinks() {
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
 
-    // systemd opens the files named by these keys as root, so they must not be in the node's
-    // directory.
+    // systemd opens the files named by these unit settings as root, so none of those files may be
+    // in the node's data directory.
     let units = on("cat /etc/systemd/system/paxos-*");
     let keys = ["Path", "Condition", "Standard", "EnvironmentFile", "PIDFile"];
     for line in units.lines().filter(|line| keys.iter().any(|key| line.starts_with(key))) {
@@ -183,7 +185,8 @@ fn systemd_does_not_follow_the_accounts_symlinks() {
     assert_eq!(on("systemctl is-active 'paxos-*.service'"), "active\n");
     victim_is_unchanged(&site);
 
-    // The node's directory remains, but the unit does not.
+    // After `destroy`, the node's directory remains but its systemd unit does not, so `up` must
+    // install the unit again.
     site.ctl(inventory, &["destroy", "--yes-destroy", site.lab.name()]).expect(0);
     site.ctl(inventory, &["up"]).expect(0).prints("with systemd");
 }

@@ -85,9 +85,9 @@ fn install_upgrade_and_restart(kinds: &[HostKind], breaks: Interruptions) {
     net.restart();
 }
 
-/// After each interruption, the cluster must have three running voters. The new node must be unable
-/// to start until it is a member, because it would not learn of removals. Its disk must be
-/// formatted only once.
+/// Interrupts `member replace` at each step. After each interruption, the cluster must have three
+/// running voters. The new node must be unable to start until it is a member, because a non-member
+/// would not be notified of member removals. Its disk must be formatted only once.
 fn replace_a_member(kinds: &[HostKind], breaks: Interruptions) {
     let Some(net) = SafetyNet::new("swap", kinds, breaks) else { return };
     let hosts = &net.hosts;
@@ -193,7 +193,7 @@ impl SafetyNet {
         self.run_with_interruptions(args, steps_min, check).expect(0);
     }
 
-    /// Writes once more, and checks that all acknowledged writes are present.
+    /// Performs one more write, and checks that all acknowledged writes are present.
     fn check_writes(&self) {
         let next = (self.writes.get() + 1).to_string();
         eventually("a write is acknowledged", || {
@@ -206,9 +206,9 @@ impl SafetyNet {
         assert_eq!(count.stdout.trim(), next);
     }
 
-    /// Waits until the first command that `status` suggests for changing hosts starts with
-    /// `command`, or until `needs_no_step` returns true. The wait gives the hosts time to finish
-    /// their last request.
+    /// Waits until the first host-changing command that `status` suggests starts with `command`, or
+    /// until `needs_no_step` returns true. Waiting is necessary because the hosts may still be
+    /// executing the last request of the interrupted run.
     #[track_caller]
     fn status_suggests(&self, command: &str, needs_no_step: impl Fn(&CommandOutput) -> bool) {
         let mut last = String::new();
@@ -251,7 +251,7 @@ impl SafetyNet {
         self.check_writes();
     }
 
-    /// Also checks that the interrupted runs left no temporary files.
+    /// Checks that `up` reports no changes, and that the interrupted runs left no temporary files.
     fn up_has_nothing_to_do(&self) {
         self.hosts.ctl(&["up"]).expect(0).prints("No changes");
         for host in FIRST_HOSTS {
@@ -269,10 +269,11 @@ impl SafetyNet {
                 next_step(output).is_none() && releases().len() == 1
             });
         });
-        // A run may have finished before it was interrupted. In that case, no previous release is
-        // left.
+        // An interrupted `rollback` may have finished just before the interruption. The final run
+        // then fails, because no previous release is left.
         assert!(output.code == 0 || output.stderr.contains("no previous release"), "{output:?}");
-        // Only a confirmed release is restarted after a crash.
+        // Crash every node to prove that the deployment is confirmed: after a crash, a host
+        // restarts only a confirmed release.
         for host in FIRST_HOSTS {
             self.hosts.site().crash_node(host);
         }
@@ -298,12 +299,13 @@ impl SafetyNet {
                 output.code == 0 || identities() == before
             });
         });
-        // If all nodes were started before the interruption, another run must not replace their
-        // data.
+        // Exit code 7 is allowed: if all nodes were started before the interruption, the final run
+        // must refuse to replace their data.
         assert!([0, 7].contains(&output.code), "{output:?}");
         self.hosts.until_healthy();
         self.check_writes();
-        // Only the copies of the inventory may be missing.
+        // `up` must not have to start any node. At most, the hosts' copies of the inventory are
+        // missing.
         self.hosts.ctl(&["up"]).expect(0).never_prints(" started ");
         assert!(identities().iter().all(|identity| !before.contains(identity)));
     }

@@ -27,7 +27,8 @@ const VARIABLES: &str = ".config/paxos/backup.env";
 #[ignore = "needs root"]
 fn hosts_send_backups_that_can_be_restored() {
     let Some(site) = Site::new("sent", 3) else { return };
-    // Hosts without systemd share this directory with the real machine.
+    // Put the repository in `/dev/shm`, which lab hosts without systemd share with the real
+    // machine.
     let repository = tempfile::tempdir_in("/dev/shm").unwrap();
     let path = repository.path().display();
     let Some(operator) = Operator::new(&site, &format!("RESTIC_REPOSITORY={path}")) else { return };
@@ -144,7 +145,9 @@ impl<'a> Operator<'a> {
             self.site.lab.output(host, &wipe).unwrap();
         }
         self.write_table(&guide_code_block("[backup]"));
-        // The hosts are like new ones now. Without `destroy`, the record would still exist.
+        // After `destroy`, the hosts count as new, so `up` needs no override. Then put back the
+        // `.created` record that `destroy` deleted, to simulate hosts that were lost rather than
+        // destroyed.
         self.sh("paxosctl up --dry-run").expect(0).never_prints("empty-cluster");
         fs::write(&record, recorded).unwrap();
         self.sh("paxosctl up --yes")

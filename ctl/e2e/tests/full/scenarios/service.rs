@@ -58,7 +58,8 @@ fn node_returns_after_sigterm(site: &Site) {
     }
 }
 
-/// All hosts lose their data directories, and then their deploy directories too.
+/// Checks that commands suggest `restore` after all hosts lose their data directories, and again
+/// after they also lose their deploy directories.
 fn lost_cluster_needs_a_restore(site: &Site, inventory: &Path) {
     site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
     for (directory, restore, exit_of_up) in
@@ -80,7 +81,9 @@ fn lost_cluster_needs_a_restore(site: &Site, inventory: &Path) {
     }
 }
 
-/// The command fails like restic: the cause comes first, and a long stack trace follows.
+/// Checks that `up` reports the cause and a fix when the systemd sandbox blocks writes to a local
+/// backup repository. The backup command fails like restic: the cause comes first, and a long stack
+/// trace follows.
 fn local_repository_gets_a_cause_and_a_remedy(site: &Site, inventory: &Path, unit: &str) {
     site.ctl(inventory, &HEALTHY).expect(0);
     site.lab.output("n1", "mkdir -m 777 /var/lib/repository").unwrap();

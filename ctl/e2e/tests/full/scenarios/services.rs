@@ -36,7 +36,8 @@ pub(super) fn has_alertmanager() -> bool {
     is_installed
 }
 
-/// The gateway `near` shares its machine with the node n1, and `far` has n4 to itself.
+/// Installs and exercises nodes, two gateways and a monitor. The gateway `near` shares its machine
+/// with the node n1, and `far` has n4 to itself.
 fn whole_system_runs(system: &System) {
     if !has_alertmanager() {
         return;
@@ -140,7 +141,8 @@ fn services_are_unprivileged(system: &System) {
 fn failures_reach_alertmanager(system: &System) {
     system.site().lab.power_off("n4").unwrap();
     system.ctl("status").expect(0).prints("unreachable");
-    // The agent would restart a killed node before the alert fires, so switch off the host.
+    // Power off the host instead of killing its node, because the agent would restart the node
+    // before the alert fires.
     system.site().lab.power_off("n2").unwrap();
     let tunnel = system.open_tunnel("alertmanager");
     for (name, label, value) in
@@ -166,7 +168,8 @@ fn gateway_supports_the_rollback_and_commands_of_a_node() {
     system.write_inventory(&[1], &format!("{gateway}data_dir = '/var/lib/shop'\n"));
     system.sh("n2", "install -d -o paxos-gateway /var/lib/shop && touch /var/lib/shop/orders");
     system.ctl("up").expect(9).prints("done, except on gw");
-    // An agent must not be left waiting for a port that another process holds.
+    // `up` must reject a gateway port that another process holds, instead of installing an agent
+    // that would keep waiting for it.
     system.write_inventory(&[1], &gateway.replace("7382", "22"));
     system.ctl("up -n gw").expect(7).prints("port 22 is used");
     assert_eq!(system.sh("n2", "ls /opt"), "");
@@ -244,8 +247,8 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     assert_eq!(system.sh("n3", "grep -rIl 'PRIVATE KEY' /opt /var/lib || true"), "");
     system.ctl("backup old.paxos").expect(0);
 
-    // A modified copy of the inventory must not take the gateway away from the cluster that it
-    // serves.
+    // An inventory that describes a different cluster must not be able to stop or destroy this
+    // cluster's gateway.
     system.write_inventory(&[2], &gateway);
     system.ctl("stop -n gw --yes").expect(7).prints("--allow other-cluster");
     system.site().kill_node("n3");

@@ -12,12 +12,13 @@ use bench::groups::Group;
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 const MEMORY_BYTES: u64 = 64 << 20;
 
-/// Moves the agent and the node into the cgroup. The node has already computed its limits, so it
-/// accepts more data than it can hold.
+/// Moves the agent and the node into the cgroup. The node computed its memory limits at startup, so
+/// it now accepts more data than the cgroup allows.
 fn limit_memory(site: &Site, host: &str, group: &Group) {
     for binary in ["paxos-host", "paxos-node"] {
         for pid in site.lab.processes(host, binary).unwrap() {
-            // A `paxos-host` process from the last command may be exiting right now.
+            // Ignore errors, because a `paxos-host` process from the previous command may be
+            // exiting right now.
             let _ = fs::write(group.processes(), pid.to_string());
         }
     }
@@ -41,7 +42,8 @@ fn request_that_exhausts_memory_is_reported_and_skipped() {
     for (host, group) in HOSTS.iter().zip(&groups) {
         limit_memory(&site, host, group);
     }
-    // After its first call, the script goes into the log without a dry run.
+    // Call the script with a harmless argument first. After its first call, a script is appended to
+    // the log without a dry run.
     let eval =
         "EVAL \"for i = 1, tonumber(ARGV[1]) do redis.call('SETRANGE', i, 4000000, 'x') end\" 0";
     let requests = format!("SET before 1\r\n{eval} 0\r\n{eval} 32\r\n");
@@ -55,7 +57,8 @@ fn request_that_exhausts_memory_is_reported_and_skipped() {
     ctl(&["skip", "--dry-run"]).expect(0).prints(cause).prints("nothing was changed");
     ctl(&["skip"]).expect(2).prints("--yes");
 
-    // This run stops n1 and n2 before their disks show that a member is missing from the inventory.
+    // Run `skip` with an inventory that omits n3. It must fail, but it discovers the missing member
+    // only from the disks of n1 and n2, after it has stopped them.
     let (text, partial) = (fs::read_to_string(&inventory).unwrap(), site.lab.dir().join("2.toml"));
     fs::write(&partial, text.rsplit_once("[[host]]").unwrap().0).unwrap();
     let blames = |host: &&str| {
@@ -69,8 +72,8 @@ fn request_that_exhausts_memory_is_reported_and_skipped() {
     assert_eq!(ctl(&["backup"]).expect(5).suggested(), ["skip"]);
     assert_eq!(ctl(&["recover"]).expect(7).suggested(), ["skip"]);
 
-    // One node cannot write its skip list, so the run fails with only the other nodes set to skip
-    // the request.
+    // n3 cannot write its list of skipped requests, so `skip` fails after configuring only the
+    // other nodes to skip the request.
     site.lab.output("n3", "mkdir /var/lib/paxos/skipped.part").unwrap();
     ctl(&["skip", "--yes"]).expect(9).prints("cannot write");
     assert_eq!(ctl(&["start"]).expect(7).suggested(), ["skip"]);

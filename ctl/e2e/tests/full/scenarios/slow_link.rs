@@ -40,7 +40,8 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     site.ctl(&inventory, &["up", "--yes"]).expect(0);
     let leader = eventually("a leader", || leader(&site.status(&inventory)));
     let far = *HOSTS.iter().find(|host| **host != leader).expect("three hosts");
-    // The far node cannot serve clients until it has the data.
+    // Clients use only the other two nodes, because the follower behind the slow link cannot serve
+    // until it has the data.
     let near = HOSTS.iter().filter(|host| **host != far);
     let target = Target::open(near.map(|host| format!("{}:6379", site.address(host))).collect());
 
@@ -117,9 +118,9 @@ async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     assert_no_lost_writes(load.stop().await, &target).await;
 }
 
-/// Changes the queues at both ends of a host's network link. A queue limits the speed in one
+/// Changes the `tc` queues at both ends of a host's network link. A queue limits the rate in one
 /// direction, and delays packets before it drops them, like a router in front of a slow link.
-/// Returns false if this machine cannot do it.
+/// Returns false if `tc` fails on this machine.
 fn change_queues(site: &Site, host: &str, action: &str, queue: &str) -> bool {
     let [.., lab, _] = site.lab.address_of(host).unwrap().octets();
     let ends = [(format!("pxl{lab}"), host), (format!("pxl{lab}-{host}"), "eth0")];

@@ -112,7 +112,8 @@ fn pitfall_93_changed_host_key_is_rejected_by_every_command() {
         .prints("CHANGED")
         .prints("--replace");
 
-    // The old key is only in a file that the ssh configuration refers to.
+    // The old key is recorded only in a file that the ssh configuration names as
+    // `UserKnownHostsFile`.
     let (home, named) = (site.path("home"), site.path("named file"));
     let own_file = home.join(".ssh/known_hosts");
     fs::create_dir_all(home.join(".ssh")).unwrap();
@@ -166,8 +167,8 @@ fn pitfall_93_changed_host_key_is_rejected_by_every_command() {
         .prints("already trusted")
         .prints("ecdsa");
 
-    // Only the operator's own file has the key of this type, listed after a key that the host does
-    // not have. Only the correct key is copied to the inventory's file.
+    // Only the operator's `~/.ssh/known_hosts` has the host's key, listed after a key that the host
+    // does not have. Only the correct key must be copied to the inventory's known_hosts file.
     let right = fs::read(&known_hosts).unwrap();
     fs::write(home.join(".ssh/config"), "").unwrap();
     fs::write(&own_file, [subject.as_bytes(), b" ssh-future AAAA\n", &right].concat()).unwrap();
@@ -184,7 +185,8 @@ fn pitfall_93_changed_host_key_is_rejected_by_every_command() {
     fs::copy(host_key.with_extension("pub"), &revoked).unwrap();
     with_config(&["exec", "true"]).expect(3);
 
-    // `paxosctl` cannot read the keys that ssh gets from a command.
+    // `paxosctl` cannot read the keys that ssh gets from a `KnownHostsCommand`, so `check --trust`
+    // must fail.
     fs::write(home.join(".ssh/config"), "KnownHostsCommand /bin/true").unwrap();
     fs::rename(&known_hosts, &named).unwrap();
     with_config(&["check", "--trust", "--yes"]).expect(2).prints("KnownHostsCommand");
@@ -241,7 +243,8 @@ fn jump_host_cannot_choose_another_hosts_key(site: &Site, inventory: &Path) {
     site.ctl(&accepting, &["exec", "true"]).expect(3).prints("key differs from the recorded one");
     assert_eq!(fs::read_to_string(&keys).unwrap(), changed);
 
-    // The key of the host has changed, and the file of the jump host trusts the new one for all names.
+    // The target host's key has changed, and the known_hosts file configured for the jump host
+    // trusts the new key for all names. The change must still be detected.
     fs::write(&keys, format!("{host} {jump_key}\n")).unwrap();
     fs::write(&of_jump, format!("* {jump_key}\n* {host_key}\n")).unwrap();
     fs::write(&config, format!("Host {jump}\nUserKnownHostsFile {of_jump:?}")).unwrap();
@@ -269,9 +272,11 @@ fn unverified_hosts_get_no_sharing_or_forwarding(site: &Site, inventory: &Path) 
     site.lab.output("n2", "test ! -e /tmp/forwarded").unwrap();
 }
 
-/// `logs --follow` is killed while the node writes nothing.
+/// Checks that no ssh process is left behind when `logs --follow` is killed while the node logs
+/// nothing.
 fn killed_command_leaves_no_ssh(site: &Site, inventory: &Path) {
-    // The arguments of each ssh process name a file in TMPDIR.
+    // Use a private TMPDIR to recognize this command's ssh processes, whose arguments name a file
+    // in it.
     let tmpdir = tempfile::tempdir_in("/tmp").unwrap();
     let count_ssh = || {
         let is_ssh = |process: &fs::DirEntry| {
@@ -290,7 +295,8 @@ fn killed_command_leaves_no_ssh(site: &Site, inventory: &Path) {
     eventually("both processes exit", || (count_ssh() == 0).then_some(()));
 }
 
-/// A terminal sends SIGINT to the whole process group, which includes the ssh process for the jump host.
+/// Checks that Ctrl-C does not break the ssh connection, although a terminal sends SIGINT to the
+/// whole process group, including the ssh process for the jump host.
 fn ctrl_c_does_not_close_the_connection(site: &Site, inventory: &Path) {
     let mut up = site.command(inventory, &["up"]);
     up.env("SHELL", "/bin/sh").process_group(0).stdout(Stdio::piped()).stderr(Stdio::piped());

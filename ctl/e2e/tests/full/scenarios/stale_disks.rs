@@ -83,7 +83,8 @@ impl Cluster {
     }
 
     fn fenced_majority_is_recovered(&self) {
-        // Only the leader sees the votes of all nodes.
+        // Make n2 the leader, because only the leader sees the votes of all nodes and can later
+        // tell that their disks are stale.
         self.ctl("member lead n2").expect(0);
         self.copy_data_dir("n1");
         self.copy_data_dir("n3");
@@ -102,7 +103,9 @@ impl Cluster {
         self.expect_keys(200);
     }
 
-    /// The only witness, n2, is down while n1 and n3 choose different values for its slots.
+    /// n1 restarts from a stale copy while n2, the only witness of its lost votes, is down. n1 and
+    /// n3 then choose new values for slots that n2 already has, so the operator must pick one of
+    /// two histories.
     fn operator_chooses_one_of_two_histories(&self) {
         self.ctl("stop -n n3 --yes").expect(0);
         self.copy_data_dir("n1");
@@ -122,7 +125,8 @@ impl Cluster {
         self.ctl("recover --yes --accept-data-loss NAME").expect(4).prints("recover --from NODE");
         self.ctl("recover --yes --from n4").expect(2).prints("choose from n1, n2, n3");
         self.ctl("recover --yes --from n3 --out other.paxos").expect(2).prints("(350 keys)");
-        // n2 may have accepted a later slot from n3 before it stopped. Its log then has a gap.
+        // `--accept-damage` is needed because n2 may have accepted a later slot from n3 before it
+        // stopped, which leaves a gap in its log.
         let recover = "recover --yes --from n2 --accept-data-loss NAME --accept-damage";
         self.ctl(recover).expect(0).prints("excludes n1, n3");
         assert_eq!(self.ctl("call KEYS c*").stdout.lines().count(), 100);

@@ -2,7 +2,7 @@
 //! checks the output and the exit code. It also checks that the suggested next step is correct, and
 //! that no hint endangers a member's data.
 //!
-//! As by default, the inventory in these tests does not allow other machines to read the nodes'
+//! The inventory in these tests keeps the default of denying other machines access to the nodes'
 //! HTTP endpoints, so `status` must read them through ssh.
 
 mod problems;
@@ -250,8 +250,8 @@ fn plans_during_another_operators_restart_are_safe(cluster: &Cluster) {
     cluster.site.kill_node("n2");
 
     // Simulate the moment between two steps of another operator's command, when the node's identity
-    // file is missing. With no command running, the plan would advise moving the data away. It must
-    // not do so now.
+    // file is missing. The plan would normally advise moving the data away, but must not do so
+    // while that command holds the lock.
     cluster.on("n2", "cd /var/lib/paxos; mv identity away");
     let output =
         cluster.ctl(&["up", "--dry-run"]).expect(7).prints("ann@desk has been changing the hosts");

@@ -35,7 +35,8 @@ impl<'a> Cluster<'a> {
         CommandOutput::of(command.current_dir(self.site.path("work")).output().unwrap())
     }
 
-    /// Writes a bundle, a saved plan, and two backups, of which one is kept. Returns that backup.
+    /// Writes a debug bundle, a saved plan, and two backups with `--keep 1`. Returns the path of
+    /// the backup that remains.
     fn write_files(&self) -> String {
         self.ctl("debug bundle").expect(0);
         self.ctl(&format!("up --dry-run --out {}.plan", self.inventory.display())).expect(0);
@@ -84,7 +85,8 @@ fn clusters_with_the_same_name_do_not_affect_each_other() {
     staging.ctl("stop --all --yes").expect(0);
     site.lab.output("n3", "rm -r /var/lib/paxos /opt/paxos").unwrap();
     staging.ctl("recover --yes --accept-data-loss demo --allow missing-data").expect(0);
-    // The recovered cluster has a new identity, so the backup from before the disaster is kept.
+    // The recovered cluster has a new identity, so `--keep 1` must not delete the backup taken
+    // before the disaster.
     assert_eq!(staging.ctl("backup bk --keep 1 -o json").expect(0).json()["deleted"], 0);
     staging.ctl("destroy --yes-destroy demo").expect(0);
 
@@ -100,7 +102,8 @@ fn clusters_with_the_same_name_do_not_affect_each_other() {
     staging.ctl(&format!("restore {} --dry-run", newest["file"].as_str().unwrap())).expect(0);
 }
 
-/// Blank hosts must detect the running cluster, whether or not they may read its status page.
+/// Checks that `restore` on blank hosts is rejected while the original cluster is running, whether
+/// or not those hosts may read its status page.
 fn restore_is_rejected(production: &Cluster<'_>, blank: &Cluster<'_>, backup: &str) {
     let restore = || blank.ctl(&format!("restore {backup} --yes")).expect(7).prints("`--drill`");
     restore().prints("still appears to be running");

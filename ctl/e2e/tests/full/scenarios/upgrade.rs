@@ -36,8 +36,8 @@ fn upgrade_can_be_rolled_back_until_it_is_finished() {
     write_later_release(&binary, 3);
     ctl("up --yes").expect(7).prints("cannot skip a store version");
 
-    // This member replays the whole log, using the cluster's first store version instead of its
-    // own.
+    // The new member runs a later release. It must replay the whole log with the cluster's first
+    // store version, not with the newest one that it supports.
     list_hosts(2);
     let second = write_later_release(&binary, 2);
     ctl("member add n2 --yes").expect(0);
@@ -47,7 +47,8 @@ fn upgrade_can_be_rolled_back_until_it_is_finished() {
     ctl("up --yes --allow undo-rollback").expect(0);
     ctl("status").prints(UNFINISHED);
 
-    // The next release can finish this upgrade, and must do so.
+    // The next release cannot be installed until this upgrade is finished, but it can be used to
+    // run `up --finish`.
     write_later_release(&binary, 3);
     ctl("up --yes").expect(7).prints("first finish the last upgrade");
     let plan = ctl("up --finish --dry-run --detailed-exitcode -o json").expect(10).json();
@@ -61,14 +62,15 @@ fn upgrade_can_be_rolled_back_until_it_is_finished() {
     ctl("status").never_prints(UNFINISHED);
     ctl("rollback -n n1 --yes").expect(7).prints("a finished upgrade cannot be rolled back");
 
-    // This member's release no longer supports the cluster's first store version.
+    // Add a member whose release no longer supports the cluster's first store version.
     list_hosts(3);
     ctl("member add n3 --yes").expect(0);
     assert_eq!(in_effect("n3"), second);
 
     ctl("stop --all --yes").expect(0);
     ctl("rollback -n n1 --yes").expect(7).prints("a finished upgrade cannot be rolled back");
-    // The second newest snapshots do not need the first version either.
+    // Corrupt the newest snapshots. The nodes fall back to the previous ones, which must not need
+    // the first store version either.
     for host in ["n1", "n2"] {
         let newest = "$(ls /var/lib/paxos/snapshots/snapshot-* | tail -n 1)";
         site.lab.output(host, &format!("truncate -c -s 10 {newest}")).unwrap();

@@ -8,7 +8,8 @@ use test_support::wait::blocking::eventually;
 use crate::lab_harness::{HEALTHY, SMALL_FILES, Site};
 use crate::make_target::checkout;
 
-/// The leader, n3, is the only witness of all votes, and its snapshot is the newest.
+/// The order in which the hosts' volumes are snapshotted. n3 comes last because, as the leader, it
+/// is the only node that sees all votes.
 const SNAPSHOT_ORDER: [&str; 3] = ["n1", "n2", "n3"];
 
 #[test]
@@ -74,7 +75,8 @@ fn snapshot_under_load(site: &Site) -> u64 {
             );
             kill_process(pid, Signal::CONT).unwrap();
             copied.unwrap();
-            // The node must have voted again before the next snapshot.
+            // Wait until the node has voted again, so that the next host's snapshot is newer than
+            // this one.
             let goal = await_writes();
             let client = redis::Client::open((site.address(host), 6379)).unwrap();
             let seen: u64 = redis::cmd("GET")

@@ -5,8 +5,8 @@ use super::*;
 use crate::show;
 use e2e::local_cluster::{current_leader, memory_bytes, resident_bytes, resource_usage, trim_logs};
 
-/// PITFALLS 70: the leader dies while it sends a snapshot to another node. This node has no
-/// complete copy of the data now. The third node has all data, and must continue the transfer.
+/// PITFALLS 70: the leader dies while sending a snapshot, which leaves the receiver without a
+/// complete copy of the data. The third node has all the data, and must continue the transfer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run"]
 async fn unfinished_install_continues_after_its_sender_died() {
@@ -29,14 +29,14 @@ async fn unfinished_install_continues_after_its_sender_died() {
     let mut client = Client::new(cluster.target(), 0);
     let mut was_cut = 0;
     for round in 0..8 {
-        // Write a lot of data. The restarted node then needs a while to install a snapshot.
+        // Write a lot of data, so that the restarted node needs a while to install a snapshot.
         overwrite(&mut client, KEYS, KEYS * VALUE_BYTES / MIB, b'0' + round).await;
         trim_logs(&cluster, &[leader, third]).await;
         let source = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
         let had = newest();
         cluster.node(victim).start().unwrap();
-        // The node may finish the snapshot before this test sees it. Then the next round tries
-        // again.
+        // The node may finish installing the snapshot before this loop notices the install. In that
+        // case, the next round tries again.
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         while !is_installing() && newest() <= had {
             assert!(tokio::time::Instant::now() < deadline, "nothing was installed");
@@ -47,8 +47,8 @@ async fn unfinished_install_continues_after_its_sender_died() {
         was_cut += u32::from(is_installing());
         cluster.node(source).kill();
         cluster.node(victim).resume();
-        // The sender of the snapshot is dead. The third node and the node that installs the
-        // snapshot are left. Together they are a quorum, so they must elect a leader.
+        // The sender of the snapshot is dead. The receiver and the third node still form a quorum,
+        // so they must elect a leader.
         until("a new leader", async || {
             current_leader(&cluster).await.is_some_and(|id| id != source)
         })
@@ -104,9 +104,9 @@ fn check_peak(pid: u32, before: u64) {
     assert!(percent < 60, "{more} bytes more at the peak, for data of {data}");
 }
 
-/// A node receives a snapshot while it still holds about as much old data. It must not need memory
-/// for both. The kernel reports the peak memory of the process, which includes memory that the
-/// allocator keeps.
+/// A node receives a snapshot while its store holds old data of about the same size. The node must
+/// not need memory for both copies. The test uses the peak reported by the kernel, which includes
+/// freed memory that the allocator retains.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run"]
 async fn install_does_not_need_memory_for_two_stores() {
@@ -128,9 +128,9 @@ async fn install_does_not_need_memory_for_two_stores() {
     check_peak(pid, before);
 }
 
-/// Deletions have left many small free areas in the memory of the store. Installing a snapshot must
-/// still need little extra memory. This is difficult, because the allocator reuses the free part of
-/// a page only for the thread that has allocated the page.
+/// Deletions have fragmented the store's memory. Installing a snapshot must still need little extra
+/// memory. That is hard, because the allocator reuses free space in a page only for the thread that
+/// allocated the page.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long run"]
 async fn install_into_a_fragmented_store_needs_little_memory() {
@@ -161,9 +161,9 @@ async fn install_into_a_fragmented_store_needs_little_memory() {
 async fn endless_overwrites_leave_memory_and_disk_flat() {
     const KEYS: usize = 100;
     const PHASES: u64 = 12;
-    /// The test runs in `PHASES` equal parts. The first `WARM_UP_PHASES` parts are the reference
-    /// for the memory and disk use of all later parts. One part is not enough, because the disk use
-    /// varies with the speed of the machine.
+    /// Number of initial phases, out of `PHASES`, that set the baseline for the memory and disk use
+    /// of later phases. One phase is not enough, because disk use varies with the speed of the
+    /// machine.
     const WARM_UP_PHASES: usize = 3;
     const SNAPSHOTS_PER_PHASE: u64 = 4;
     let mut cluster = small_snapshots().await;
@@ -179,8 +179,8 @@ async fn endless_overwrites_leave_memory_and_disk_flat() {
             overwrite(&mut client, KEYS, 8, b'a' + phase as u8).await;
             written_mib += 8;
             // Wait until each node has a new snapshot. Without this pause, the clients would write
-            // much faster than the nodes take snapshots. The logs would then grow, and the disk use
-            // of the parts could not be compared.
+            // much faster than the nodes take snapshots. The logs would then grow, and disk use
+            // would not be comparable between phases.
             until("a snapshot on each node", async || {
                 seen.iter().zip(&dirs).all(|(seen, dir)| newest(dir) > seen.0)
             })
@@ -204,8 +204,8 @@ async fn endless_overwrites_leave_memory_and_disk_flat() {
         PHASES * SNAPSHOTS_PER_PHASE,
         numbers.iter().map(|held| held.map(|h| (h.least >> 10, h.most >> 10))).collect::<Vec<_>>()
     ));
-    // Number of bytes written after the first `WARM_UP_PHASES` parts of the test. A node that never
-    // freed old data would have grown by this much.
+    // Number of bytes written after the warm-up phases. A node that never freed old data would have
+    // grown by this much.
     let written = written_mib * MIB as u64 * (PHASES - WARM_UP_PHASES as u64) / PHASES;
     assert!(written > 200 << 20, "{written} bytes are too few to show anything");
     let (warm, later) = numbers.split_at(WARM_UP_PHASES);
@@ -217,9 +217,9 @@ async fn endless_overwrites_leave_memory_and_disk_flat() {
         let (once, most) = (once[kind], most(later, kind));
         assert!(most <= once + written / 4, "{name} grows, {once} bytes, then {most}: {numbers:?}");
     }
-    // The disk use varies, because the nodes keep the log after their second newest snapshot. So
-    // repeat this check until it succeeds. The allocator may keep some freed memory, so allow a
-    // quarter more.
+    // Retry until the check passes, because disk use fluctuates: each node retains the log since
+    // its second-newest snapshot. Allow 25% extra, because the allocator may hold on to some freed
+    // memory.
     until("usage is no higher than after the warm-up", async || {
         overwrite(&mut client, KEYS, 1, b'z').await;
         let held = cluster.nodes.iter().map(resource_usage);

@@ -108,8 +108,8 @@ impl Cluster {
     }
 }
 
-/// This signal makes the simulated node exit with a code that forbids a restart, so its agent exits
-/// too.
+/// Sends `SIGUSR2`, which makes the simulated node exit with a code that forbids a restart, so its
+/// host agent exits too.
 impl Drop for Cluster {
     fn drop(&mut self) {
         let starts = fs::read_to_string(self.sshd.directory.path().join("n1-data/starts"));
@@ -119,8 +119,8 @@ impl Drop for Cluster {
     }
 }
 
-/// n2 exits while n1 is restarting with its previous settings as an unconfirmed deployment. Only
-/// n1's state decides whether the deployment is confirmed.
+/// n1 restarts with its previous settings as an unconfirmed deployment, and n2 goes down meanwhile.
+/// Whether the deployment is confirmed must depend only on n1's health.
 #[tokio::test]
 async fn confirmation_depends_only_on_the_restarted_node() {
     let Some(cluster) = Cluster::start().await else { return };
@@ -159,13 +159,14 @@ async fn rollback_just_after_an_automatic_rollback_undoes_no_second_change() {
     assert_eq!(cluster.facts().await.current.as_ref(), Some(&cluster.new));
 }
 
-/// n1 is the leader. It accepts every address change, but its configuration never reflects it.
+/// Simulates a malicious leader, n1, that acknowledges every address change but never reports it in
+/// its configuration.
 #[tokio::test]
 async fn hostile_responses_about_members_are_rejected() {
     let Some(cluster) = Cluster::start().await else { return };
     cluster.set_status(r#"{"id":1,"role":"leader"}"#);
     let mut plan = plan::start(&cluster.inventory, &[], &BTreeMap::new()).unwrap();
-    // These addresses were reported by another host.
+    // Treat each address as untrusted input that another host reported.
     for (address, expected) in
         [("--config=/x:1", "would be interpreted as an option"), ("a:1", "does not reflect it")]
     {

@@ -8,8 +8,8 @@ use crate::skipped;
 use test_support::wait::blocking::within;
 
 pub(crate) const ROWS: usize = 24;
-/// A screen usually appears within a second, or within ten when nine nodes are starting on a busy
-/// machine.
+/// How long to wait for the expected screen content. It usually appears within a second, or within
+/// ten seconds when nine nodes are starting on a busy machine.
 const SCREEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Dropping this value closes the terminal, which kills its processes.

@@ -38,7 +38,8 @@ async fn client_libraries_work_with_rediss() {
     }
 }
 
-/// Runs `paxosctl` with an inventory of the first node that has this line under `[security]`.
+/// Runs `paxosctl` with an inventory that lists only the first node, and has the line `security` in
+/// its `[security]` section.
 fn ctl(site: &Encrypted, security: &str, args: &[&str]) -> CommandOutput {
     let address = site.cluster.nodes[0].listen.client;
     let text = format!(

@@ -23,7 +23,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Writes an inventory with the first hosts of the lab, and with these keys in `tls`.
+    /// Writes an inventory with the first `hosts` hosts of the lab. If `tls` is given, it becomes
+    /// the content of the `tls` table.
     fn write(&self, hosts: usize, tls: Option<&str>) {
         let text = fs::read_to_string(self.site.open_inventory()).unwrap();
         let parts: Vec<&str> = text.split("\n[[host]]").take(1 + hosts).collect();
@@ -60,7 +61,8 @@ impl Cluster {
     }
 
     async fn assert_undisturbed(&self, load: Load) {
-        // A verdict needs 100 operations, and only a third of the operations are recorded.
+        // The consistency check needs 100 recorded operations for a verdict, and only a third of
+        // all operations are recorded.
         wait_for_writes(&load, 400).await;
         let finished = load.stop().await;
         let errors = finished.stats.total().error_codes;
@@ -86,8 +88,8 @@ async fn running_cluster_enables_tls_and_renews_certificates_without_a_restart()
     let encrypted = cluster.load(true).await;
     cluster.assert_undisturbed(plain).await;
 
-    // Require TLS, with user-supplied certificates that expire in 20 days. At first, both are
-    // issued for n1.
+    // Require TLS, with user-supplied certificates that expire in 20 days. At first, both
+    // certificates are issued for n1's address, so n2's is invalid.
     let write_files = |host: &str, of: &str| {
         let pair = issue(cluster.site.lab.dir(), &cluster.site.address(of), 345);
         fs::write(cluster.file(&format!("{host}.pem")), pair.chain.to_pem()).unwrap();
@@ -111,7 +113,7 @@ async fn running_cluster_enables_tls_and_renews_certificates_without_a_restart()
     let key = fs::read_to_string(cluster.file("n1.key")).unwrap();
     bundle.prints("BEGIN CERTIFICATE").never_prints(key.lines().nth(2).unwrap());
 
-    // The `tls` line is missing, as after `init --from`.
+    // Omit the `tls` line, as in an inventory created by `init --from`.
     cluster.write(2, None);
     cluster
         .ctl("up --yes")

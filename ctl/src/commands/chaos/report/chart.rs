@@ -134,7 +134,8 @@ impl Report {
         format!("M0 100{points}L{} 100Z", self.x(end))
     }
 
-    /// Returns an SVG path with gaps where no request completed. `M` moves, and `L` draws a line.
+    /// Returns the SVG path of the latency curve, with gaps where no request completed. In a path,
+    /// `M` moves without drawing, and `L` draws a line.
     fn latency(&self, samples: &[Sample]) -> String {
         let mut path = String::new();
         let mut svg_command = 'M';
@@ -159,12 +160,12 @@ impl Report {
         (0..=7).map(move |count| step * f64::from(count)).filter(move |at| *at <= seconds)
     }
 
-    /// Converts a time to a horizontal distance in an image.
+    /// Converts a time in seconds to an x coordinate, in SVG units.
     fn x(&self, seconds: f64) -> String {
         format!("{:.1}", WIDTH * seconds / self.seconds)
     }
 
-    /// Returns the CSS that puts a label at this time.
+    /// Returns the CSS that positions a label at `seconds` on the time axis.
     fn left(&self, seconds: f64) -> String {
         format!("left:{:.2}%", 100.0 * seconds / self.seconds)
     }

@@ -30,7 +30,8 @@ pub const STORE_MIB: u64 = 912;
 
 const STEPS: LimitScenario = LimitScenario {
     name: "steps",
-    // About one second. A request that hits its limit immediately would not delay other clients.
+    // This loop takes about one second. It is needed because a request that hits its limit
+    // immediately would not delay other clients.
     loop_count: 150_000_000,
     body: "while true do end",
     expected_error: "it ran too long",
@@ -40,7 +41,7 @@ const STEPS: LimitScenario = LimitScenario {
     item_count: 1,
 };
 
-/// The key `long` holds 1 MB.
+/// All limit scenarios. The key `long`, which some scripts read, holds 1 MB.
 pub const SCENARIOS: [LimitScenario; 6] = [
     STEPS,
     LimitScenario {
@@ -148,14 +149,16 @@ impl Case<'_> {
         words.split_whitespace().all(|wanted| name.split(' ').any(|word| word == wanted))
     }
 
-    /// The script returns immediately if called without arguments.
+    /// Returns the Lua script for this case. The script exits immediately if called without
+    /// arguments.
     fn script(&self) -> String {
         let LimitScenario { loop_count, body, .. } = self.scenario;
         let name = self.name();
         format!("-- {name}\nif #ARGV == 0 then return end for i = 1, {loop_count} do end {body}")
     }
 
-    /// Returns the commands that prepare the store. The other client uses database 1.
+    /// Returns the commands that prepare the store, including the list that the unrelated client
+    /// reads in database 1.
     pub fn preparation(&self) -> Vec<Command> {
         let library = format!(
             "#!lua name=greedy\nredis.register_function('greedy', function(KEYS, ARGV) {} end)",

@@ -16,13 +16,13 @@ use workload::speed::{Result, succeeded};
 use super::cases::{Case, Route};
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
-/// The other client retries a command after this timeout, as redis-py does.
+/// The unrelated client retries a command after this timeout, as redis-py does.
 const LIBRARY_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(2);
 /// A gateway updates its metrics within this time.
 const METRICS_DELAY: Duration = Duration::from_millis(300);
-/// Number of short calls before the long one. They make the gateway open a shared upstream
-/// connection.
+/// Number of short script calls before the long-running one. They make the gateway open a shared
+/// upstream connection.
 const SHORT_CALLS: usize = 10;
 const SHARING_ATTEMPTS: usize = 5;
 
@@ -74,8 +74,9 @@ async fn connect(address: SocketAddr) -> Result<Connection> {
     Ok(Connection::open(&address.to_string(), REPLY_TIMEOUT).await?)
 }
 
-/// Runs the other client. It uses a different database, so it never shares an upstream connection
-/// with the greedy client.
+/// Runs the unrelated client, which reads a list and increments a counter until the greedy request
+/// ends. It uses a different database, so it never shares an upstream connection with the greedy
+/// client.
 async fn read_and_count(address: SocketAddr, has_ended: &AtomicBool) -> Result<Measured> {
     let target = Target { timeout: LIBRARY_TIMEOUT, ..Target::open(vec![address.to_string()]) };
     let mut client = Client::new(target, 0);
@@ -127,7 +128,8 @@ async fn exceed_alone(case: &Case<'_>, address: SocketAddr) -> Result<Measured> 
     Ok(measured)
 }
 
-/// Makes several attempts, because the gateway does not always share an upstream connection.
+/// Sends the greedy request over a shared upstream connection. Makes several attempts, because the
+/// gateway does not always share one.
 async fn exceed_on_shared_upstream(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
     for _ in 0..SHARING_ATTEMPTS {
         if let Some(measured) = exceed_between_neighbors(case, servers).await? {

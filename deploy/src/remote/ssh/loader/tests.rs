@@ -112,7 +112,7 @@ impl Host {
 }
 
 impl Login {
-    /// Has `paxos-host` run a shell command, and returns the response.
+    /// Asks `paxos-host` to run a shell command, and returns the response.
     async fn exec(&mut self, line: &str) -> String {
         let request =
             serde_json::json!({ "Exec": { "line": line, "as_node": false, "seconds": 60 } });
@@ -231,8 +231,9 @@ async fn installed_copy_runs_only_if_it_is_unchanged() {
     assert!(!host.path("has-run").exists());
 }
 
-/// Simulates the node's account killing `paxos-host` during a transfer. That account can read the
-/// marker from the process list, and the transferred data was chosen by another host.
+/// Simulates an attack in which the node's account kills `paxos-host` during a transfer, so that
+/// the shell would read the remaining data as commands. The attack is feasible because that account
+/// can read the marker from the process list, and the data may come from another host.
 #[tokio::test]
 #[ignore = "needs sudo and other shells"]
 async fn data_is_never_run_as_a_command() {
@@ -240,7 +241,7 @@ async fn data_is_never_run_as_a_command() {
     let mut login = host.log_in(&["sh"]).await.unwrap();
     login.exec("kill -9 $PPID").await;
     let data = format!("touch $HOME/has-run\n{MARKER} touch $HOME/has-run\n").repeat(200);
-    // This fails if the shell has already exited.
+    // Ignore the error: the write fails if the shell has already exited.
     let _ = login.to.write_all(data.as_bytes()).await;
     drop(login.to);
     let mut output = String::new();
@@ -251,8 +252,8 @@ async fn data_is_never_run_as_a_command() {
     );
 }
 
-/// Otherwise, the ssh user would run binaries supplied by the account that made its directories
-/// world-writable.
+/// Without sudo, the ssh user would run binaries supplied by another account that made its
+/// directories world-writable.
 #[tokio::test]
 #[ignore = "needs sudo and other shells"]
 async fn world_writable_directories_of_another_account_require_sudo() {

@@ -18,7 +18,8 @@ impl Client {
         let is_sharing = self.is_sharing();
         let Some(upstream) = self.upstream.as_mut().filter(|_| !is_sharing) else { return };
         if let Some(chunk) = &mut self.chunk {
-            // The chunk was sent on a different connection, so settle it on this one.
+            // The chunk was sent on an earlier connection, so ask for its outcome (settle it) on
+            // this one.
             if !matches!(upstream.awaited.back(), Some(Awaited::Chunk(_) | Awaited::Settle)) {
                 let request =
                     chunk.begin_settle(shared.nodes.has(upstream.node, Capabilities::RELEASE_0_3));
@@ -26,8 +27,8 @@ impl Client {
             }
             return;
         }
-        // Restore the client's state on a new connection only after the chunk is settled, because
-        // an `EXEC` in the chunk changes that state.
+        // Restore the client's state on a new connection only after the outcome of the in-flight
+        // chunk is known, because an `EXEC` in the chunk changes that state.
         if !upstream.has_state {
             upstream.restore(&self.state, &mut shared.sockets);
         }
@@ -56,8 +57,8 @@ impl Client {
         }
     }
 
-    /// Whether the client is authenticated or the cluster needs no authentication. Otherwise nodes
-    /// reject its writes, so they need no chunk.
+    /// Whether the client is authenticated or the cluster needs no authentication. If not, nodes
+    /// reject the client's writes, so those are safe to send as plain commands.
     pub(super) fn has_access(&self, shared: &Shared) -> bool {
         shared.nodes.cluster().is_some_and(|cluster| cluster.is_open)
             || self.state.credentials().is_some()

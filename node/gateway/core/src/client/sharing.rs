@@ -11,31 +11,34 @@ use crate::offers::{Key, Kind, Offer, REPLY_BYTES_MAX};
 use crate::sent_chunk::SentChunk;
 use crate::sockets::Socket;
 
-/// How long a client that delayed others is restricted to its own upstream connection.
+/// How long a client is barred from shared upstream connections after one of its commands delayed
+/// other clients.
 const SHARING_COOLDOWN_US: u64 = 10_000_000;
 
-/// The sharing state of a client's oldest pending command.
+/// Where a client's oldest pending command is in the process of being batched on a shared upstream
+/// connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Sharing {
-    /// The command has not been offered.
+    /// The command has not been offered for batching.
     #[default]
     No,
     Offered(Key, Offer),
     /// The command is in a batch on the shared connection with this socket.
     InBatch(Socket),
-    /// The command was returned to the client, and must be sent on the client's own connection.
+    /// The command was taken out of batching, and must be sent on the client's dedicated upstream
+    /// connection.
     Returned,
 }
 
 impl Client {
-    /// Offers the pending commands if they are eligible for a shared connection. Call this only
-    /// while the client's own upstream connection is idle.
+    /// Offers the client's pending commands for batching on a shared upstream connection, if they
+    /// are eligible. Call this only while the client's dedicated upstream connection is idle.
     pub(super) fn offer(&mut self, shared: &mut Shared) {
         let Some(upstream) = self.upstream.as_ref().filter(|_| self.sharing == Sharing::No) else {
             return;
         };
-        // Wait for a first reply on the client's own connection. Only that proves that the node
-        // knows about this client.
+        // Do not use a shared connection until the node has replied on the client's dedicated one.
+        // Only that reply proves that the node has registered this client.
         if upstream.input_tick.is_none()
             || self.requests.is_empty()
             || !required!(OnlyPlainClientShares, self.state.reroutes_transparently())
@@ -116,8 +119,9 @@ impl Client {
         }
     }
 
-    /// Call this when a shared chunk ended just before this client's oldest command. If that is a
-    /// read, the client stops sharing, because a long read would cut every chunk short.
+    /// Call this when a node ended a shared chunk just before this client's oldest command. If that
+    /// command is a read, the client is barred from shared connections for a while, because a
+    /// repeated long read would end every chunk early.
     pub(crate) fn note_chunk_ended_early(&mut self, shared: &Shared) {
         let is_read =
             |command| shared.nodes.is_shareable(command) && shared.nodes.is_repeatable(command);
@@ -126,8 +130,9 @@ impl Client {
         }
     }
 
-    /// Stops waiting for a shared connection. A write that may have been executed keeps its chunk,
-    /// which is settled next.
+    /// Stops waiting for a reply on the shared connection `upstream`. If the client's write may
+    /// have been executed, its chunk is retained, so that the outcome is determined before any
+    /// retry.
     pub(crate) fn leave_batch(&mut self, upstream: Socket, may_be_executed: bool) {
         if self.is_in_batch_on(upstream) {
             self.sharing = Sharing::Returned;
@@ -135,7 +140,8 @@ impl Client {
         }
     }
 
-    /// Whether the client is settling a shared chunk whose next reply belongs to another client.
+    /// Whether the client is fetching the outcome of a shared chunk, and the next reply to arrive
+    /// belongs to another client's command.
     pub(crate) fn skips_next_reply(&self) -> bool {
         self.chunk.as_ref().is_some_and(SentChunk::skips_next_reply)
     }

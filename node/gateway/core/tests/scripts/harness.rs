@@ -13,7 +13,8 @@ pub(crate) const OK: &[u8] = b"+OK\r\n";
 
 pub(crate) struct Harness {
     pub(crate) gateway: Gateway,
-    /// The status at each address. Any other address does not respond.
+    /// The status that the simulated node at each address replies with. Any other address does not
+    /// respond.
     pub(crate) nodes: BTreeMap<String, Status>,
     now_us: u64,
     heartbeats: BTreeMap<Socket, String>,

@@ -73,7 +73,8 @@ fn late_replies_stalls_and_rare_losses_cause_no_reroute() {
 
 #[test]
 fn reply_delayed_by_a_gateway_stall_is_in_doubt_if_the_client_disconnected() {
-    // A client that disconnects much later was still connected, and received the reply.
+    // A client that disconnects long after the stall was still connected when the reply was
+    // forwarded, so its write is not in doubt.
     for (stall_ticks, open_ticks, doubt_count) in [(10, 0, 1), (10, 10, 0), (0, 0, 0)] {
         let mut harness = Harness::new(&["n1"]);
         let client = harness.gateway.accept();

@@ -20,7 +20,7 @@ struct ClientGroup {
 }
 
 impl ClientGroup {
-    /// The nodes run release 0.2.
+    /// Creates a group whose nodes behave like release 0.2, without [`Capabilities::BLOCKS`].
     fn new(command: &str) -> ClientGroup {
         ClientGroup::on(Harness::sharing(), command)
     }
@@ -60,7 +60,7 @@ impl ClientGroup {
         ClientGroup { harness, clients, own, shared }
     }
 
-    /// Each client has one write in flight, in chunk 3.2.
+    /// Creates a group in which each client has one write in flight, all in chunk 2 of session 3.
     fn writing() -> ClientGroup {
         let mut group = ClientGroup::new("INCR n");
         group.send_all("INCR n");

@@ -469,8 +469,8 @@ impl DiskFile for FaultyFile {
         Ok(())
     }
 
-    /// Changes only the length. If the disk is too full, the file still takes the remaining space,
-    /// as on ext4.
+    /// Changes only the file's length, without writing any blocks. If there is not enough space,
+    /// the call fails but the file still consumes all remaining space, as on ext4.
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         let mut state = self.state()?;
         state.change()?;

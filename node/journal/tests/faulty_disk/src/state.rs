@@ -56,7 +56,8 @@ impl State {
         self.names.get(name).copied().ok_or_else(missing)
     }
 
-    /// Called before each change to the disk. Returns an error if the test allows no more changes.
+    /// Called before each change to the disk. Returns an error once the limit set by `stop_after`
+    /// is reached.
     pub(super) fn change(&mut self) -> io::Result<()> {
         if self.changes_left == Some(0) {
             return Err(io::Error::other("simulated fault: the disk accepts no more changes"));

@@ -71,8 +71,9 @@ impl Checker {
         }
     }
 
-    /// Checks that the leader had not promised a higher ballot before this replica call started.
-    /// Such a promise deposes the leader, which must then send nothing more under its ballot.
+    /// Checks that the leader had not promised a higher ballot before the current call to its
+    /// replica. Such a promise deposes the leader, which must then send nothing more under its old
+    /// ballot.
     fn check_not_deposed(&mut self, from: NodeId, ballot: Ballot, kind: &str) {
         let promised = self.node_state(from).promised_before;
         if ballot < promised {
@@ -80,8 +81,9 @@ impl Checker {
         }
     }
 
-    /// Call this once all records of a replica call are written and all its messages are sent. It
-    /// saves the node's promise for checking the messages of the next call.
+    /// Call this after each call to a replica, once the resulting records are written and the
+    /// messages are sent. It saves the node's promised ballot, against which the messages of the
+    /// next call are checked.
     pub fn call_finished(&mut self, node: NodeId) {
         let facts = self.node_state(node);
         facts.promised_before = facts.written.promised;
@@ -152,8 +154,8 @@ impl Checker {
             ));
             return;
         }
-        // An Accepted is correct if the node has written this entry to its disk, even if an entry
-        // of a higher ballot has replaced it since then.
+        // An Accepted message is valid if the node has synced this entry to disk, even if an entry
+        // of a higher ballot has since replaced it.
         if self.votes.get(&(slot, ballot)).is_some_and(|votes| votes.contains(&from)) {
             return;
         }

@@ -1,4 +1,5 @@
-//! The event loop's work after each replica call: append, send, apply, reply.
+//! Simulates the event loop's work after each call to a replica: appending records, sending
+//! messages, applying chosen entries and replying to clients.
 
 use paxos::{BatchId, Deposed, Message, NodeId, Note, Output, ReadId, Record, Slot, Value};
 
@@ -20,7 +21,8 @@ impl Cluster {
             reads,
             reads_rejected,
             snapshot_for,
-            // Only the full-node simulator evicts entries.
+            // Journal reads are only needed for entries that were evicted from memory, and only the
+            // full-node simulator evicts entries.
             journal_reads: _,
             leader_clock_ms: _,
             tombstone,

@@ -6,8 +6,8 @@ use super::Cluster;
 use crate::harness::coverage::Rare;
 use crate::harness::harness_bug::HarnessBug;
 
-/// A leased read after its first step: the leader has read its store, but has not yet checked that
-/// it still holds the lease.
+/// A read under the leader's lease, after its first step: the leader has read its store, but has
+/// not yet checked that it still holds the lease.
 #[derive(Clone, Copy, Debug)]
 pub struct LeasedRead {
     pub node: NodeId,

@@ -1,4 +1,4 @@
-//! Advances time without random faults, for tests that do not need the simulator.
+//! Runs a cluster without random faults, for tests that do not need the seeded simulator.
 
 use paxos::{NodeId, Settings};
 

@@ -47,8 +47,8 @@ impl Interpreter {
         }
     }
 
-    /// Randomly drops this message's packet. Returns the time until which retransmissions block its
-    /// link.
+    /// Simulates random packet loss for this message. Returns the time until which TCP
+    /// retransmissions block the message's link.
     fn lose_packet(&mut self, now_us: u64, envelope: &Envelope) -> u64 {
         let (from, to) = (envelope.from, envelope.to);
         let percent: u64 = [from, to].iter().filter_map(|end| self.loss_percent.get(end)).sum();
@@ -204,7 +204,7 @@ impl Interpreter {
             self.install_requested_snapshots();
             for id in self.cluster().ids() {
                 // Each node ticks every 5 ms, staggered by id so that the nodes do not all tick at
-                // once. A starved node ticks whenever it runs.
+                // once. A CPU-starved node ticks whenever it gets CPU time.
                 let is_due = (now_us / MS + u64::from(id.0)).is_multiple_of(5)
                     || self.starved_percent.contains_key(&id);
                 if is_due && !paused.contains(&id) {

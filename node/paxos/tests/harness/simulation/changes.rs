@@ -31,8 +31,8 @@ impl Simulation {
     }
 
     /// Draws a random change to the cluster settings. The random numbers come from a separate
-    /// generator, so no other event of the run depends on them. The new drift limit is never below
-    /// the real drift of the simulated clocks.
+    /// generator, so that drawing them does not affect the run's other random choices. The new
+    /// drift limit is never below the actual drift of the simulated clocks.
     fn draw_settings(&mut self) -> Change {
         let chance = &mut self.settings_chance;
         let (lease_ms, drift_percent) = (*chance.pick(&[50, 60, 80, 100]), *chance.pick(&[20, 30]));

@@ -39,9 +39,9 @@ impl Simulation {
         }
     }
 
-    /// Makes each node with an old configuration fetch newer entries from a voter of the newest
-    /// configuration. Stops any removed node that knows no current member, as `member import` does,
-    /// because the current members would reject its connections.
+    /// Makes each node with an outdated configuration fetch newer entries from a voter of the
+    /// newest configuration. A removed node that knows none of the current members is stopped
+    /// instead, as with `member import`, because those members would reject its connections.
     pub(super) fn introduce(&mut self) {
         let newest = self.cluster.checker.configuration().clone();
         let voters: Vec<NodeId> = newest.voters().collect();
@@ -89,8 +89,8 @@ impl Simulation {
     }
 
     /// Stops the clients, and checks that all members learn all entries and that all waiting
-    /// clients get a reply. While the outcome of a deposed leader's batch is undecided, other
-    /// clients keep writing, because only new entries can decide it.
+    /// clients get a reply. As an exception, clients keep writing while a deposed leader's batch is
+    /// undecided, because its outcome is known only once some value is chosen in its slot.
     pub(super) fn expect_convergence(&mut self) {
         self.are_clients_active = false;
         let begun_us = self.cluster.time_us;

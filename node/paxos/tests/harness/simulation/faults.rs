@@ -74,7 +74,7 @@ impl Simulation {
                     }
                 }
             }
-            // Only the victim's links still work.
+            // Cut all links except those of the randomly picked node, `victim`.
             Fault::QuorumLoss => {
                 for a in &ids {
                     for b in &ids {

@@ -27,13 +27,13 @@ pub struct Plan {
     pub reports_connection_changes: bool,
     /// Lease length in microseconds; 0 disables leases.
     pub lease_us: u64,
-    /// Whether every other node opts out of leases.
+    /// Whether the nodes with even ids opt out of leases.
     pub mixed_leases: bool,
     /// Whether messages on a link arrive in the order in which they were sent.
     pub in_order: bool,
     /// Average time between membership changes in microseconds; 0 means no changes.
     pub change_every_us: u64,
-    /// Number of running nodes that are formatted, but not yet members.
+    /// Number of running nodes that have an initialized disk, but are not yet members.
     pub spares: u32,
     /// Whether operators change the cluster settings, and nodes restart with newer binaries.
     pub changes_settings: bool,
@@ -78,8 +78,8 @@ const FAULTS: [Fault; 16] = [
     Fault::Transfer,
 ];
 
-/// Features of a run, such as message loss or leases. When a failed run is shrunk, each feature is
-/// disabled if the run still fails without it.
+/// Features of a run, such as message loss or leases. To shrink a failed run, the seed runner
+/// disables each feature that is not needed to reproduce the failure.
 pub const FEATURES: [&str; 9] = [
     "loss",
     "duplicates",
@@ -146,9 +146,9 @@ impl Plan {
     }
 }
 
-/// Chooses the number of spare nodes and the average time between membership changes. Both are 0 in
-/// two thirds of the seeds. `chance` is a dedicated generator, so this does not affect a seed's
-/// other settings.
+/// Chooses the number of spare nodes and the average time between membership changes. Both are 0
+/// for two thirds of the seeds. `chance` is a dedicated random number generator, so these choices
+/// do not affect a seed's other settings.
 fn draw_changes(chance: &mut Chance) -> (u32, u64) {
     if !chance.one_in(3) {
         return (0, 0);

@@ -28,7 +28,8 @@ const LATITUDES: Axis = Axis { limit: 85.051_128_78 };
 const GEOHASH_LATITUDES: Axis = Axis { limit: 90.0 };
 
 impl Axis {
-    /// Returns the column or row. As in Redis, the upper limit has the index 2^26.
+    /// Returns the grid column or row that contains `degrees`. As in Redis, the upper limit maps to
+    /// the index 2^26.
     fn index(self, degrees: f64) -> u64 {
         let offset = degrees.clamp(-self.limit, self.limit) + self.limit;
         (offset / (2.0 * self.limit) * GRID_SIZE) as u64
@@ -147,14 +148,16 @@ impl Shape {
     /// Returns upper bounds on how far the shape extends from the center, in degrees of longitude
     /// and latitude.
     fn extent_degrees(self, center: Position) -> (f64, f64) {
-        /// Larger than both the rounding errors and the smallest cell.
+        /// A safety margin that exceeds both the rounding errors and the size of the smallest grid
+        /// cell.
         const MARGIN_DEGREES: f64 = 1e-5;
         let (east_meters, north_meters) = match self {
             Shape::Circle { radius } => (radius, radius),
             Shape::Box { width, height } => (width / 2.0, height / 2.0),
         };
         let north = north_meters / EARTH_RADIUS_METERS / RADIANS_PER_DEGREE;
-        // A meter spans the most degrees of longitude at the latitude nearest to a pole.
+        // Use the latitude nearest to a pole, because a meter spans the most degrees of longitude
+        // there.
         let polar = (center.latitude.abs() + north).min(LATITUDES.limit) * RADIANS_PER_DEGREE;
         let half_angle = (east_meters / EARTH_RADIUS_METERS).min(PI) / 2.0;
         let east = 2.0 * libm::asin((libm::sin(half_angle) / libm::cos(polar)).min(1.0));

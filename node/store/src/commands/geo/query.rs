@@ -26,7 +26,7 @@ pub(super) enum Sorting {
     FarthestFirst,
 }
 
-/// `center` and `shape` are missing only if the key does not exist.
+/// A parsed search. `center` and `shape` can be `None` only if the key does not exist.
 #[derive(Default)]
 pub(super) struct Query<'a> {
     origin: Option<Origin>,

@@ -13,7 +13,7 @@ const STEPS_PER_MEMBER: usize = 16;
 struct Found<'a> {
     name: &'a [u8],
     score: f64,
-    /// In the unit of the query.
+    /// The distance from the center, in the unit that the query specified.
     distance: f64,
 }
 

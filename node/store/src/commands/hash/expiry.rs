@@ -84,7 +84,8 @@ fn field_names<'a>(
     Ok(args)
 }
 
-/// Parses an expiration time. Without a view, the result is only useful for validation.
+/// Parses an expiration time. Without a `view`, the current time is unknown, so the result is only
+/// useful for validation.
 fn deadline(args: &mut Args<'_>, form: TimeFormat, view: Option<View<'_>>) -> Outcome<ExpiresAt> {
     let (now_ms, behind_ms) = view.map_or((0, 0), |view| (view.now_ms(), view.behind_ms()));
     let time = args.integer()?;
@@ -141,7 +142,8 @@ impl Action {
     }
 }
 
-/// Calls `field_reply` for each name and applies the action to the field if it returns true.
+/// Calls `field_reply` for each named field, and applies `action` to the fields for which the
+/// callback returns true.
 fn change_fields(
     db: &mut Db<'_>,
     key: &[u8],
@@ -314,8 +316,8 @@ impl SetOptions {
 /// FIELDS count field value [field value …]`
 fn hsetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let key = args.word()?;
-    // The first call only validates, because the current time is not known until the store is
-    // opened.
+    // Parse twice. This first pass only validates, because the current time is not available until
+    // `db.open()`.
     SetOptions::parse(&mut args.clone(), None)?;
     let mut db = db.open()?;
     let options = SetOptions::parse(&mut args, Some(db.view()))?;

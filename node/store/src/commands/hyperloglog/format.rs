@@ -16,8 +16,8 @@ const HEADER_BYTES: usize = 16;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
 const DENSE_BODY_BYTES: usize = REGISTER_COUNT * 6 / 8;
-/// A longer string is converted to the dense encoding. This is the default of
-/// `hll-sparse-max-bytes` in Redis.
+/// A sparse HyperLogLog that exceeds this size is converted to the dense encoding. This is the
+/// default of `hll-sparse-max-bytes` in Redis.
 const SPARSE_BYTES_MAX: usize = 3_000;
 const LONG_ZEROS_TAG: u8 = 0x40;
 const RANK_TAG: u8 = 0x80;
@@ -56,7 +56,7 @@ impl<'a> Stored<'a> {
         self.encoding == DENSE
     }
 
-    /// Only strings written by Redis can have a cached count.
+    /// Returns the count cached in the header, if any. Only strings written by Redis can have one.
     pub(super) fn cached_count(self) -> Option<i64> {
         (self.count >= 0).then_some(self.count)
     }
@@ -101,7 +101,8 @@ fn pack([a, b, c, d]: [u8; 4]) -> [u8; 3] {
     [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2]
 }
 
-/// The runs must add up to exactly the number of registers.
+/// Merges a sparse body into `registers`. The body is corrupt unless its run lengths add up to
+/// exactly the number of registers.
 fn merge_sparse(mut body: &[u8], registers: &mut Registers) -> Outcome {
     let mut start = 0;
     while start < REGISTER_COUNT {

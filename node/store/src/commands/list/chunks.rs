@@ -15,11 +15,11 @@ use crate::budget::STEP_BYTES;
 use crate::keyspace::{Collection, Editor, Element};
 use crate::state::{Execution, Outcome};
 
-/// Maximum size of the items in a chunk, unless it holds a single item. Each push copies and hashes
-/// one chunk.
+/// Maximum total size of the items in a list chunk, unless it holds a single item. Kept small
+/// because each push copies and hashes one chunk.
 const CHUNK_BYTES_MAX: usize = 491;
-/// Lengths below this value are encoded in one byte. Otherwise this byte is followed by the length
-/// as a u32.
+/// A length below this value is encoded in one byte. A longer one is encoded as this marker byte
+/// followed by a u32.
 const LONG: u8 = u8::MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -298,7 +298,7 @@ pub(super) fn splice(editor: &mut Editor<'_>, indexes: Range<usize>, item: &[u8]
     Ok(())
 }
 
-/// Inserts an item before the chunk with this rank, without modifying that chunk.
+/// Inserts an item before the list chunk at position `rank`, without modifying that chunk.
 fn insert_before_chunk(editor: &mut Editor<'_>, rank: usize, item: &[u8]) -> Outcome {
     let previous = rank.checked_sub(1).and_then(|rank| chunk_at(editor.view(), End::Left, rank));
     let (label, mut chunk) = match previous {
@@ -345,8 +345,8 @@ pub(super) fn remove_equal(
     Ok(removed)
 }
 
-/// Copies `items`, omitting the occurrences of `wanted` whose zero-based occurrence index is in
-/// `numbers`.
+/// Copies `items`, omitting some occurrences of `wanted`. `numbers` selects which: `0..2` omits the
+/// first two.
 fn without(items: Items<'_>, wanted: &[u8], numbers: Range<usize>) -> NewChunk {
     let (mut kept, mut number) = (NewChunk::of([]), 0);
     for item in items {
@@ -359,8 +359,9 @@ fn without(items: Items<'_>, wanted: &[u8], numbers: Range<usize>) -> NewChunk {
     kept
 }
 
-/// Merges the remaining items of the chunk at `distance` into its neighbor toward `end`, so that
-/// chunks do not stay nearly empty. Returns false if they do not fit.
+/// Merges `items`, the remainder of the chunk that is `distance` chunks from `end`, into the
+/// neighboring chunk closer to `end`. This avoids nearly empty chunks. Returns false if the items
+/// do not fit.
 fn merge_into_neighbor(
     editor: &mut Editor<'_>,
     end: End,

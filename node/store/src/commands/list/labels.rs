@@ -30,7 +30,8 @@ impl Label {
         }
     }
 
-    /// Returns the label as big-endian bytes. An integer label takes only eight.
+    /// Returns the label as big-endian bytes. A label without a fractional part takes only eight
+    /// bytes.
     pub(super) fn name(self) -> SmallVec<[u8; 16]> {
         let len = if self.0.is_multiple_of(ONE) { 8 } else { 16 };
         SmallVec::from_buf_and_len(self.0.to_be_bytes(), len)
@@ -49,8 +50,8 @@ fn label_at(chunks: Collection<'_>, rank: usize) -> Label {
     Label::of(chunks.at(rank).expect("the list has a chunk with this rank")[0])
 }
 
-/// Returns the label for a new chunk at this rank, relabeling other chunks if necessary. The list
-/// must not be empty.
+/// Returns the label for a new chunk at position `rank`, relabeling other chunks if necessary. The
+/// list must not be empty.
 pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> {
     let (chunks, len) = (editor.view(), editor.view().len());
     if rank == 0 {
@@ -72,8 +73,8 @@ pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> 
         };
         let count = ranks.len() as u128 + 1;
         let gap = (high.0 - low.0) / (count + 1);
-        // Require wider gaps for larger ranges, so that a large part of the list is rarely
-        // relabeled again.
+        // Require wider gaps between labels when relabeling more chunks, so that expensive
+        // relabelings stay rare.
         if gap >= count * count || ranks.len() == len {
             let new = |rank: usize| Label(low.0 + gap * (rank - ranks.start + 1) as u128);
             relabel(editor, ranks.clone(), |old| new(old + usize::from(old >= rank)))?;
@@ -83,9 +84,8 @@ pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> 
     }
 }
 
-/// Relabels the chunks with these ranks while preserving their order at every step: first it moves
-/// chunks left, going from left to right, and then it moves the others right, going from right to
-/// left.
+/// Relabels the chunks at positions `ranks` without ever changing their order. It first lowers
+/// labels, going from left to right, and then raises labels, going from right to left.
 fn relabel(editor: &mut Editor<'_>, ranks: Range<usize>, new: impl Fn(usize) -> Label) -> Outcome {
     for rank in ranks.clone() {
         if new(rank) < label_at(editor.view(), rank) {

@@ -36,7 +36,8 @@ fn only_valid_floats_parse() {
 }
 
 /// The previous implementation, kept as a reference. It processes one digit at a time, so it is
-/// easier to verify. The results are part of the replicated state and must never change.
+/// easier to verify. The current implementation must match it exactly, because the results are part
+/// of the replicated state.
 mod digit_by_digit {
     use super::super::{EXPONENT_MIN, EXPONENT_TOP, exponent, split_sign};
 
@@ -276,7 +277,8 @@ proptest! {
         check_against_reference(&text)?;
     }
 
-    /// The exponents include the one used by the largest numbers.
+    /// The generated exponents include that of the largest finite numbers, where rounding up
+    /// overflows.
     #[test]
     fn halfway_cases_round_like_reference_implementation(
         mantissa in mantissa(),
@@ -285,7 +287,7 @@ proptest! {
         let text = halfway_decimal(mantissa, exponent);
         let (digits, power) = text.split_once('e').unwrap_or((&text, "0"));
         let power: i32 = power.parse().expect("an exponent");
-        // Subtract 1 after appending 30 zeros.
+        // Build a number just below the halfway point: append 30 zeros to its digits, then subtract 1.
         let (kept, zeros) = digits.split_at(digits.trim_end_matches('0').len());
         let (kept, last) = kept.split_at(kept.len() - 1);
         let last = last.parse::<u8>().expect("a digit") - 1;

@@ -8,7 +8,7 @@ use crate::resp::{Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::spec::{ConnectionEffect, Spec, database, wrong_number_of_arguments};
 use crate::state::{Execution, Outcome, Stop, Store, View, error};
 
-/// One request step takes about as long as this many Lua steps.
+/// One step of a request's work budget takes about as long as this many Lua interpreter steps.
 pub(super) const LUA_STEPS_PER_STEP: usize = 4;
 const CALL_STEPS: usize = 16;
 /// Steps charged per argument, because each one can trigger a search through a packed collection.
@@ -17,7 +17,7 @@ const ARGUMENT_STEPS: usize = 6;
 const DATABASE_STEPS: usize = 10_000;
 /// The cost of `INFO`, which samples expiration times in all databases.
 const INFO_STEPS: usize = 4_000;
-/// Bytes of a command or its reply covered by one step.
+/// One budget step is charged per this many bytes of a command or its reply.
 const BYTES_PER_STEP: usize = 32;
 /// Initial capacity of the command buffer, chosen so that it rarely has to grow.
 const INITIAL_COMMAND_BYTES: usize = 512;
@@ -39,7 +39,7 @@ impl Target<'_> {
 /// A running script's interface to the store.
 pub(super) struct Calls<'a> {
     target: Target<'a>,
-    /// The execution of the command that started the script.
+    /// The execution context of the command that started the script, such as `EVAL`.
     outer: &'a Execution<'a>,
     /// The selected database. A `SELECT` in a script does not affect the client.
     db: u8,
@@ -162,8 +162,8 @@ impl<'a> Calls<'a> {
             self.target.store().check_length(word.len())?;
         }
         let mut reply = std::mem::take(&mut self.reply);
-        // The reply is charged only afterward, so avoid copying one that the remaining budget could
-        // never cover.
+        // Steps for the reply are charged only after it is written, so cap its size at what the
+        // remaining budget can cover.
         let paid_bytes_max = (budget.steps_left() + 1).saturating_mul(BYTES_PER_STEP);
         reply.restart(protocol, budget.bytes_left().min(paid_bytes_max));
         let mut command = std::mem::take(&mut self.command);
@@ -178,8 +178,8 @@ impl<'a> Calls<'a> {
         if !reply.is_complete() {
             return Err(Limit::Memory.into());
         }
-        /// A larger command buffer is freed instead of reused, because the budget no longer
-        /// accounts for it.
+        /// A command buffer larger than this is freed instead of reused, because the memory budget
+        /// stops accounting for it after the call.
         const KEPT_BYTES_MAX: usize = 64 << 10;
         if bytes <= KEPT_BYTES_MAX {
             self.command = command;
@@ -204,8 +204,8 @@ impl<'a> Calls<'a> {
             ("ping", 0) => reply.status("PONG"),
             ("ping" | "echo", 1) => reply.bulk(args.word()?),
             ("ping", _) => return Err(wrong_number_of_arguments("ping").into()),
-            // These commands count the replicas that have the script's writes. In Redis, there are
-            // none until the script finishes.
+            // `WAIT` and `WAITAOF` count the replicas that have received the script's writes. In
+            // Redis, that count is 0 until the script finishes.
             ("wait", _) => reply.integer(0),
             ("waitaof", _) => Reply::Array(vec![Reply::Integer(0); 2]).write(reply),
             ("time", _) => {

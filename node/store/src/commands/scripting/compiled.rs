@@ -16,7 +16,8 @@ use crate::state::{Execution, Outcome, error};
 const CACHE_BYTES_MAX: usize = 8 << 20;
 /// Approximate size of an entry, excluding its source and bytecode.
 const ENTRY_BYTES: usize = 256;
-/// Bytes of source covered by one step. The cost is the same on a cache hit.
+/// One budget step is charged per this many bytes of source, even on a cache hit, so that the cost
+/// is the same on all nodes.
 const TEXT_BYTES_PER_STEP: usize = 8;
 
 pub(super) struct Compiled {
@@ -49,8 +50,8 @@ pub(super) fn get(
     text: &[u8],
 ) -> Outcome<Rc<Compiled>> {
     execution.spend(text.len() / TEXT_BYTES_PER_STEP)?;
-    // An attacker can craft two scripts with the same SHA-1, and nodes may have cached different
-    // ones.
+    // Compare the source too: an attacker can craft two scripts with the same SHA-1, and different
+    // nodes may have cached different ones.
     let cached = CACHE.with_borrow(|cache| cache.scripts.get(&(kind, sha)).cloned());
     if let Some(script) = cached.filter(|script| *script.text == *text) {
         return Ok(script);

@@ -15,9 +15,9 @@ use crate::keyspace::{FUNCTIONS, LIBRARIES};
 use crate::resp::inline;
 use crate::state::Execution;
 
-/// The opcode that precedes each library's source in a payload.
+/// The opcode that precedes each library's source in a `FUNCTION DUMP` payload.
 const LIBRARY_OPCODE: u8 = 245;
-/// The only engine.
+/// The only supported scripting engine.
 const ENGINE: &str = "LUA";
 
 /// `FCALL function numkeys [key …] [argument …]`
@@ -220,7 +220,8 @@ fn describe(function: &Function<'_>, reply: &mut ReplyWriter) {
     }
 }
 
-/// `FUNCTION STATS`. A read never observes a running function.
+/// `FUNCTION STATS`. `running_script` is always null, because a read sees the store only between
+/// commands, never while a function is running.
 pub(super) fn stats(_: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let keyspace = &view.open()?.store.keyspace;
     reply.map(2);
@@ -277,7 +278,8 @@ pub(super) fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
     if policy == Policy::Flush {
         libraries::clear(&mut db);
     }
-    // Remove all old libraries first, because a function may have moved to another library.
+    // Remove every library being replaced before inserting any new one, because a function may have
+    // moved to another library.
     let mut input = Reader::open(payload, db.execution)?;
     let (mut names, mut restored) = (BTreeSet::new(), Vec::new());
     while !input.is_at_end() {

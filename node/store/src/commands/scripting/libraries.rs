@@ -115,7 +115,8 @@ pub(super) fn insert(db: &mut Db<'_>, library: &NewLibrary<'_>) -> Outcome {
 
 fn put(db: &mut Db<'_>, database: u8, key: &[u8], words: &CommandBuf) -> Outcome {
     let value = words.as_command().encoded();
-    // Cheap commands read function and library names without being charged for their length.
+    // Limit the length of function and library names, because cheap commands read them without
+    // being charged for their length.
     const NAME_BYTES_MAX: usize = 64 << 10;
     if key.len() > NAME_BYTES_MAX {
         return Err(Limit::Script.into());

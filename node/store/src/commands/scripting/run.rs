@@ -75,7 +75,8 @@ pub(super) fn run(
     if let Some(stop) = calls.into_failure() {
         return Err(stop);
     }
-    // The Lua step count includes the steps that the script's commands were already charged.
+    // Lua's step count includes the script's Redis commands, which were already charged, so charge
+    // only the difference.
     let charged_steps = budget.steps - lua_steps_left(execution);
     charge(execution, outcome.steps.saturating_sub(charged_steps))?;
     reply.encoded(&outcome.reply.map_err(exceeded)?);
@@ -85,7 +86,8 @@ pub(super) fn run(
 /// Runs a library body and returns the functions that it registers.
 pub(super) fn register(library: &Compiled, view: View<'_>) -> Outcome<Vec<lua::Function>> {
     let View { store, execution } = view;
-    // One `FUNCTION RESTORE` can compile many libraries from a short payload.
+    // Charge for compilation, because one `FUNCTION RESTORE` can compile many libraries from a
+    // short payload.
     charge(execution, library.code.compile_steps())?;
     let (functions, steps) = view
         .budget()
@@ -94,7 +96,7 @@ pub(super) fn register(library: &Compiled, view: View<'_>) -> Outcome<Vec<lua::F
     functions.map_err(|problem| {
         let reason = match problem {
             lua::LoadError::Failed(message) => for_display(&message),
-            // Redis also limits how long the body may run.
+            // Return the error that Redis returns when a library body runs too long.
             lua::LoadError::Stopped(lua::Stop::OutOfSteps) if view.budget().steps_left() > 0 => {
                 "ERR FUNCTION LOAD timeout".into()
             }

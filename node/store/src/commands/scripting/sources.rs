@@ -31,11 +31,11 @@ const NEXT_POSITION: &[u8] = b"next";
 /// Maximum number of `EVAL` scripts kept. Some applications send a different script with every
 /// call.
 const EVALUATED_MAX: u16 = 500;
-/// Using one of this many most recent scripts does not update the LRU list, so most calls write
-/// nothing.
+/// Calling a script that is already among this many most recently used does not update the LRU
+/// list, so most calls write nothing.
 const RECENT_COUNT: usize = 64;
-/// Scripts may use this much memory even when the store is full, because clients need scripts to
-/// release locks.
+/// Cached scripts may use this much memory even when the store is full, because clients rely on
+/// scripts to release locks.
 const RESERVE_BYTES: usize = 2 << 20;
 
 /// Returns the lowercase SHA-1 and the source.
@@ -84,7 +84,8 @@ pub(super) fn cache_eval_script(store: &mut Store, sha: &Sha, text: &[u8]) {
     });
 }
 
-/// Records that a write called a cached script, so that other scripts are evicted first.
+/// Marks a cached script as recently used, so that other scripts are evicted first. Only writes can
+/// call this.
 pub(super) fn record_use(store: &mut Store, sha: &Sha) {
     if rule!(UsedScriptIsNotEvicted, store.version() >= 3)
         && origin(store, sha) == Some(EVALUATED)
@@ -109,7 +110,8 @@ fn put_last(store: &mut Store, sha: &Sha) -> Option<Sha> {
     evicted
 }
 
-/// Removes the ring, if there is one, and returns its scripts, oldest first.
+/// Removes the ring buffer that store version 2 used instead of the LRU list, if there is one.
+/// Returns its scripts, oldest first.
 fn take_ring(store: &mut Store) -> Option<Vec<Sha>> {
     let next = u16::from_be_bytes(next_position(store)?);
     store.keyspace.remove(SCRIPTS, NEXT_POSITION);
@@ -121,7 +123,8 @@ fn take_ring(store: &mut Store) -> Option<Vec<Sha>> {
     Some(scripts)
 }
 
-/// Puts a script at the next position in the ring. Returns the script that it replaced.
+/// Puts a script at the next position in the ring buffer that store version 2 uses instead of an
+/// LRU list. Returns the script that it replaced.
 fn put_into_ring(store: &mut Store, sha: &Sha) -> Option<Sha> {
     let position = next_position(store).unwrap_or([0; 2]);
     let evicted = in_ring(store, position);

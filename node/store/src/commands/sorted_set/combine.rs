@@ -61,7 +61,8 @@ impl Aggregate {
         }
     }
 
-    /// Avoids `f64::min`, because its result for 0 and -0 can differ between architectures.
+    /// Combines two scores. Does not use `f64::min`, because its result for 0 and -0 can differ
+    /// between architectures.
     fn apply(self, total: f64, next: f64) -> f64 {
         match self {
             Aggregate::Sum => zero_if_nan(total + next),
@@ -115,9 +116,9 @@ impl<'a> Combination<'a> {
             limit: usize::MAX,
         };
         combination.parse_options(args, output)?;
-        // An intersection is fastest when it starts from the smallest input. A union uses the same
-        // order, because a floating-point sum rounds as it does in Redis only if the terms are
-        // added in the same order.
+        // Sort the inputs by size. An intersection is fastest when it starts from the smallest. A
+        // union must add scores in the same order as Redis, or floating-point sums would round
+        // differently.
         if operation != Operation::Difference {
             combination.inputs.sort_by_key(|input| input.set.len());
         }
@@ -193,8 +194,8 @@ impl<'a> Combination<'a> {
     fn difference(&self) -> Outcome<Vec<Member<'a>>> {
         let mut remaining = self.totals(&self.inputs[..1])?;
         for input in &self.inputs[1..] {
-            // Iterate over the smaller side, so that many small inputs and one huge input are both
-            // fast.
+            // Iterate over the smaller of the two sets. This keeps the difference fast whether we
+            // subtract many small inputs or one huge input.
             if input.set.len() < remaining.len() {
                 for [name, _] in input.set.iter() {
                     self.view.spend(steps_for(name))?;
@@ -240,7 +241,8 @@ fn store(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let destination = args.word()?;
-    // Validate the key count first, so that an invalid one never reaches the log.
+    // Validate the key count before `db.open()`, so that an invalid count is rejected before the
+    // command is written to the log.
     input_keys(&mut args.clone())?;
     let mut db = db.open()?;
     let members = Combination::parse(args, operation, Output::Store, db.view())?.members()?;

@@ -47,7 +47,8 @@ impl<'a> Interval<'a> {
         })
     }
 
-    /// The returned range is never inverted and never extends past `set.len()`.
+    /// Returns the ranks of the members in this interval. The range is never inverted and never
+    /// extends past `set.len()`.
     pub(super) fn ranks(self, set: Collection<'_>) -> Range<usize> {
         let (start, end) = match self {
             Interval::Ranks(first, last) => {
@@ -98,9 +99,10 @@ impl Cut<'_> {
     }
 }
 
-/// A binary search over ranks. If the scores differ, the names are not sorted and Redis leaves the
-/// result unspecified, but it must still be identical on all nodes. That rules out
-/// [`Collection::partition_point`], whose result would depend on the shape of the tree.
+/// Binary-searches for a member name by rank. Names are sorted only if all scores are equal.
+/// Otherwise Redis leaves the result unspecified, but ours must still be identical on all nodes.
+/// That rules out [`Collection::partition_point`], whose result would depend on the shape of the
+/// tree.
 fn search_names(set: Collection<'_>, is_before: impl Fn(&[u8]) -> bool) -> usize {
     let (mut low, mut high) = (0, set.len());
     while low < high {

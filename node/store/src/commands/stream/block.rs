@@ -24,7 +24,8 @@ pub(super) const ENTRIES_MAX: usize = 100;
 /// because each `XADD` copies and hashes one block. Together with its name, a full block fills a 1
 /// KiB allocation.
 const BYTES_MAX: usize = 995;
-/// Long shared names must be amortized over more entries.
+/// The size limit for a block with long shared field names. It is higher so that the names are
+/// amortized over more entries.
 const BYTES_WITH_LONG_NAMES_MAX: usize = BYTES_MAX + (3 << 10);
 /// The varint continuation bit, set in every byte except the last.
 const CONTINUATION_BIT: u8 = 0x80;
@@ -174,7 +175,7 @@ impl BlockBuf {
         Block { base: self.base, bytes: &self.bytes }
     }
 
-    /// Appends an entry. Its ID must be the highest.
+    /// Appends an entry. Its ID must be higher than all others in the block.
     pub(super) fn push(&mut self, id: Id, fields: Command<'_>) {
         let shares = self.as_block().shares_names(fields);
         let stored = fields.words().skip(shares.into()).step_by(1 + usize::from(shares));

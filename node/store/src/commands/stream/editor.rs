@@ -102,7 +102,8 @@ impl<'a> StreamEditor<'a, '_> {
         Ok(())
     }
 
-    /// Appends an entry, whose ID must be the highest. The caller must update [`Header::len`].
+    /// Appends an entry, whose ID must be higher than all others in the stream. The caller must
+    /// update [`Header::len`].
     pub(super) fn add_entry(&mut self, id: Id, fields: Command<'_>) -> Outcome {
         let mut block = match self.view().block_of(id)? {
             Some(last) if last.has_room(fields) => last.to_buf(),
@@ -112,9 +113,9 @@ impl<'a> StreamEditor<'a, '_> {
         self.set_block(&block)
     }
 
-    /// Removes the entries with these sorted IDs and returns the IDs that existed. Pending entries
-    /// stay pending. Writes each block only once, because the undo log keeps every copy. The caller
-    /// must update [`Header::len`].
+    /// Removes the entries with these sorted IDs and returns the IDs that existed. Does not update
+    /// the pending entries lists. Writes each block only once, because the undo log retains a copy
+    /// for every write. The caller must update [`Header::len`].
     pub(super) fn remove_entries(&mut self, mut ids: &[Id]) -> Outcome<Vec<Id>> {
         let mut removed = Vec::new();
         while let Some((&first, later)) = ids.split_first() {
@@ -132,7 +133,7 @@ impl<'a> StreamEditor<'a, '_> {
         Ok(removed)
     }
 
-    /// Allocates a number that no group or consumer of this stream has used before.
+    /// Allocates an internal ID for a group or consumer. IDs are never reused within a stream.
     pub(super) fn new_number(&mut self) -> Outcome<u64> {
         let mut header = self.view().header()?;
         header.last_number = header.last_number.wrapping_add(1);
@@ -182,8 +183,8 @@ impl<'a> StreamEditor<'a, '_> {
         Ok(consumer)
     }
 
-    /// Like [`Self::touch_consumer`], but also updates the active time, for a consumer that
-    /// receives a pending entry. Returns the consumer's number.
+    /// Like [`Self::touch_consumer`], but also updates the consumer's active time. Call it when an
+    /// entry becomes pending for that consumer. Returns the consumer's internal ID.
     pub(super) fn activate_consumer(&mut self, group: Group, name: &[u8]) -> Outcome<u64> {
         let (consumer, active_ms) = (self.touch_consumer(group, name)?, self.clock.now_ms);
         if consumer.active_ms != active_ms {
@@ -205,7 +206,8 @@ impl<'a> StreamEditor<'a, '_> {
         Ok(ids.len())
     }
 
-    /// Marks an entry as pending and removes it from its previous owner.
+    /// Adds an entry to the group's pending entries list, removing it from the consumer that owned
+    /// it before, if any.
     pub(super) fn set_pending(&mut self, group: Group, id: Id, pending: Pending) -> Outcome {
         if let Some(old) = self.view().pending(group, id)? {
             self.remove_from_indexes(group, id, old)?;

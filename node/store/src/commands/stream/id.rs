@@ -40,7 +40,7 @@ impl Id {
         self.0.checked_sub(1).map(Id)
     }
 
-    /// The bytes sort in the same order as the IDs.
+    /// Encodes the ID in big-endian order, so that the bytes sort in the same order as the IDs.
     pub(super) fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
@@ -88,9 +88,9 @@ impl Id {
 /// The ID argument of `XADD`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NewId {
-    /// `*`
+    /// `*`: the store generates the whole ID.
     Automatic,
-    /// `ms-*`
+    /// `ms-*`: the store generates only the sequence number.
     InMillisecond(u64),
     Exact(Id),
 }

@@ -32,11 +32,13 @@ use crate::state::Execution;
 
 /// The cost of finding a block and reading the IDs in it.
 pub(super) const BLOCK_STEPS: usize = 16;
-/// Redis writes this value for an unknown [`Group::entries_read`], and for [`NEVER`].
+/// The value that Redis reports for an unknown [`Group::entries_read`], and for the active time of
+/// a consumer that was never active ([`NEVER`]).
 pub(super) const UNKNOWN: i64 = -1;
 pub(super) const NEVER: i64 = i64::MIN;
 
-/// These discriminants are stored in snapshots.
+/// The first byte of an element name, which identifies the kind of stream data that the element
+/// holds. These discriminants are stored in snapshots.
 #[derive(Clone, Copy)]
 pub(super) enum Section {
     Header = 0,
@@ -58,7 +60,7 @@ pub(super) struct Name(SmallVec<[u8; 36]>);
 pub(super) struct Header {
     /// The number of entries.
     pub(super) len: usize,
-    /// A new entry must have a higher ID.
+    /// The stream's last generated ID. A new entry must have a higher one.
     pub(super) last_id: Id,
     /// The highest ID deleted by `XDEL`.
     pub(super) max_deleted_id: Id,
@@ -66,8 +68,8 @@ pub(super) struct Header {
     pub(super) entries_added: i64,
     /// The most recently allocated group or consumer number.
     pub(super) last_number: u64,
-    /// Every entry up to this ID is either pending in some group or listed in
-    /// [`Section::Released`].
+    /// How far trimming with `ACKED` has scanned. Every entry up to this ID is either pending in
+    /// some group or listed in [`Section::Released`].
     pub(super) checked_id: Id,
 }
 
@@ -76,7 +78,8 @@ pub(super) struct Group {
     pub(super) number: u64,
     /// The ID of the last delivered entry.
     pub(super) last_id: Id,
-    /// The number of entries ever added up to `last_id`, if known.
+    /// The group's read counter (`entries-read`), if known: the number of entries ever added to the
+    /// stream with IDs up to `last_id`.
     pub(super) entries_read: Option<i64>,
 }
 
@@ -90,7 +93,8 @@ pub(super) struct Consumer {
     /// The log time of the last attempt to read or claim.
     pub(super) seen_ms: i64,
     /// The log time at which the consumer last received a pending entry, or [`NEVER`]. This is not
-    /// an `Option`, because its encoding would grow when set, and a full store would reject that.
+    /// an `Option`, because changing `None` to `Some` would grow the encoded value, and a full
+    /// store would reject that write.
     pub(super) active_ms: i64,
 }
 
@@ -107,8 +111,8 @@ pub(super) struct Pending {
     pub(super) delivery_count: i64,
 }
 
-/// The time at which a command runs. Idle times are measured in log time, because the wall clock
-/// can jump.
+/// The time at which a command runs. Idle times are measured in log time (the clock recorded in log
+/// entries), because the wall clock can jump.
 #[derive(Clone, Copy)]
 pub(super) struct Clock {
     pub(super) now_ms: i64,
@@ -125,7 +129,7 @@ pub(super) struct Stream<'a> {
 /// The values from which Redis derives a group's `entries-read` and `lag`.
 pub(super) struct Counters {
     pub(super) header: Header,
-    /// [`Id::ZERO`] if the stream has no entries.
+    /// The ID of the first entry, or [`Id::ZERO`] if the stream is empty.
     pub(super) first_id: Id,
 }
 
@@ -235,8 +239,8 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn blocks(self) -> impl ExactSizeIterator<Item = Block<'a>> {
-        // Only the header precedes the blocks, and a stream that is still being created has no
-        // header yet.
+        // The blocks start right after the header. Search for that position, because a stream that
+        // is still being created has no header yet.
         let start = self.elements.rank_after(Section::Header.name().bytes());
         self.elements.range(start..self.rank_after_block_of(Id::MAX)).map(Block::of)
     }
@@ -262,7 +266,8 @@ impl<'a> Stream<'a> {
         ids: RangeInclusive<Id>,
     ) -> Outcome<impl DoubleEndedIterator<Item = Entry<'a>> + use<'a>> {
         self.execution.spend(BLOCK_STEPS)?;
-        // Only the header precedes the blocks.
+        // Start at rank 1 or later, to skip the header, which is the only element before the
+        // blocks.
         let start = self.rank_after_block_of(*ids.start()).saturating_sub(1).max(1);
         let blocks = self.elements.range(start..self.rank_after_block_of(*ids.end()).max(start));
         Ok(blocks.map(Block::of).flat_map(move |block| {
@@ -336,12 +341,13 @@ impl<'a> Stream<'a> {
         start..end.max(start)
     }
 
-    /// Returns the IDs at the end of these elements' names. Charges no steps.
+    /// Returns the entry ID at the end of the name of each element in `ranks`. Charges nothing to
+    /// the step budget.
     pub(super) fn ids(self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = Id> + use<'a> {
         self.elements.range(ranks).map(|[name, _]| Id::at_end_of(name))
     }
 
-    /// Returns the first `count` IDs of these elements.
+    /// Returns the entry IDs of the first `count` elements in `ranks`.
     pub(super) fn first_ids(self, ranks: Range<usize>, count: usize) -> Outcome<Vec<Id>> {
         self.execution.spend(ranks.len().min(count))?;
         self.execution.budget().hold_items::<Id>(ranks.len().min(count))?;
@@ -419,8 +425,8 @@ impl Counters {
         self.header.max_deleted_id != Id::ZERO && self.header.max_deleted_id >= id
     }
 
-    /// Returns the number of entries ever added up to `id`. This is known only at the start and end
-    /// of the stream.
+    /// Returns the number of entries ever added with IDs up to `id`. This can be derived only if
+    /// `id` is at the start or end of the stream.
     pub(super) fn added_up_to(&self, id: Id) -> Option<i64> {
         let Header { last_id, entries_added, .. } = self.header;
         if entries_added == 0 || (self.header.len == 0 && id <= last_id) {
@@ -439,7 +445,7 @@ impl Counters {
         Some(removed.wrapping_add((id == self.first_id).into()))
     }
 
-    /// Advances a group to the next entry, which has this ID.
+    /// Advances a group's read position to `id`, which must be the next entry in the stream.
     pub(super) fn advance(&self, group: &mut Group, id: Id) {
         let may_skip = group.last_id < self.first_id || self.has_gap_from(group.last_id);
         let entries_read = match group.entries_read {

@@ -59,7 +59,7 @@ pub(in crate::commands) fn dump(
     Ok(())
 }
 
-/// Each block becomes one node.
+/// Writes one block of entries as an RDB stream node.
 fn write_node(block: Block<'_>, out: &mut Writer<'_>) -> Outcome {
     let (base, mut node) = (block.base, Listpack::default());
     for number in [block.len(), 0, block.shared_names().count()] {
@@ -166,7 +166,7 @@ struct Builder<'a, 'b> {
     db: &'a mut Db<'b>,
     key: &'a [u8],
     release: Release,
-    /// The block that receives the next entry. It is stored only once it is complete.
+    /// The block currently being filled. It is written to the store only once it is complete.
     last_block: Option<BlockBuf>,
     /// The ID of the last entry so far.
     top_id: Id,

@@ -18,7 +18,7 @@ struct Filter<'a> {
 
 impl<'a> Filter<'a> {
     fn read(mut args: Args<'a>) -> Outcome<Filter<'a>> {
-        // Within these bounds, Redis ignores any arguments after the consumer.
+        // Accept 3 to 6 arguments. Like Redis, ignore any that follow the consumer.
         if !(3..=6).contains(&args.len()) {
             return Err(syntax_error());
         }

@@ -28,8 +28,8 @@ pub(in crate::commands) struct StreamRead<'a> {
     keys_and_ids: Args<'a>,
 }
 
-/// Buffers the reply for the streams that have entries to return, because their count is known only
-/// at the end.
+/// Buffers the per-stream parts of the reply, because the reply header needs the number of streams
+/// with results, which is known only at the end.
 struct Served {
     stream_count: usize,
     body: ReplyWriter,

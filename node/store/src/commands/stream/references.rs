@@ -15,7 +15,7 @@ pub(super) enum Policy {
     OnlyAcknowledged,
 }
 
-/// The groups that a deletion must check.
+/// The consumer groups whose references must be checked when entries are deleted.
 pub(super) struct Groups(Vec<Group>);
 
 impl Policy {
@@ -85,7 +85,7 @@ impl Groups {
 fn pending_among(stream: Stream<'_>, group: Group, ids: &[Id]) -> Outcome<Vec<Id>> {
     let mut pending = Vec::new();
     stream.execution.spend(2 * TREE_STEPS)?;
-    // Most old blocks have no pending entries.
+    // Fast path: check the whole ID range at once, because old entries are rarely still pending.
     if let [first, .., last] = *ids
         && stream.ranks_of(&group.pending(), first..=last).is_empty()
     {

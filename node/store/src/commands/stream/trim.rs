@@ -23,7 +23,8 @@ enum Threshold {
 }
 
 impl Threshold {
-    /// Returns how many entries at the start of the first block are beyond the threshold.
+    /// Returns how many entries at the start of the stream's first block the threshold requires
+    /// removing.
     fn surplus(self, first: Block<'_>, stream_len: usize) -> usize {
         match self {
             Threshold::MaxLen(len) => stream_len.saturating_sub(len).min(first.len()),
@@ -37,7 +38,7 @@ impl Threshold {
 pub(super) struct Trim {
     threshold: Option<Threshold>,
     is_approximate: bool,
-    /// 0 means no limit.
+    /// The `LIMIT` option. 0 means no limit.
     limit: Option<usize>,
     policy: Option<Policy>,
 }
@@ -156,7 +157,8 @@ impl Trim {
         Ok(removed)
     }
 
-    /// Advances [`Header::checked_id`] in `header`.
+    /// Removes the oldest entries that all groups have read and acknowledged, and returns their
+    /// count. Advances [`Header::checked_id`] in `header`.
     fn remove_acknowledged(
         &self,
         editor: &mut StreamEditor<'_, '_>,
@@ -184,7 +186,9 @@ impl Trim {
     }
 }
 
-/// Returns up to `count` of the lowest released or unchecked IDs and marks them as checked.
+/// Returns up to `count` of the lowest IDs that an `ACKED` trim still has to check, and marks them
+/// as checked. These are entries that were acknowledged since their last check (*released*), or
+/// else entries that were never checked.
 fn take_unchecked(
     editor: &mut StreamEditor<'_, '_>,
     header: &mut Header,
@@ -192,7 +196,7 @@ fn take_unchecked(
     count: usize,
 ) -> Outcome<Vec<Id>> {
     let (stream, released) = (editor.view(), Section::Released.name());
-    // After `XSETID`, a released ID can be higher than `checked_id`.
+    // Stop at `checked_id`, because `XSETID` can lower it below an ID in the `Released` section.
     let ranks = stream.ranks_of(&released, Id::ZERO..=highest_id.min(header.checked_id));
     stream.execution.spend(2 * TREE_STEPS + count)?;
     if ranks.is_empty() {

@@ -5,13 +5,14 @@ use super::reading::{StreamRead, history_start, read_start};
 use crate::commands::prelude::*;
 use crate::resp::{Command, CommandBuf};
 
-/// Maximum number of consumers to wake at once. More are woken after these have taken their
-/// entries.
+/// Maximum number of blocked consumers to wake at once. More are woken after the first batch has
+/// read its entries.
 const CONSUMERS_MAX: usize = 64;
-/// A consumer that stays blocked causes at most one write per interval.
+/// A blocked consumer's seen time is refreshed at most once per this interval, because each refresh
+/// is a replicated write.
 const SEEN_INTERVAL_MS: i64 = 5_000;
 
-/// What one stream has available for requests of the same kind.
+/// How many equivalent blocked reads one stream can currently serve, or when it will be able to.
 pub(in crate::commands) enum Availability {
     /// At most this many requests can be served. May be 0.
     Now(usize),

@@ -87,7 +87,8 @@ impl<K: Key> SearchKey<K> {
     ) -> Result<usize, usize> {
         let at = self.count(entries, |key| key < self.key);
         let has_key = |(key, _): &(K, V)| *key == self.key;
-        // Most keys are unique. Skip the search in that case, because it would cause cache misses.
+        // Most keys are unique. For a unique key, skip the search for the end of the run of equal
+        // keys, because it would cause cache misses.
         let count = match entries.get(at + 1).is_some_and(has_key) {
             true => entries[at..].partition_point(has_key),
             false => entries.get(at).is_some_and(has_key).into(),

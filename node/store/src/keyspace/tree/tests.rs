@@ -5,7 +5,7 @@ use rand::{Rng, SeedableRng};
 
 use super::*;
 
-/// Each value is a name, which orders entries with the same key, and a payload.
+/// Each value is a `(name, payload)` pair. The name orders entries that have the same key.
 type Tested = Tree<u32, (u32, u32)>;
 type Model = BTreeMap<(u32, u32), u32>;
 

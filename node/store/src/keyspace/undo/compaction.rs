@@ -1,6 +1,6 @@
 //! Compacts the undo log of a long transaction or script. Each push to a list retains an entire old
-//! list chunk, so 100,000 pushes would retain many times the size of the list. Between commands,
-//! however, the undo log needs only the oldest value of each record and each element.
+//! list chunk, so 100,000 pushes would retain many times the size of the list. Once a command has
+//! finished, however, the undo log needs only the oldest value of each record and each element.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,21 +11,22 @@ use super::{Change, Keyspace, Position};
 /// to the bytes written.
 const INTERVAL_BYTES: usize = 256 << 10;
 const BYTES_PER_CHANGE: usize = 256;
-/// Changes to more elements than this are not compacted. They rarely overlap earlier changes, and
-/// searching them would be slow.
+/// A change that touches more elements than this is not compacted element by element. Such changes
+/// rarely overlap earlier ones, and searching them would be slow.
 const ELEMENTS_MAX: usize = 8;
 
 /// The compaction state of one transaction or script.
 pub(crate) struct Compaction {
-    /// The index of its first change.
+    /// The index in the undo log of the first change made by the transaction or script.
     start: usize,
     /// The undo log size that triggers the next compaction.
     due_bytes: usize,
 }
 
-/// How much of one key is already restored by undoing earlier changes.
+/// Tracks how much of one key's original state the earlier undo log entries already restore.
 struct Restored {
-    /// The index of the first such change. It identifies the key in the set of restored elements.
+    /// The index of the key's first undo log entry. It serves as the key's id in the set of
+    /// elements that are already restored.
     first: usize,
     is_entire_record: bool,
 }

@@ -22,7 +22,7 @@ fn with_fields(count: usize) -> Store {
     store
 }
 
-/// The hash spans several snapshot chunks.
+/// The hash is large enough to span several snapshot chunks.
 #[test]
 fn large_hash_is_the_same_after_a_snapshot() {
     let mut store = with_fields(50_000);

@@ -14,7 +14,8 @@ fn with_expired_keys() -> Store {
     store
 }
 
-/// Removing a key takes about as long as a write.
+/// Removing an expired key takes about as long as a write, so removing too many would noticeably
+/// slow down the pipeline.
 #[test]
 fn pipeline_removes_fewer_expired_keys_than_it_has_writes() {
     let mut store = with_expired_keys();

@@ -122,8 +122,8 @@ fn check_reads(store: &Store, model: &Model, name: &str) {
     }
 }
 
-/// Sets log time directly, so expired fields stay in memory, as they do when there is a backlog of
-/// expired keys.
+/// Advances log time by setting the field directly, which skips active expiration. Expired fields
+/// therefore stay in memory, as they do when there is a backlog of expired keys.
 #[test]
 fn hash_matches_a_model_while_both_clocks_change() {
     let mut hidden_count = 0;

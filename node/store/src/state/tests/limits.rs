@@ -21,8 +21,8 @@ fn leave_room(store: &mut Store, bytes: usize) {
     store.set_limits(Limits { data_bytes_max, ..Limits::default() });
 }
 
-/// The data limit reflects how much memory the members have, and replies must fit in that memory
-/// too.
+/// The data limit is derived from the members' memory. Replies must fit in that memory too, so a
+/// lower data limit also lowers the reply limit.
 #[test]
 fn replies_are_shorter_if_a_member_has_little_memory() {
     let mut store = Store::new();

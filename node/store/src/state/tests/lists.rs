@@ -20,7 +20,7 @@ fn check(store: &Store, items: &[String]) {
     assert!(read(store, 1, &["LRANGE", "k", "0", "-1"]) == Ok(Reply::Array(expected)));
 }
 
-/// Returns an item that fills a chunk.
+/// Returns a list item that is long enough to fill an entire list chunk.
 fn job(number: usize) -> String {
     format!("{number:0500}")
 }

@@ -89,7 +89,8 @@ fn state_hash_includes_the_store_version() {
     }
 }
 
-/// The node uses this estimate to throttle writers. It must count each old value once.
+/// The node throttles writers based on this estimate, so each overwritten value must be counted
+/// exactly once.
 #[test]
 fn memory_retained_by_a_copy_is_estimated() {
     let (mut store, value) = (Store::new(), "v".repeat(100_000));
@@ -172,7 +173,8 @@ fn snapshot_keeps_no_old_values_of_keys_that_it_has_written() {
 
 #[test]
 fn script_results_are_the_same_after_a_restart_or_unload() {
-    // Stores and returns everything that a script can observe about its heap and its steps.
+    // The script stores and returns everything that it can observe about its Lua heap and its step
+    // count.
     let body = "local seen = tostring({}) .. collectgarbage('count') .. ' ' .. os.clock() \
                 redis.call('RPUSH', 'seen', seen) return seen";
     let library = format!("#!lua name=a\nredis.register_function('f', function() {body} end)");

@@ -119,7 +119,8 @@ fn transaction_with_one_forbidden_command_has_no_effect() {
     expect(&mut store, app, "MULTI 0 2 INCR a", "*1\r\n:1");
 }
 
-/// Redis 7.0 checks only the first `STORE` of `GEORADIUS`, but writes to the last one.
+/// Redis 7.0 checks the ACL only for the first `STORE` option of `GEORADIUS`, but writes to the key
+/// of the last one. We must not have that bypass.
 #[test]
 fn repeated_options_and_option_like_names_cannot_hide_a_key() {
     let (mut store, app) = with_user("~s* +@all");

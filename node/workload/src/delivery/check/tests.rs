@@ -103,9 +103,9 @@ fn pop_must_time_out_but_not_early() {
     assert_eq!(with(50, Waiting), "overdue, a request has no reply");
 }
 
-/// Builds a record in which message n is sent at 10 n + 10 ms and its `PUBLISH` returns 5 ms later.
-/// Each subscriber covers all channels, was confirmed before the first message, and has lost its
-/// connection.
+/// Builds a record in which message `n` is published at `10 * n + 10` ms and its `PUBLISH` returns
+/// 5 ms later. Each subscriber is subscribed to all channels, was confirmed before the first
+/// message, and has since lost its connection.
 fn published(outcomes: &[Outcome<usize>], received: &[&[Message]]) -> Record {
     let mut record = Record::default();
     for (at_ms, outcome) in (10..).step_by(10).zip(outcomes) {

@@ -15,16 +15,18 @@ type Action = fn(&Cluster, &str);
 
 pub(super) struct Case {
     pub(super) name: &'static str,
-    /// Runs before the writes, with the names of the victims.
+    /// Runs before the test writes its keys. It receives the names of the victims, the hosts whose
+    /// nodes will fail.
     pub(super) prepare: fn(&Cluster, &[&str]),
-    /// Runs for each victim after an operator has stopped it.
+    /// Causes the failure. Runs for each affected host after an operator has stopped its node.
     pub(super) accident: Action,
     /// The text that all commands use to report the cause.
     pub(super) cause: &'static str,
-    /// The text that `status` uses instead, if the peers report the problem themselves.
+    /// The text that `status` prints instead of `cause`, if it differs, for example because the
+    /// peers report the problem.
     pub(super) status_cause: Option<&'static str>,
-    /// True if n3 must receive the writes, either as the witness that fences a node or as their
-    /// last copy.
+    /// True if n3 must receive the writes too, because it will be the witness that fences a node,
+    /// or will hold the only surviving copy.
     pub(super) needs_n3: bool,
     pub(super) guard: Option<Guard>,
     pub(super) repair: Repair,
@@ -32,17 +34,19 @@ pub(super) struct Case {
 
 /// How `member rebuild` and `recover` protect the data.
 pub(super) enum Guard {
-    /// Both require `--allow` with this risk.
+    /// Both `member rebuild` and `recover` require `--allow` with this risk name.
     NeedsAllow(&'static str),
     RecoverNeedsAllow(&'static str),
-    /// Both fail and report the cause.
+    /// Both `member rebuild` and `recover` fail and report the cause.
     Rejects,
 }
 
 pub(super) enum Repair {
-    /// The hint suggests no destructive command. The action is the manual step that it describes.
+    /// The `status` hint suggests no destructive command. The action performs the manual step that
+    /// the hint describes.
     Lossless(Action),
-    /// The hint suggests a destructive command only as an alternative to this action.
+    /// The `status` hint suggests moving the data back, which the action does. It offers a
+    /// destructive command only as an alternative.
     MoveBack(Action),
     /// The data is lost, so the hint suggests `member rebuild`, or `recover` for a majority.
     Replace,
@@ -226,7 +230,8 @@ pub(super) const CASES: &[Case] = &[
             cluster.on(host, &format!("cd /var/lib/paxos && {script}"));
         },
         cause: "its data requires a different release",
-        // No newer release exists, so remove what only that release could read.
+        // There is no newer release to install, so remove the file that only such a release could
+        // read.
         repair: Repair::Lossless(|cluster, host| cluster.on(host, "rm /var/lib/paxos/skipped")),
         ..DEFAULT
     },
@@ -325,7 +330,8 @@ fn while_stopped(cluster: &Cluster, hosts: &[&str], script: &str) {
     cluster.ctl("start").expect(0);
 }
 
-/// Deliberately moves the data to the parent file system, which requires no override.
+/// Moves the data from its volume to the parent file system, as an operator might do on purpose.
+/// This must not require an `--allow` override.
 fn move_data_off_the_volume(cluster: &Cluster, _: &[&str]) {
     while_stopped(cluster, &HOSTS, "umount paxos && rmdir paxos && mv volume paxos");
     cluster.ctl("up").expect(0).prints("No changes");
@@ -333,7 +339,7 @@ fn move_data_off_the_volume(cluster: &Cluster, _: &[&str]) {
 
 fn copy_from_n3(cluster: &Cluster, host: &str, from: &str, to: &str) {
     let (from, to) = (cluster.site.disk("n3").join(from), cluster.site.disk(host).join(to));
-    // A running n3 may rename a file during the copy.
+    // Retry, because n3 is running and may rename a file during the copy.
     test_support::wait::blocking::eventually("a copy", || {
         let copied = Command::new("cp").arg("-aT").arg(&from).arg(&to).status().unwrap();
         copied.success().then_some(())

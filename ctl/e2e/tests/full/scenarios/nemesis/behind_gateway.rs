@@ -15,7 +15,8 @@ use crate::show;
 /// Each run starts with these faults, one at a time. They hit the node that the gateway uses.
 pub(crate) const FIRST_FAULTS: [Fault; 4] =
     [Fault::KillLeader, Fault::PauseLeader, Fault::LeaderInMinority, Fault::LeaderSilent];
-/// More replies than can be in flight when a fault starts.
+/// The number of new replies that proves the gateway is serving. It is more than can be in flight
+/// when a fault starts.
 const REPLIES_MIN: usize = 50;
 
 /// Starts the gateway with a single seed address, so that it has to discover the members and track
@@ -30,7 +31,7 @@ pub(crate) fn start(fleet: &Fleet) -> LocalGateway {
 pub(crate) fn is_single(faults: &[Fault]) -> bool {
     match faults {
         [Fault::KillAll | Fault::FullAll | Fault::Halves | Fault::Ring | Fault::Loss] => false,
-        // One membership change completes before the next one starts.
+        // These two membership changes never overlap, so they count as a single fault.
         [_] | [Fault::Grow | Fault::Shrink | Fault::RemoveLeader, _] => true,
         _ => false,
     }
@@ -49,7 +50,7 @@ pub(crate) fn inject(
         let enough = reply_count() + REPLIES_MIN;
         within(SOON, || (reply_count() >= enough).then_some(())).is_some()
     };
-    // These requests route the clients to the current leader.
+    // Wait for replies first, so that the gateway has routed its clients to the current leader.
     assert!(replies_arrive(), "the gateway is not serving before {fault:?}");
     let before = gateway.reroute_count();
     fleet.inject_alone(fault, || {
@@ -75,8 +76,8 @@ pub(crate) fn show_counts(gateway: &LocalGateway, routes: &Routes) {
     show(&format!("behind the gateway: {}", routes.verdict()));
 }
 
-/// The same faults must have affected the direct clients. Otherwise zero errors through the gateway
-/// mean nothing.
+/// Asserts that the faults did affect the directly connected clients. Otherwise, the absence of
+/// errors through the gateway would prove nothing.
 pub(crate) fn had_an_effect(gateway: &LocalGateway, routes: &Routes) {
     let direct = routes.tally(Route::Direct);
     for problem in [IncidentKind::UnknownOutcome, IncidentKind::Error] {

@@ -145,8 +145,8 @@ fn tear_a_transaction(operations: &mut [Operation]) -> bool {
             _ => None,
         }
     };
-    // The two keys are always written together. Collect the reads that found the same value in both
-    // keys. The loops below look for an earlier and a later read with different values.
+    // Collect the reads that found the same value in both keys, which are always written together.
+    // The loops below look for an earlier and a later read with different values.
     let reads: Vec<(usize, [Bytes; 2])> = (0..operations.len())
         .filter_map(|at| Some((at, both(&operations[at])?)))
         .filter(|(_, [x, y])| x == y)
@@ -169,8 +169,8 @@ fn tear_a_transaction(operations: &mut [Operation]) -> bool {
 fn double_an_increment(operations: &mut [Operation]) -> bool {
     let counts = |op: &Operation| matches!(op.action, Action::Incr | Action::Get);
     let known = |op: &Operation| op.outcome != Outcome::Unknown || op.action == Action::Get;
-    // Skip a counter if the outcome of one of its increments is unknown, because this increment
-    // could explain the wrong number.
+    // Skip a counter that has an increment with an unknown outcome, because that increment could
+    // legitimately explain the falsified values.
     if !operations.iter().all(|op| counts(op) && known(op)) {
         return false;
     }

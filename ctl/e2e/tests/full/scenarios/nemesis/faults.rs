@@ -210,7 +210,8 @@ impl Fleet {
     fn corrupt_journal(&mut self) -> Vec<Evidence> {
         let (leader, others) = self.leader_and_voters();
         let node = if self.rng.random_bool(0.5) { leader } else { others[0] };
-        // Wait for a marker first: without one, the node would correctly require an operator.
+        // Wait for a journal marker, the record that lets a node start even if earlier records are
+        // corrupt. Without one, the node would correctly require an operator.
         let (host, directory) = (self.all[&node].host.clone(), self.all[&node].data_dir());
         let oldest = format!("ls {directory}/journal/segment-* | head -n 1");
         self.eventually("a marker", || self.wait_for_marker(node));
@@ -225,7 +226,8 @@ impl Fleet {
         evidence
     }
 
-    /// Waits until the node has written a marker, and has recorded that the slots before it are chosen.
+    /// Waits until the node has written a journal marker, and has recorded that the slots before
+    /// that marker are chosen.
     fn wait_for_marker(&self, node: u32) -> Option<()> {
         let chosen = || Some(self.statuses().get(&node)?.chosen_slot);
         for pause_ms in [1_200, 400, 400] {
@@ -247,8 +249,9 @@ impl Fleet {
         (Active::Paused { node, process }, vec![evidence])
     }
 
-    /// Fills the disks of these nodes completely. A node may then delete old files, so
-    /// [`Fleet::free_space`] writes more data until the nodes report a full disk.
+    /// Fills the disks of these nodes completely. A node may reclaim space by deleting old files,
+    /// so [`Fleet::free_space`] first keeps refilling the disks until the nodes report them as
+    /// full.
     fn fill(&mut self, nodes: Vec<u32>, all: bool) -> (Active, Vec<Evidence>) {
         let mut evidence = Vec::new();
         for node in &nodes {
@@ -277,8 +280,9 @@ impl Fleet {
                 let is_full = |node| statuses.get(node).is_some_and(|status| status.disk_is_full);
                 return nodes.iter().all(is_full).then_some("the nodes report full disks");
             }
-            // The clients keep sending writes that add no data. These can exhaust the small
-            // journals within seconds, and then no node can be the leader.
+            // The clients keep sending writes that do not grow the data set, such as deletions.
+            // Those are still journaled and can fill the small journals within seconds, after which
+            // no node can be the leader.
             let is_stopped = statuses.values().all(|status| status.leader.is_none())
                 && statuses.values().any(|status| status.journal_is_blocked);
             if is_stopped {
@@ -313,8 +317,8 @@ impl Fleet {
     }
 
     /// Waits until a node with free space is the leader and accepts a write. This can take over a
-    /// minute: if no other node can take over when the node with the full disk tries to step down,
-    /// it waits a minute before trying again.
+    /// minute: if the leader with the full disk tries to step down and no other node can take over,
+    /// that leader waits a minute before trying again.
     fn await_other_leader(&self, full: u32) -> Evidence {
         let mut client = Client::new(self.target(), 0);
         let new_leader = within(2 * SOON, || {

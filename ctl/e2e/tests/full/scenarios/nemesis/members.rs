@@ -19,8 +19,8 @@ pub(crate) fn voters(configuration: &Configuration) -> Vec<u32> {
     members.filter(|member| member.role == MemberRole::Voter).map(|member| member.id).collect()
 }
 
-/// Returns the change that must be made before `change`, because the cluster has too many or too
-/// few voters now. Returns `None` if `change` is possible immediately.
+/// Returns the change that must be made before `change` to keep the number of voters within its
+/// limits, or `None` if `change` is possible immediately.
 fn prerequisite(change: Fault, voters: usize) -> Option<Fault> {
     match change {
         Fault::Grow if voters >= *VOTERS.end() => Some(Fault::Shrink),
@@ -110,8 +110,8 @@ impl Fleet {
         id
     }
 
-    /// Retries a request at the leader until `is_done` accepts the configuration. Returns the node
-    /// that was the leader at the first attempt, and the new configuration.
+    /// Retries a membership request on the leader until `is_done` accepts the configuration.
+    /// Returns the node that was the leader at the first attempt, and the new configuration.
     fn change(
         &self,
         words: &str,
@@ -199,8 +199,8 @@ fn configuration_advanced(before: &Configuration, after: &Configuration, what: S
     Evidence::of(to > from, format!("{what}: configuration {from} -> {to}"))
 }
 
-/// Checks every change with every number of voters. If another change has to be made first, the
-/// number of voters must be within its limits after each of the two changes.
+/// Checks every membership change with every allowed number of voters. The number of voters must
+/// stay within its limits, both after the prerequisite change, if any, and after the change itself.
 #[test]
 #[ignore = "needs root"]
 fn changes_keep_the_number_of_voters_within_its_limits() {

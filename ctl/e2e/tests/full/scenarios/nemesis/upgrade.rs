@@ -69,7 +69,8 @@ mod long_runs {
         upgrade_under_load("upnewer", [Release::Older, Release::Newer]);
     }
 
-    /// `releases` holds the gateway's release for each of [`Route::ALL`].
+    /// Runs the upgrade test. `releases` selects the gateway release for each route in
+    /// [`Route::ALL`].
     fn upgrade_under_load(site_name: &str, releases: [Release; 2]) {
         let Some(site) = Site::new(site_name, NODES.len()) else { return };
         let cluster = Cluster::of_older_release(site);
@@ -78,8 +79,8 @@ mod long_runs {
         let clock = Stats::new(0);
         // The clients that connect directly in the nemesis test use the first gateway here.
         let routes = Routes::new(target(&gateways[0]), target(&gateways[1]), Arc::clone(&clock));
-        // `PUBLISH` must count each direct subscriber, which a gateway does not guarantee during a
-        // reroute.
+        // These subscribers connect directly to the nodes, because the check requires `PUBLISH` to
+        // count every direct subscriber, and a gateway does not guarantee that during a reroute.
         let actor_routes = Routes::new(cluster.target(), target(&gateways[1]), clock);
         let seed = std::process::id().into();
         let clients = Clients::start(cluster.runtime.handle(), &routes, seed)
@@ -164,8 +165,8 @@ impl Upgrade<'_> {
         if leads() {
             return;
         }
-        // On a busy machine, the command takes longer than any waiter blocks, so record only the
-        // moment of the leader change.
+        // Record only the short interval in which the leader changed. On a busy machine the whole
+        // command takes longer than any waiter blocks, so no waiter would span it.
         let change_ns = std::thread::scope(|scope| {
             scope.spawn(|| self.cluster.new_ctl(&format!("member lead {node}")).expect(0));
             until("the new leader", || {
@@ -256,7 +257,8 @@ impl Cluster {
         self.site.ctl(&self.new_inventory, &Vec::from_iter(words.split(' ').chain(["--yes"])))
     }
 
-    /// Runs a command that starts nodes. On a busy machine, their replay takes longer than the default limit.
+    /// Runs a command that starts nodes, with a long `--settle` timeout. On a busy machine, journal
+    /// replay takes longer than the default timeout.
     #[track_caller]
     fn start_nodes(&self, words: &str) {
         self.new_ctl(&format!("{words} --settle 10m")).expect(0);
@@ -289,7 +291,8 @@ impl Cluster {
     fn send_snapshot_to(&self, node: &str) {
         self.new_ctl(&format!("stop -n {node}")).expect(0);
         for other in NODES.into_iter().filter(|other| *other != node) {
-            // The stopped node may have accepted some slots that were not chosen yet.
+            // Add a margin, because the stopped node may have accepted some slots that were not
+            // chosen yet.
             let missing_slot = self.status(other).highest_known_slot + 100;
             until("a trimmed log", || {
                 self.site.lab.output(other, SNAPSHOT).unwrap();
@@ -315,8 +318,8 @@ impl Cluster {
         }
     }
 
-    /// Replaces the cluster with the backup, using the newer release. `keys` must keep their
-    /// values.
+    /// Destroys the cluster and restores the older release's backup, using the newer release.
+    /// `keys` must keep their values.
     fn restore(&self, keys: &BTreeSet<Bytes>) {
         let read = || {
             let (mut history, target) = (History::default(), self.target());

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use crate::lab_harness::Site;
 
-/// The kernel's table of emulators is shared by all hosts, so each entry matches only one binary,
-/// and is removed when this value is dropped.
+/// An active emulation on one host. The kernel's `binfmt_misc` table of emulators is shared by all
+/// hosts, so each entry matches only one binary, and is removed when this value is dropped.
 pub(super) struct Emulation<'a> {
     site: &'a Site,
     host: &'a str,
@@ -17,7 +17,7 @@ const TABLE: &str = "/proc/sys/fs/binfmt_misc";
 const ELF_HEADER_BYTES: usize = 64;
 
 impl<'a> Emulation<'a> {
-    /// `binaries` is the directory of the binaries for `arch`.
+    /// Makes `host` emulate `arch`. `binaries` is the directory of the binaries built for `arch`.
     pub(super) fn start(site: &'a Site, host: &'a str, arch: &str, binaries: &Path) -> Self {
         let uname = format!("#!/bin/sh\necho {arch}\n");
         for (name, script) in [("uname", &*uname), ("emulate", include_str!("emulate.sh"))] {

@@ -13,12 +13,12 @@ use e2e::binaries::{host_binary, paxosctl_binary};
 use rustix::process::{Pid, Signal, kill_process};
 use test_support::wait::blocking::eventually;
 
-/// A string in the binary, and its replacement. With the resulting unit, the node cannot use the
-/// network.
+/// A string in the `paxos-host` binary, and its replacement. The patched binary writes a systemd
+/// unit that denies the node network access.
 const BAD_UNIT: [&str; 2] =
     ["RestrictAddressFamilies=AF_INET AF_INET6", "RestrictAddressFamilies=AF_UNIX AF_UNIX "];
-/// A replacement that does not change behavior. The tests kill or freeze this agent, or let it be
-/// confirmed.
+/// A patch to the `paxos-host` binary that does not change its behavior. The tests kill or freeze
+/// the patched agent, or let its deployment be confirmed.
 const BENIGN_CHANGE: [&str; 2] =
     ["another agent is already running", "Another agent is already running"];
 
@@ -44,7 +44,8 @@ fn bad_agent_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
     }
     CommandOutput::of(net.new_up(&[]).output().unwrap()).expect(0);
     CommandOutput::of(net.new_up(&[]).output().unwrap()).expect(0).prints("No changes");
-    // After the confirmation, systemd restarts a crashed agent.
+    // Once the deployment is confirmed, systemd restarts a crashed agent instead of rolling it
+    // back.
     for host in ["n1", "n3"] {
         kill_process(net.agent_of(host).unwrap(), Signal::KILL).unwrap();
     }
@@ -78,7 +79,8 @@ fn good() -> String {
 }
 
 impl SafetyNet {
-    /// The hosts use systemd, cron and `systemd --user`.
+    /// Starts a cluster with unmodified agents. Its three hosts use systemd, cron and
+    /// `systemd --user`.
     fn with_good_agents(purpose: &str) -> Option<SafetyNet> {
         let net = SafetyNet::new(purpose, &MIXES[0][..3], KILL_FIRST)?;
         net.hosts.ctl(&["up"]).expect(0);
@@ -86,8 +88,8 @@ impl SafetyNet {
         Some(net)
     }
 
-    /// Writes a `paxos-host` with one string replaced next to the copy of `paxosctl`. Returns its
-    /// digest.
+    /// Writes a patched `paxos-host`, with the string `old` replaced by `new`, next to the copy of
+    /// `paxosctl`. Returns its digest.
     fn build_agent(&self, [old, new]: [&str; 2]) -> String {
         let mut binary = fs::read(host_binary()).unwrap();
         let at = binary.windows(old.len()).position(|it| it == old.as_bytes()).unwrap();
@@ -103,7 +105,8 @@ impl SafetyNet {
         command
     }
 
-    /// Kills `paxosctl` before it can confirm the deployment. Returns the pid of the new agent.
+    /// Deploys the patched agent, and kills `paxosctl` before it can confirm the deployment.
+    /// Returns the pid of the new agent.
     fn leave_agent_unconfirmed(&self, host: &str) -> Pid {
         self.hosts.reject_new_peers(host);
         let mut up = self.new_up(&["-n", host, "--settle", "10m"]);

@@ -24,7 +24,7 @@ const FAILURES: [fn(&Deployments, &str); 8] = [
     Deployments::power_is_cut,
 ];
 
-/// Each failure hits one host.
+/// Injects each failure on one host, rotating through the hosts.
 #[test]
 #[ignore = "needs root"]
 fn bad_release_is_always_rolled_back() {
@@ -83,7 +83,8 @@ impl Deployments {
         });
     }
 
-    /// Compiles `bad_node.c` as the release of the inventory. `fault` is one of its macros.
+    /// Compiles `bad_node.c` into the node binary that the inventory selects. `fault` is the C
+    /// macro that chooses how the binary fails.
     fn build(&self, fault: &str) {
         let source =
             concat!(env!("CARGO_MANIFEST_DIR"), "/tests/full/scenarios/safety_net/bad_node.c");
@@ -144,7 +145,8 @@ impl Deployments {
         self.deploy_unconfirmed(host, "2s");
     }
 
-    /// The host cannot record a confirmation, and must roll back without writing to disk.
+    /// With a full disk, the host cannot record that the deployment is confirmed, and must be able
+    /// to roll back without writing to disk.
     fn disk_is_full(&self, host: &str) {
         self.deploy_unconfirmed(host, "10m");
         let shrink =
@@ -157,8 +159,8 @@ impl Deployments {
         self.hosts().on(host, "mount -o remount,size=4g /opt");
     }
 
-    /// This failure must be the last one on its host, because the disk for the binaries does not
-    /// survive it.
+    /// This failure must be the last one on its host, because the tmpfs that holds the binaries
+    /// does not survive the power cut.
     fn power_is_cut(&self, host: &str) {
         self.deploy_unconfirmed(host, "10m");
         self.hosts().on(host, "cp -a /opt/. /mnt/disk/opt");
@@ -169,7 +171,7 @@ impl Deployments {
 mod long_runs {
     use super::*;
 
-    /// Each failure hits each host.
+    /// Injects every failure on every host.
     #[test]
     #[ignore = "long run"]
     fn bad_release_is_always_rolled_back_on_more_kinds_of_hosts() {

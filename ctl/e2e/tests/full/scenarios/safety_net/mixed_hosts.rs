@@ -27,7 +27,7 @@ pub(super) enum Supervisor {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Shell {
     Bash,
-    /// BusyBox is the login shell, `/bin/sh`, and all tools that it contains.
+    /// BusyBox provides the login shell, `/bin/sh`, and every tool that it implements.
     BusyBox,
     Fish,
     Tcsh,
@@ -36,8 +36,8 @@ pub(super) enum Shell {
 #[derive(Clone, Copy)]
 pub(super) struct HostKind(Login, Supervisor, Shell);
 
-/// Each mix has all logins, supervisors and shells. Together, the mixes cover every pair of login
-/// and supervisor, and every pair of login and shell.
+/// Three sets of host kinds. Each set includes every login, supervisor and shell. Together, the
+/// sets cover every pair of login and supervisor, and every pair of login and shell.
 pub(super) const MIXES: [[HostKind; 4]; 3] = {
     use Login::{Plain, Root, Sudo};
     use Shell::{Bash, BusyBox, Fish, Tcsh};
@@ -82,7 +82,8 @@ impl HostKind {
         }
     }
 
-    /// Returns the field `boot` in the facts of such a host.
+    /// Returns the expected value of `facts.service.boot` in the `status` JSON for this kind of
+    /// host.
     fn boot(self) -> &'static str {
         match (self.0, self.1) {
             (_, Supervisor::Cron) => "cron",
@@ -164,15 +165,16 @@ impl MixedHosts {
         fs::write(&path, passwd).unwrap();
     }
 
-    /// Does nothing unless the host's shell is BusyBox. The mount on `/bin/sh` does not survive a
-    /// power cut.
+    /// Installs BusyBox as `/bin/sh` and as the standard tools, if that is the host's shell. Call
+    /// it again after a power cut, which undoes the mount on `/bin/sh`.
     fn install_busybox(&self, host: &str) {
         if self.kind(host).2 != Shell::BusyBox {
             return;
         }
         let tools =
             CommandOutput::of(Command::new("busybox").arg("--list").output().unwrap()).stdout;
-        // This directory comes first in the host's PATH. The lab's own tools are kept.
+        // This directory comes first in the host's PATH, so the symlinks override the standard
+        // tools. Do not overwrite the lab's own tools in it.
         let directory = self.site().lab.dir().join(format!("hosts/{host}/bin"));
         for tool in tools.lines().map(|tool| directory.join(tool)).filter(|tool| !tool.exists()) {
             std::os::unix::fs::symlink("/usr/bin/busybox", tool).unwrap();
@@ -202,7 +204,8 @@ impl MixedHosts {
         self.install_busybox(host);
     }
 
-    /// Checks that each host's node has the supervisor and the account of its kind.
+    /// Checks that each node runs under the supervisor and the account that its host's kind
+    /// specifies.
     pub(super) fn check_kinds(&self) {
         let shown = self.ctl(&["status", "-o", "wide-json"]).json();
         for host in shown["hosts"].as_array().unwrap() {

@@ -21,7 +21,8 @@ fn hosts_with_systemd_send_backups_to_s3() {
         return skipped("SeaweedFS is not installed (`.ci/setup long`)");
     }
     let Some(site) = Site::with_systemd("s3", 3) else { return };
-    // Only this lab uses this address of the real machine, so all ports on it are free.
+    // Use the real machine's address in the lab network. Only this lab uses that address, so all
+    // its ports are free.
     let ip = format!("{}.1", site.address("n1").rsplit_once('.').unwrap().0);
     let variables = format!(
         "RESTIC_REPOSITORY=s3:http://{ip}:8333/bucket\n\
@@ -49,7 +50,8 @@ fn hosts_with_systemd_send_backups_to_s3() {
 fn memory_hungry_command_does_not_kill_the_node(operator: &Operator<'_>) {
     let nodes = operator.nodes();
     operator.write_script("exec dd if=/dev/zero of=/dev/null bs=1G count=1");
-    // If there is swap space, the command is not killed and exits on its own.
+    // Do not check how the command failed: if there is swap space, it is not OOM-killed and exits
+    // on its own.
     crate::show(&operator.sh("! paxosctl up").expect(0).prints("caused by: sh ").stderr);
     assert_eq!(operator.nodes(), nodes);
 }

@@ -90,7 +90,8 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
     assert!(inbox.at("/s3cret-hook")[0].contains("PaxosTestAlert"));
     until("the heartbeat arrives", || !inbox.at("/beat").is_empty());
 
-    // A second operator does not have the file, so the monitor keeps its secrets.
+    // Simulate a second operator who does not have the secrets file. `up` must leave the monitor's
+    // secrets unchanged.
     fs::remove_file(&environment).unwrap();
     system.ctl("up --yes").expect(0).prints("No changes for monitor");
     system.sh(

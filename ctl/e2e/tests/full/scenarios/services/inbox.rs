@@ -24,7 +24,8 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// The servers are threads of the test, so they survive a reboot of the host.
+    /// Starts the web and mail servers in the host's network namespace. They are threads of the
+    /// test process, so they survive a reboot of the host.
     pub(crate) fn on(site: &Site, host: &str) -> Inbox {
         let sshd = site.lab.processes(host, "sshd").unwrap()[0];
         let network = File::open(format!("/proc/{sshd}/ns/net")).unwrap();

@@ -53,7 +53,8 @@ impl System {
         format!("[monitoring.host]\naddress = '{}'\n", self.site().address(host))
     }
 
-    /// Drops the packets from `host` to this port of all machines, until [`System::unblock`].
+    /// Drops all packets that `host` sends to this port on any machine, until [`System::unblock`]
+    /// is called.
     pub(crate) fn block(&self, host: &str, port: u16) {
         let chain =
             format!("chain out {{ type filter hook output priority 0; tcp dport {port} drop; }};");
@@ -90,7 +91,8 @@ impl System {
         format!("/var/lib/paxos-{}-gateway", self.site().lab.name())
     }
 
-    /// Returns whether the gateway on `host` replies to another account on its Unix socket.
+    /// Returns whether an unrelated account (`nobody`) gets a reply on the Unix socket of the
+    /// gateway on `host`.
     pub(crate) fn socket_responds(&self, host: &str) -> bool {
         let ping = format!("redis-cli -s {}/redis.sock PING", self.gateway_data_dir());
         self.sh(host, &format!("{AS_NOBODY} {ping} || true")).contains("PONG")

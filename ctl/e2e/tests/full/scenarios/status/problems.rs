@@ -98,10 +98,11 @@ fn one_small_memory_limit_rejects_all_writes(cluster: &Cluster) {
     cluster.ctl(&["up", "-n", "n2"]).expect(9).prints("the new limit is 2.0 MiB");
     cluster.is_healthy_again();
 
-    // Without data, the deployment is confirmed. The limit is reached later.
+    // With an empty store, the node fits under the new limit, so the deployment is confirmed. The
+    // writes below then reach the limit.
     cluster.ctl(&["call", "FLUSHALL"]).expect(0);
     cluster.ctl(&["up", "-n", "n2"]).expect(0);
-    // A short value may still fit after a long one was rejected.
+    // At this point only long values are rejected. A short value may still fit.
     cluster.write_until_rejected(100_000);
     cluster.degraded("n2 had no memory for it").prints("writes are rejected").prints(" of 2.0 MiB");
     cluster.ctl(&["call", "FLUSHALL"]).expect(0);
@@ -133,7 +134,8 @@ fn crashes_count_but_planned_restarts_do_not(cluster: &Cluster) {
         cluster.degraded_now(" times in 5 minutes: ")
     });
     output.prints("n2 restarted ").prints(" logs -n n2`").prints("can lose 0 more");
-    // The crashes must not block an operator, and a planned restart resets the count.
+    // The repeated crashes must not prevent an operator from restarting the node, and that planned
+    // restart resets the crash count.
     cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(0);
     cluster.is_healthy_again();
 }
@@ -159,8 +161,8 @@ impl Drop for StopThreads<'_> {
 
 fn cpu_starved_leader_is_slow(cluster: &Cluster) {
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
-    // Other tests use the same CPUs. With this priority, the nodes run as if they had dedicated
-    // hosts.
+    // Give the nodes a real-time priority, so that they run as if on dedicated hosts even though
+    // other tests use the same CPUs.
     let schedule = |policy: &str| {
         HOSTS.iter().all(|host| {
             let pid = cluster.pid(host).as_raw_nonzero().to_string();

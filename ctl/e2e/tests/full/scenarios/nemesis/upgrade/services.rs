@@ -35,7 +35,8 @@ mod long_runs {
         let status = system.ctl("status -o json").json();
         let is_from_0_2 = status["companions"][0]["status"]["can_share_ports"] == false;
         let warning = if is_from_0_2 { "release 0.2 cannot share" } else { "without closing" };
-        // A release newer than 0.2 would be upgraded even though it has clients.
+        // A gateway newer than release 0.2 would be upgraded even though it has clients, so exclude
+        // `busy` explicitly in that case.
         let up = if is_from_0_2 { "up --yes" } else { "up --yes -n n1,n2,n3,idle,monitor" };
 
         system.with_queue([BUSY, BUSY], || {
@@ -79,7 +80,8 @@ impl Installation {
     fn of_older_release(system: System) -> Installation {
         let (site, releases) = (system.site(), &system.releases);
         let inbox = Inbox::on(site, MONITOR);
-        // Release 0.2 has no `[monitoring.alerts]`.
+        // Configure Alertmanager with its own file, because release 0.2 does not support
+        // `[monitoring.alerts]`.
         let receiver = format!(
             "route: {{receiver: team, group_wait: 0s, group_by: [alertname]}}\n\
              receivers: [{{name: team, webhook_configs: [{{url: 'http://{}/hook'}}]}}]",

@@ -16,7 +16,8 @@ const GATEWAYS: [&str; 2] = ["n4", "n5"];
 const MONITOR: &str = "n6";
 const NODE_DISK: &str = "/var/lib/paxos";
 const ALERT_TIMEOUT: Duration = Duration::from_secs(420);
-/// Long enough that any warnings about the fault's symptoms would also have arrived.
+/// How long each fault lasts. It is long enough that any warnings about the fault's symptoms would
+/// also arrive.
 const FAULT_DURATION: Duration = Duration::from_secs(170);
 
 struct MonitoredSystem {
@@ -82,8 +83,8 @@ impl MonitoredSystem {
         self.system.await_status(&["monitor: ready", "scrapes all 5 targets"]);
     }
 
-    /// Also drops the hosts' packets: a powered-off lab host would still refuse connections,
-    /// whereas a real machine is silent.
+    /// Powers off the hosts and drops their packets. A powered-off lab host would otherwise still
+    /// refuse connections, whereas a real machine is silent.
     fn switch_off(&self, hosts: &[&str]) {
         for host in hosts {
             self.system.site().partition(host);
