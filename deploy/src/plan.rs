@@ -412,8 +412,8 @@ impl HostPlan {
     /// Returns the unconfirmed deployment that begins when this plan starts or restarts the node,
     /// if there is one.
     pub(crate) fn new_unconfirmed_deployment(&self) -> Option<UnconfirmedDeployment> {
-        let is_tried = self.activation()? != Activation::Immediate;
-        let deployment = self.deployment.clone().filter(|_| is_tried)?;
+        let needs_confirmation = self.activation()? != Activation::Immediate;
+        let deployment = self.deployment.clone().filter(|_| needs_confirmation)?;
         Some(UnconfirmedDeployment { deployment, is_rollback: self.is_rollback() })
     }
 

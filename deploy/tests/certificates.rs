@@ -45,7 +45,7 @@ impl Site {
 
     /// Returns a cluster whose inventory names certificate files supplied by the operator. They are
     /// not installed on the nodes yet.
-    fn with_own_files() -> Site {
+    fn with_supplied_certificates() -> Site {
         let mut site = Site::plain();
         for id in 1..=3 {
             site.write_files(id, &site.issue(id, 0));
@@ -257,7 +257,7 @@ fn restore_gives_certificates_to_new_hosts() {
 
 #[test]
 fn supplied_certificates_need_their_keys_only_for_installation() {
-    let mut site = Site::with_own_files();
+    let mut site = Site::with_supplied_certificates();
     let saved = site.world.plan().unwrap();
     site.write_files(2, &site.issue(2, 340));
     assert_eq!(site.up("ann").changes_since(&saved.pins), ["node.toml of n2"]);
@@ -270,7 +270,7 @@ fn supplied_certificates_need_their_keys_only_for_installation() {
 
 #[test]
 fn check_and_up_find_a_wrong_name_key_ca_or_date() {
-    let site = Site::with_own_files();
+    let site = Site::with_supplied_certificates();
     for (pair, words) in [
         (site.issue(2, 0), "not valid for 10.0.0.11"),
         (Pair { key: site.issue(1, 0).key, ..site.issue(1, 0) }, "does not match the certificate"),
@@ -307,7 +307,7 @@ fn certificate_has_both_addresses_and_exactly_the_names_of_the_inventory() {
     assert_eq!(risks_of_up(&site.world), [Lockout]);
     assert!(!has(&site.up("ann"), 0, &["db.example.com"]));
 
-    let mut site = Site::with_own_files();
+    let mut site = Site::with_supplied_certificates();
     site.world.inventory.tls.as_mut().unwrap().names.push("db.example.com".to_owned());
     assert_plan_rejected(
         &site.world,
@@ -318,7 +318,7 @@ fn certificate_has_both_addresses_and_exactly_the_names_of_the_inventory() {
 
 #[test]
 fn default_openssl_certificate_is_diagnosed_and_the_suggested_fix_works() {
-    let site = Site::with_own_files();
+    let site = Site::with_supplied_certificates();
     let make = |options: &str| {
         let line = format!(
             "openssl req -x509 -newkey ed25519 -days 99 -nodes -subj /CN=n1 -keyout n1.key \

@@ -335,7 +335,7 @@ impl Data {
         self.cancel_obsolete_scripts();
         self.wake_waiters();
         if self.consensus_status.service.serves() {
-            self.pubsub.log_own_update(&self.clients.table, &mut self.batches);
+            self.pubsub.propose_node_update(&self.clients.table, &mut self.batches);
         }
         self.retry_held();
         let mut reply_bytes_left = confirmed_reads::ITERATION_BYTES;
@@ -433,7 +433,7 @@ impl Data {
                     self.restart_unconfirmed_reads();
                 }
             }
-            Event::GaveUp { unknown } => self.abandon_batches(unknown),
+            Event::BatchesAbandoned { unknown } => self.abandon_batches(unknown),
             Event::RepliesLost => self.close_oldest_batch(),
             Event::CopyStore => self.to_consensus.store_copy = Some(self.store.clone()),
             Event::DropStore => {

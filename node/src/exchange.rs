@@ -59,7 +59,7 @@ pub enum Event {
     RoundRejected(u64),
     /// The node abandons all its unexecuted batches. The outcome of the oldest `unknown` batches is
     /// unknown; the rest were definitely not executed.
-    GaveUp {
+    BatchesAbandoned {
         unknown: usize,
     },
     /// This node's oldest pending batch was executed in a slot that the node skips by installing a
@@ -147,9 +147,9 @@ pub struct Lease {
 
 #[derive(Default)]
 pub struct ToConsensus {
-    /// New batches, each with the number of [`Event::GaveUp`] events that the data side had seen
-    /// when it sent the batch. If there has been another such event since, the batch is dropped,
-    /// because that event already rejected its requests.
+    /// New batches, each with the number of [`Event::BatchesAbandoned`] events that the data side
+    /// had seen when it sent the batch. If there has been another such event since, the batch is
+    /// dropped, because that event already rejected its requests.
     pub batches: Vec<(u64, BatchBuilder)>,
     /// The number of a new round of read confirmation. It supersedes any earlier rounds that the
     /// consensus side has not picked up yet.

@@ -36,7 +36,7 @@ use rules::rule;
 
 use self::lagging::LaggingPeer;
 use self::last_copy::LastCopy;
-use self::log_share::{LogShare, Pace};
+use self::log_share::{LogMemoryBudget, Pace};
 use self::receiver::Incoming;
 use self::schedule::{Schedule, Sizes};
 use crate::consensus::Consensus;
@@ -102,7 +102,7 @@ pub struct Snapshots {
     /// Whether memory was too full for more log entries at the last tick.
     is_overfull: bool,
     lagging: BTreeMap<NodeId, LaggingPeer>,
-    pub log_share: LogShare,
+    pub log_share: LogMemoryBudget,
     incoming: Option<Incoming>,
     last_copy: LastCopy,
     /// For each peer whose transfer failed: the time until which its snapshot offers are ignored.
@@ -180,7 +180,7 @@ impl Snapshots {
             is_full: false,
             is_overfull: false,
             lagging: BTreeMap::new(),
-            log_share: LogShare::new(u64::MAX, every_bytes),
+            log_share: LogMemoryBudget::new(u64::MAX, every_bytes),
             incoming: None,
             paused_until_us: BTreeMap::new(),
             failure: None,
@@ -203,7 +203,7 @@ impl Snapshots {
 
     /// Sets how many bytes of memory the log may use.
     pub fn with_log_bytes_max(mut self, log_bytes_max: u64) -> Snapshots {
-        self.log_share = LogShare::new(log_bytes_max, self.schedule.every_bytes);
+        self.log_share = LogMemoryBudget::new(log_bytes_max, self.schedule.every_bytes);
         self
     }
 

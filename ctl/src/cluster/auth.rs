@@ -7,7 +7,7 @@ use deploy::artifacts::certificates::{Trust, explain_io};
 use deploy::remote::route::{Port, Routes};
 use deploy::remote::ssh::{quote, quote_path};
 use hosts::{Host, Inventory};
-use redis_client::{Lost, Target, Tls};
+use redis_client::{ConnectionError, Target, Tls};
 
 use crate::error::{Error, Kind, Result};
 
@@ -101,10 +101,12 @@ pub fn gateway_hint(inventory: &Inventory) -> String {
 }
 
 /// Returns a human-readable reason for a connection failure.
-pub fn explain(lost: &Lost) -> String {
+pub fn explain(lost: &ConnectionError) -> String {
     sanitize_text(&match lost {
-        Lost::Handshake(error) => format!("the TLS handshake failed: {}", explain_io(error)),
-        Lost::Broken(error) => explain_io(error),
+        ConnectionError::Handshake(error) => {
+            format!("the TLS handshake failed: {}", explain_io(error))
+        }
+        ConnectionError::Broken(error) => explain_io(error),
         other => other.to_string(),
     })
 }

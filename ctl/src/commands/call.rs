@@ -6,7 +6,8 @@ use std::time::Duration;
 use api::format::sanitize_text;
 use redis_client::resp::Reply;
 use redis_client::{
-    Connection, Lost, REDIRECTS_MAX, Target, error_code_of, find_redirect, should_switch_node,
+    Connection, ConnectionError, REDIRECTS_MAX, Target, error_code_of, find_redirect,
+    should_switch_node,
 };
 
 use crate::cli::Source;
@@ -91,7 +92,7 @@ impl Cluster {
             let connection = match target.connect(&address, CONNECT_TIMEOUT).await {
                 Ok(connection) => connection.with_replies_up_to(REPLY_BYTES_MAX),
                 Err(cause) => {
-                    has_tls_failed |= matches!(cause, Lost::Handshake(_));
+                    has_tls_failed |= matches!(cause, ConnectionError::Handshake(_));
                     let host =
                         inventory.hosts.iter().find(|host| host.client_endpoint() == address);
                     let name = host.map_or(&address, |host| &host.name);

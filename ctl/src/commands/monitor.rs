@@ -163,7 +163,7 @@ async fn run_up(args: &Args, dir: &Path, context: &Context) -> Result<()> {
     if let Some(members) = status::newest_configuration(statuses.iter()) {
         inventory.hosts.retain(|host| members.member(host.id).is_some());
     }
-    warn_of_unreadable(&inventory, context).await;
+    warn_about_unscrapable_nodes(&inventory, context).await;
     report_alertmanagers(dir, context).await;
     let is_default = args.dir == Path::new(DIR);
     let dir = if is_default { "" } else { &format!(" --dir {}", args.dir.display()) };
@@ -391,7 +391,7 @@ async fn report_alertmanagers(dir: &Path, context: &Context) {
 
 /// Warns about nodes whose metrics this machine cannot read. Prometheus cannot read them either,
 /// because it runs on this machine.
-async fn warn_of_unreadable(inventory: &Inventory, context: &Context) {
+async fn warn_about_unscrapable_nodes(inventory: &Inventory, context: &Context) {
     let (mut warnings, mut is_forbidden) = (Vec::new(), false);
     let with_ssh = false;
     for sample in StatusReader::new(inventory, with_ssh).await.samples().await {

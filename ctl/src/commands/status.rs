@@ -412,7 +412,9 @@ impl StatusReader {
         );
         // The hosts may report that a request crashes their nodes. `up` or `start` would not help
         // then, so the hints must not suggest them.
-        if let Some(advice) = crashes::mark(&self.logins.inventory, &mut samples, facts) {
+        if let Some(advice) =
+            crashes::mark_crashing_nodes(&self.logins.inventory, &mut samples, facts)
+        {
             status = health::evaluate(&samples, &self.expectations);
             if advice.is_skip && status.leader.is_none() {
                 status.hints.iter_mut().for_each(Hint::remove_up_or_start);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redis_client::resp::Reply;
-use redis_client::{Connection, Lost, command};
+use redis_client::{Connection, ConnectionError, command};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::migration::error::{Error, Result};
@@ -51,7 +51,7 @@ pub(crate) struct Changes {
     pub(crate) has_pushes: bool,
 }
 
-type ChangesSender = oneshot::Sender<Result<Changes, Lost>>;
+type ChangesSender = oneshot::Sender<Result<Changes, ConnectionError>>;
 
 pub(crate) struct Feed {
     listeners: Vec<mpsc::Sender<ChangesSender>>,
@@ -103,7 +103,7 @@ impl Feed {
         for listener in &self.listeners {
             let (request, response) = oneshot::channel();
             let _ = listener.send(request).await;
-            let response = response.await.unwrap_or(Err(Lost::Closed));
+            let response = response.await.unwrap_or(Err(ConnectionError::Closed));
             let changes = response.map_err(|lost| side.lost(lost))?;
             all.names.extend(changes.names);
             all.all_keys_changed |= changes.all_keys_changed;
@@ -202,7 +202,7 @@ impl Listener {
         }
     }
 
-    async fn take(&mut self) -> Result<Changes, Lost> {
+    async fn take(&mut self) -> Result<Changes, ConnectionError> {
         // Two round trips are needed: Redis sends invalidations at the end of an event-loop
         // iteration, so they can arrive after the first reply.
         self.round_trip().await?;
@@ -210,7 +210,7 @@ impl Listener {
         Ok(std::mem::take(&mut self.changes))
     }
 
-    async fn round_trip(&mut self) -> Result<(), Lost> {
+    async fn round_trip(&mut self) -> Result<(), ConnectionError> {
         self.connection.send_all([&command(&[self.probe.as_bytes()])]).await?;
         loop {
             let reply = self.connection.receive().await?;

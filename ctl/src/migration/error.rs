@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use redis_client::Lost;
+use redis_client::ConnectionError;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -15,10 +15,10 @@ pub enum Side {
 
 #[derive(Debug)]
 pub enum Error {
-    Lost(Side, Lost),
+    Lost(Side, ConnectionError),
     /// The first connection failed before its first reply, for example because of wrong TLS
     /// settings.
-    HandshakeFailed(Side, Lost),
+    HandshakeFailed(Side, ConnectionError),
     /// An error reply that does not concern a single key, such as `OOM …`.
     ErrorReply(Side, String),
     /// This server cannot take part in the migration. The message explains why and what to do.

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use redis_client::resp::Reply;
-use redis_client::{Connection, Lost};
+use redis_client::{Connection, ConnectionError};
 
 use crate::migration::error::{Error, Result, Side};
 use crate::migration::pipeline::{Pipeline, arg};
@@ -121,9 +121,12 @@ impl<'a> Server<'a> {
             Ok((first.info("default").await?, first))
         };
         let (info, mut first) = greeting.await.map_err(|error| match error {
-            Error::Lost(_, lost @ (Lost::Closed | Lost::Broken(_) | Lost::Garbled(_))) => {
-                Error::HandshakeFailed(side, lost)
-            }
+            Error::Lost(
+                _,
+                lost @ (ConnectionError::Closed
+                | ConnectionError::Broken(_)
+                | ConnectionError::Garbled(_)),
+            ) => Error::HandshakeFailed(side, lost),
             other => other,
         })?;
         if info.has("redis_mode", "sentinel") || info.has("server_mode", "sentinel") {
@@ -221,7 +224,7 @@ impl<'a> Server<'a> {
         Ok(Server { may_reconnect: false, ..self.open_another().await? })
     }
 
-    pub(crate) fn lost(&self, lost: Lost) -> Error {
+    pub(crate) fn lost(&self, lost: ConnectionError) -> Error {
         Error::Lost(self.side, lost)
     }
 
@@ -344,7 +347,7 @@ impl<'a> Server<'a> {
         }
     }
 
-    async fn exchange(&mut self, pipeline: &Pipeline) -> Result<Vec<Reply>, Lost> {
+    async fn exchange(&mut self, pipeline: &Pipeline) -> Result<Vec<Reply>, ConnectionError> {
         let mut replies = Vec::with_capacity(pipeline.len());
         let mut commands = pipeline.commands().peekable();
         while commands.peek().is_some() {

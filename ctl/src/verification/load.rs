@@ -7,14 +7,14 @@ use workload::load::{Load, Spec};
 
 use crate::job::Context;
 
-/// Calls `show` at intervals of `every` until `lasts` has elapsed or the user presses Ctrl-C.
+/// Calls `show` at intervals of `every` until `duration` has elapsed or the user presses Ctrl-C.
 pub async fn repeat(
     mut show: impl AsyncFnMut(),
     every: Duration,
-    lasts: Option<Duration>,
+    duration: Option<Duration>,
     context: &Context,
 ) {
-    let end = tokio::time::sleep(lasts.unwrap_or(Duration::MAX));
+    let end = tokio::time::sleep(duration.unwrap_or(Duration::MAX));
     tokio::pin!(end);
     loop {
         tokio::select! {

@@ -96,7 +96,7 @@ pub(crate) fn wants_symlink(site: &Site, setup: &Setup, boot: Boot) -> Option<Pa
 /// Returns whether the unit or crontab line is still as [`enable`] wrote it.
 pub(crate) fn is_intact(site: &Site, installation: &Installation, boot: Boot) -> bool {
     match wants_symlink(site, &installation.setup, boot) {
-        Some(conn) => conn.is_file() && read_system_file(conn) == installation.unit,
+        Some(symlink) => symlink.is_file() && read_system_file(symlink) == installation.unit,
         None => boot == Boot::None || crontab(site).lines().any(|line| line == cron_line(site)),
     }
 }

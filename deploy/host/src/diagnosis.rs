@@ -100,12 +100,12 @@ fn owner_problem_for_root(site: &Site, directory: Directory) -> Option<Directory
         return problem_at(directory, &place, Cause::Inaccessible);
     }
     let found = path.metadata().ok()?;
-    let is_of_node = site.node.as_ref().is_some_and(|node| node.uid == found.uid());
+    let is_owned_by_node = site.node.as_ref().is_some_and(|node| node.uid == found.uid());
     match directory {
         Directory::Deploy if is_writable_by_others(&found) => {
             problem_at(directory, path, Cause::WritableByOthers)
         }
-        Directory::Data if !is_of_node && !is_new_disk(site) => {
+        Directory::Data if !is_owned_by_node && !is_new_disk(site) => {
             problem_at(directory, path, Cause::DataOwnedByOtherAccount)
         }
         _ => None,

@@ -44,11 +44,11 @@ pub fn voters(
             .collect(),
     };
     let has_leader = statuses().any(|status| status.leader.is_some());
-    let older_copies = status::stale_members(statuses());
+    let stale_members = status::stale_members(statuses());
     let voter = |(id, name)| {
         let state = match reports.get(&id) {
             None => NodeState::NotQueried,
-            Some(NodeReport::Running(_)) if older_copies.contains(&id) => NodeState::StaleDisk,
+            Some(NodeReport::Running(_)) if stale_members.contains(&id) => NodeState::StaleDisk,
             Some(report) => evaluate(report, goal, allowed_lag, has_leader),
         };
         Voter { id, name, state }

@@ -450,11 +450,11 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
         && !supervisor.has_lost_boot_entry;
     // An interrupted `stop` can leave a running node marked as stopped. Its host would not restart
     // it after a crash, so the supervisor must be reinstalled.
-    let is_watched = !supervisor.is_stopped || facts.process.is_none();
+    let is_supervised = !supervisor.is_stopped || facts.process.is_none();
     // The node is running with its data on a different volume, so the data was probably moved on
     // purpose. Rerunning the setup records the new volume.
     let has_moved = facts.process.is_some()
         && facts.identity().is_some()
         && matches!(facts.data_volume, Volume::Other { .. });
-    Ok(!is_current || !is_watched || has_moved || supervisor.boot != supervisor.available_boot)
+    Ok(!is_current || !is_supervised || has_moved || supervisor.boot != supervisor.available_boot)
 }

@@ -17,7 +17,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 pub enum Report {
     Stopped,
     /// The process is running but not responding.
-    Silent,
+    Unresponsive,
     Running(Box<Status>),
 }
 
@@ -30,9 +30,9 @@ pub async fn connect(inventory: &Inventory, host: &Host) -> Result<Fleet> {
 pub async fn read_through_ssh(member: &Member) -> Result<Report> {
     Ok(match member.call("read the status", ReadStatus).await? {
         StatusResponse::Stopped => Report::Stopped,
-        StatusResponse::Unresponsive | StatusResponse::Loading(_) => Report::Silent,
+        StatusResponse::Unresponsive | StatusResponse::Loading(_) => Report::Unresponsive,
         StatusResponse::Text(response) => {
-            Status::parse(&response).map(Box::new).map_or(Report::Silent, Report::Running)
+            Status::parse(&response).map(Box::new).map_or(Report::Unresponsive, Report::Running)
         }
     })
 }

@@ -30,7 +30,7 @@ pub(crate) struct Active {
     /// True if a group of records was added since the last seal. A seal is a control record stating
     /// that all earlier groups are durable.
     pub(crate) needs_seal: bool,
-    /// The offset that the last seal declared durable. `None` once [`Active::echo_seal`] has
+    /// The offset that the last seal declared durable. `None` once [`Active::duplicate_seal`] has
     /// written a copy of that seal, or another group has been added.
     unechoed: Option<u64>,
 }
@@ -164,7 +164,7 @@ impl Active {
     /// Writes a copy of the last seal (the record that marks earlier data as durable) to the next
     /// sector, so that one bad sector cannot destroy both the seal and that data. Later appends
     /// overwrite the copy. Returns false if there was nothing to do.
-    pub(crate) fn echo_seal(&mut self, disk: &dyn Disk) -> Result<bool> {
+    pub(crate) fn duplicate_seal(&mut self, disk: &dyn Disk) -> Result<bool> {
         let offset = (self.end() + 1).next_multiple_of(SECTOR_BYTES);
         let fits = offset + GROUP_HEADER_BYTES <= self.segment.header.file_bytes;
         let Some(synced) = self.unechoed.take().filter(|_| fits) else { return Ok(false) };

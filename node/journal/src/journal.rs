@@ -211,7 +211,7 @@ impl Journal {
     /// have been appended since. Without the copy, losing a single sector could destroy both the
     /// last records and the evidence that they were durable. Returns whether anything was written.
     pub fn echo_seal(&mut self) -> Result<bool> {
-        self.guarded(|journal| journal.active.echo_seal(&*journal.pool.disk))
+        self.guarded(|journal| journal.active.duplicate_seal(&*journal.pool.disk))
     }
 
     /// Removes the oldest segments whose labels are all below `below_label`, but never the active

@@ -180,7 +180,7 @@ impl Replica {
     pub fn tick(&mut self, now: Now, output: &mut Output) {
         self.call(now, output, |replica| {
             replica.election.last_tick_us = now.mono_us;
-            replica.election.compare_paces(now.mono_us, &replica.configuration);
+            replica.election.compare_round_trips(now.mono_us, &replica.configuration);
             replica.run_election();
             replica.continue_transfer();
             let is_steady_state = replica.is_steady_state(now);
@@ -244,7 +244,7 @@ impl Replica {
             let Proposer::Leading(leading) = &replica.proposer else {
                 return Err(Rejection::NotLeading { leader: replica.leader() });
             };
-            let slot = replica.read_point(leading.own_slot);
+            let slot = replica.current_read_index(leading.own_slot);
             replica.read_index.add(Requester::Own(id), slot);
             replica.after_step();
             Ok(())

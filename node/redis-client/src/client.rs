@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::connection::{Command, Connection, Lost, command};
+use crate::connection::{Command, Connection, ConnectionError, command};
 use crate::resp::{REPLY_BYTES_MAX, Reply};
 use crate::stream::Tls;
 
@@ -69,7 +69,7 @@ impl Target {
         &self,
         address: &str,
         connect_timeout: Duration,
-    ) -> Result<Connection, Lost> {
+    ) -> Result<Connection, ConnectionError> {
         let opened = Connection::open_through(
             self.route(address),
             address,
@@ -221,7 +221,7 @@ impl Client {
     }
 
     async fn open(&self) -> Result<Connection, String> {
-        let word = |lost: Lost| lost.word().to_owned();
+        let word = |lost: ConnectionError| lost.word().to_owned();
         let opened = self.target.connect(&self.address, self.target.timeout).await;
         let mut connection = opened.map_err(word)?.with_replies_up_to(self.reply_bytes_max);
         if let Some((user, password)) = &self.target.credentials {

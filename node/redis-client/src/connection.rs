@@ -9,7 +9,7 @@ use rustix::net::{RecvFlags, recv, sockopt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
-use crate::resp::{self, Garbled, Reply};
+use crate::resp::{self, InvalidReply, Reply};
 use crate::stream::{Stream, Tls};
 
 /// Memory limit for the replies to one pipeline, as a multiple of the maximum reply length.
@@ -23,7 +23,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why a connection can no longer be used. Commands without a reply have an unknown outcome.
 #[derive(Debug, thiserror::Error)]
-pub enum Lost {
+pub enum ConnectionError {
     #[error("cannot connect to {address}: {source}")]
     Connect { address: String, source: io::Error },
     #[error("the TLS handshake failed: {0}")]
@@ -35,19 +35,19 @@ pub enum Lost {
     #[error(transparent)]
     Broken(#[from] io::Error),
     #[error(transparent)]
-    Garbled(#[from] Garbled),
+    Garbled(#[from] InvalidReply),
 }
 
-impl Lost {
+impl ConnectionError {
     /// Returns a one-word code for this error, for use as a counter key.
     pub fn word(&self) -> &'static str {
         match self {
-            Lost::Connect { .. } => "CONNECT",
-            Lost::Handshake(_) => "TLS",
-            Lost::Closed => "CLOSED",
-            Lost::Silent(_) => "TIMEOUT",
-            Lost::Broken(_) => "BROKEN",
-            Lost::Garbled(_) => "GARBLED",
+            ConnectionError::Connect { .. } => "CONNECT",
+            ConnectionError::Handshake(_) => "TLS",
+            ConnectionError::Closed => "CLOSED",
+            ConnectionError::Silent(_) => "TIMEOUT",
+            ConnectionError::Broken(_) => "BROKEN",
+            ConnectionError::Garbled(_) => "GARBLED",
         }
     }
 }
@@ -70,7 +70,7 @@ pub struct Connection {
 impl Connection {
     /// Connects to `address`. `timeout` limits the connection attempt, and later each send and each
     /// reply.
-    pub async fn open(address: &str, timeout: Duration) -> Result<Connection, Lost> {
+    pub async fn open(address: &str, timeout: Duration) -> Result<Connection, ConnectionError> {
         Connection::open_with(address, None, timeout).await
     }
 
@@ -79,7 +79,7 @@ impl Connection {
         address: &str,
         tls: Option<&Tls>,
         timeout: Duration,
-    ) -> Result<Connection, Lost> {
+    ) -> Result<Connection, ConnectionError> {
         Connection::open_through(address, address, tls, timeout).await
     }
 
@@ -90,8 +90,8 @@ impl Connection {
         address: &str,
         tls: Option<&Tls>,
         io_timeout: Duration,
-    ) -> Result<Connection, Lost> {
-        let connect_error = |source| Lost::Connect { address: route.to_owned(), source };
+    ) -> Result<Connection, ConnectionError> {
+        let connect_error = |source| ConnectionError::Connect { address: route.to_owned(), source };
         let stream = match timeout(io_timeout, TcpStream::connect(route)).await {
             Ok(connected) => connected.map_err(connect_error)?,
             Err(_) => return Err(connect_error(io::ErrorKind::TimedOut.into())),
@@ -101,15 +101,15 @@ impl Connection {
             Some(tls) => timeout(io_timeout, Stream::encrypt(stream, address, tls))
                 .await
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-                .map_err(Lost::Handshake)?,
+                .map_err(ConnectionError::Handshake)?,
             None => Stream::Plain(stream),
         };
         Ok(Connection::of(stream, io_timeout))
     }
 
     /// Like [`Connection::open`], for a Unix socket path.
-    pub async fn open_unix(path: &str, timeout: Duration) -> Result<Connection, Lost> {
-        let connect_error = |source| Lost::Connect { address: path.to_owned(), source };
+    pub async fn open_unix(path: &str, timeout: Duration) -> Result<Connection, ConnectionError> {
+        let connect_error = |source| ConnectionError::Connect { address: path.to_owned(), source };
         let socket = UnixStream::connect(path).await.map_err(connect_error)?;
         Ok(Connection::of(Stream::Unix(socket), timeout))
     }
@@ -152,12 +152,12 @@ impl Connection {
     }
 
     /// Sends one or more complete, encoded commands.
-    pub async fn send(&mut self, commands: &[u8]) -> Result<(), Lost> {
+    pub async fn send(&mut self, commands: &[u8]) -> Result<(), ConnectionError> {
         run_with_timeout(self.timeout, self.stream.write_all(commands)).await
     }
 
     /// Returns the next reply. Replies arrive in command order.
-    pub async fn receive(&mut self) -> Result<Reply, Lost> {
+    pub async fn receive(&mut self) -> Result<Reply, ConnectionError> {
         let mut first_part: Option<Instant> = None;
         loop {
             if let Some(reply) = resp::take_at_most(&mut self.input, self.reply_bytes_max)? {
@@ -167,18 +167,21 @@ impl Connection {
                 let waited = first_part.get_or_insert_with(Instant::now).elapsed();
                 let earned = Duration::from_secs(self.input.len() as u64 / BYTES_PER_SECOND_MIN);
                 if waited.saturating_sub(earned) > self.timeout {
-                    return Err(Lost::Silent(self.timeout));
+                    return Err(ConnectionError::Silent(self.timeout));
                 }
             }
             if run_with_timeout(self.timeout, self.stream.read_buf(&mut self.input)).await? == 0 {
-                return Err(Lost::Closed);
+                return Err(ConnectionError::Closed);
             }
         }
     }
 
     /// Returns the next reply of a pipeline whose replies the caller retains. `kept` tracks their
     /// total memory in bytes.
-    pub(crate) async fn receive_more(&mut self, kept: &mut usize) -> Result<Reply, Lost> {
+    pub(crate) async fn receive_more(
+        &mut self,
+        kept: &mut usize,
+    ) -> Result<Reply, ConnectionError> {
         let reply = self.receive().await?;
         *kept += reply.memory_bytes();
         if *kept > LONGEST_REPLIES_MAX * self.reply_bytes_max {
@@ -190,14 +193,14 @@ impl Connection {
     pub async fn send_all<'a>(
         &mut self,
         commands: impl IntoIterator<Item = &'a Command>,
-    ) -> Result<(), Lost> {
+    ) -> Result<(), ConnectionError> {
         let mut out = BytesMut::new();
         commands.into_iter().for_each(|command| resp::encode(&mut out, command));
         self.send(&out).await
     }
 
     /// Sends several commands as a pipeline. Returns their replies in the same order.
-    pub async fn call_all(&mut self, commands: &[Command]) -> Result<Vec<Reply>, Lost> {
+    pub async fn call_all(&mut self, commands: &[Command]) -> Result<Vec<Reply>, ConnectionError> {
         self.send_all(commands).await?;
         let mut replies = Vec::with_capacity(commands.len());
         let mut kept = 0;
@@ -207,7 +210,7 @@ impl Connection {
         Ok(replies)
     }
 
-    pub async fn call(&mut self, arguments: &[&[u8]]) -> Result<Reply, Lost> {
+    pub async fn call(&mut self, arguments: &[&[u8]]) -> Result<Reply, ConnectionError> {
         let mut out = BytesMut::new();
         resp::encode(&mut out, arguments);
         self.send(&out).await?;
@@ -218,8 +221,8 @@ impl Connection {
 async fn run_with_timeout<T>(
     io_timeout: Duration,
     io: impl Future<Output = io::Result<T>>,
-) -> Result<T, Lost> {
-    Ok(timeout(io_timeout, io).await.map_err(|_| Lost::Silent(io_timeout))??)
+) -> Result<T, ConnectionError> {
+    Ok(timeout(io_timeout, io).await.map_err(|_| ConnectionError::Silent(io_timeout))??)
 }
 
 #[cfg(test)]
@@ -240,6 +243,6 @@ mod tests {
             }
         });
         let reply = timeout(Duration::from_secs(10), connection.receive()).await;
-        assert!(matches!(reply, Ok(Err(Lost::Silent(_)))), "{reply:?}");
+        assert!(matches!(reply, Ok(Err(ConnectionError::Silent(_)))), "{reply:?}");
     }
 }

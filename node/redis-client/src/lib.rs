@@ -17,5 +17,5 @@ pub use client::{
     Client, CommandResult, REDIRECTS_MAX, Target, error_code_of, find_redirect, is_transient,
     result_of, should_switch_node,
 };
-pub use connection::{Command, Connection, Lost, command};
+pub use connection::{Command, Connection, ConnectionError, command};
 pub use stream::Tls;

@@ -58,10 +58,10 @@ impl Reply {
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("not a RESP reply: {0}")]
-pub struct Garbled(String);
+pub struct InvalidReply(String);
 
 /// A parse result. `Err(None)` means that the reply is incomplete.
-type Parsed<T> = Result<T, Option<Garbled>>;
+type Parsed<T> = Result<T, Option<InvalidReply>>;
 
 pub fn encode(out: &mut BytesMut, arguments: &[impl AsRef<[u8]>]) {
     let expect = "writing to an in-memory buffer cannot fail";
@@ -76,7 +76,7 @@ pub fn encode(out: &mut BytesMut, arguments: &[impl AsRef<[u8]>]) {
 
 /// Removes one reply from the front of `input`. If the reply is incomplete, returns `None` and
 /// leaves `input` unchanged.
-pub fn take(input: &mut BytesMut) -> Result<Option<Reply>, Garbled> {
+pub fn take(input: &mut BytesMut) -> Result<Option<Reply>, InvalidReply> {
     take_at_most(input, REPLY_BYTES_MAX)
 }
 
@@ -84,7 +84,7 @@ pub fn take(input: &mut BytesMut) -> Result<Option<Reply>, Garbled> {
 pub(crate) fn take_at_most(
     input: &mut BytesMut,
     bytes_max: usize,
-) -> Result<Option<Reply>, Garbled> {
+) -> Result<Option<Reply>, InvalidReply> {
     let bytes = &input[..input.len().min(bytes_max)];
     let mut cursor = Cursor { bytes, bytes_max, at: 0, elements: 0 };
     match cursor.reply(0) {
@@ -162,12 +162,12 @@ impl<'a> Cursor<'a> {
     }
 }
 
-pub(crate) fn too_long() -> Garbled {
-    Garbled("it needs too much memory".to_owned())
+pub(crate) fn too_long() -> InvalidReply {
+    InvalidReply("it needs too much memory".to_owned())
 }
 
-fn garbled(what: impl Into<String>) -> Option<Garbled> {
-    Some(Garbled(what.into()))
+fn garbled(what: impl Into<String>) -> Option<InvalidReply> {
+    Some(InvalidReply(what.into()))
 }
 
 fn text(bytes: &[u8]) -> String {

@@ -51,7 +51,7 @@ pub(super) struct OwnBatches {
     sent_us: u64,
     /// Number of times the resend timeout was doubled since a batch was last executed.
     doublings: u32,
-    /// Number of [`Event::GaveUp`] events so far.
+    /// Number of [`Event::BatchesAbandoned`] events so far.
     give_ups: u64,
 }
 
@@ -161,7 +161,7 @@ impl Consensus {
         self.own.unsent.clear();
         self.own.give_ups += 1;
         self.counts.batches_unknown += unknown as u64;
-        self.notify_data(Event::GaveUp { unknown });
+        self.notify_data(Event::BatchesAbandoned { unknown });
     }
 
     /// Call this shortly before the node stops. Clients whose batches are still waiting for a

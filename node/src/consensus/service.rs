@@ -25,7 +25,7 @@ pub(super) struct Lag {
     /// leader reported it.
     goal: Option<(Slot, u64)>,
     /// This node has all slots that were chosen as of this time. `None` until it first catches up.
-    current_at_us: Option<u64>,
+    caught_up_at_us: Option<u64>,
     is_too_old: bool,
     is_missing_too_many_slots: bool,
 }
@@ -33,7 +33,7 @@ pub(super) struct Lag {
 impl Lag {
     fn check_goal(&mut self, first_missing: Slot) {
         if let Some((_, heard_us)) = self.goal.take_if(|(slot, _)| *slot <= first_missing) {
-            self.current_at_us = Some(heard_us);
+            self.caught_up_at_us = Some(heard_us);
         }
     }
 }
@@ -66,7 +66,7 @@ impl Consensus {
         // If the disk is full, tolerate no missing slots, because this node may not have space for
         // even one more entry.
         let lag_slots_max = if self.data_limit.own_disk_is_full { 0 } else { LAG_SLOTS_MAX };
-        lag.is_too_old = lag.current_at_us.is_none_or(|at_us| now.mono_us > at_us + lag_us_max);
+        lag.is_too_old = lag.caught_up_at_us.is_none_or(|at_us| now.mono_us > at_us + lag_us_max);
         lag.is_missing_too_many_slots =
             of_leader.0 > self.replica.first_unchosen().0 + lag_slots_max;
     }

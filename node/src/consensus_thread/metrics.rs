@@ -28,7 +28,7 @@ impl ConsensusThread {
     /// are delayed by the same amount.
     pub(super) fn note_wake_up(&self, tick_due_us: u64) {
         let late = seconds(clock::mono_us().saturating_sub(tick_due_us));
-        self.metrics.tick_latest.set(self.metrics.tick_latest.get().max(late));
+        self.metrics.tick_delay_max.set(self.metrics.tick_delay_max.get().max(late));
     }
 
     /// Measures the time since the previous iteration ended, excluding idle time. A message from a
@@ -44,7 +44,7 @@ impl ConsensusThread {
         let due_us = ended_us.max(WOKE_US.get().min(tick_due_us));
         self.tracker.load_meter.note(ends_us, ends_us.saturating_sub(due_us), worked_us);
         self.metrics.loop_seconds.observe(seconds(took_us));
-        let most_work = &self.metrics.loop_most_work;
+        let most_work = &self.metrics.loop_cpu_time_max;
         most_work.set(most_work.get().max(seconds(worked_us)));
         if took_us >= SLOW_ITERATION_US {
             let because = match worked_us < took_us / 2 {

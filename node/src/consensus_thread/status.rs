@@ -202,7 +202,10 @@ impl ConsensusThread {
                 lag_ms: lag(chosen_history.lag_us(now.mono_us, acked_slot) / 1_000),
                 lag_is_unknown: leading && peer.first_unchosen.0 == 0,
                 slows_writers: leading
-                    && self.snapshots.throttled_for().any(|slowed_for| slowed_for == peer.node),
+                    && self
+                        .snapshots
+                        .peers_causing_throttle()
+                        .any(|slowed_for| slowed_for == peer.node),
             }
         });
         peers.collect()

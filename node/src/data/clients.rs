@@ -365,7 +365,7 @@ impl Clients {
     /// Closes a connection because the outcome of this request is unknown.
     pub fn close_with_unknown_outcome(&mut self, id: RequestId) {
         self.finish(id, Code::Unknown, |client| client.closing = true);
-        self.table.progressed(id.client_id);
+        self.table.note_activity(id.client_id);
     }
 
     /// Sets a request's current `stage` and the expected size of the values in its reply.

@@ -206,7 +206,7 @@ impl PubSub {
 
     /// Proposes an update that removes the subscriptions that ended without an unsubscribe command,
     /// and renews the lease.
-    pub(super) fn log_own_update(&mut self, clients: &ClientTable, batches: &mut Batches) {
+    pub(super) fn propose_node_update(&mut self, clients: &ClientTable, batches: &mut Batches) {
         let is_old = clients.now_us >= self.last_update_us + RENEWAL_US;
         let is_due = self.has_stale_counts
             || !self.departed.is_empty()

@@ -369,7 +369,7 @@ impl<'a> ConnectionTask<'a> {
         self.buffered = BytesMut::new();
         let clients = &mut self.handle.thread.borrow_mut().data.clients.table;
         clients.received(self.id, 0);
-        clients.announced(self.id, 0);
+        clients.set_missing_bytes(self.id, 0);
         clients.close_after_replies(self.id);
         self.handle.mailboxes.wake_data.notify_one();
     }
@@ -442,7 +442,7 @@ pub(super) fn parse_requests(
     // The memory limit counts only received bytes, so `buffered` must not reserve space for bytes
     // that have not arrived.
     thread.data.clients.table.received(id, buffered.len() + parser.released_bytes());
-    thread.data.clients.table.announced(id, parser.missing_bytes());
+    thread.data.clients.table.set_missing_bytes(id, parser.missing_bytes());
     let requests = thread.connections.commands - commands_before;
     if requests > 0 {
         connection.last_requests.set(requests as u32);

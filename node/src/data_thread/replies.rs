@@ -23,7 +23,7 @@ impl DataThread {
             }
             match connection.transport.try_write(&connection.stream, client.next_write()) {
                 Ok(count) => {
-                    client.has_sent(count);
+                    client.consume_sent(count);
                     written_bytes = count;
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
@@ -40,7 +40,7 @@ impl DataThread {
         }
         self.data.clients.statistics.activity.totals.sent_bytes += written_bytes as u64;
         if has_written {
-            self.data.clients.table.progressed(id);
+            self.data.clients.table.note_activity(id);
         } else {
             self.data.clients.table.recount(id);
         }

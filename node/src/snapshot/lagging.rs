@@ -15,12 +15,12 @@
 use paxos::{NodeId, Now, PeerView, Replica, Slot};
 use rules::rule;
 
-use super::log_share::LogShare;
+use super::log_share::LogMemoryBudget;
 use super::{PartSender, Snapshots};
 use crate::wire::FileId;
 
-/// When a transfer starts, the peer's lag may grow by this many times [`LogShare::step_bytes`]
-/// before it reaches its limit.
+/// When a transfer starts, the peer's lag may grow by this many times
+/// [`LogMemoryBudget::step_bytes`] before it reaches its limit.
 const STEPS_AHEAD: u64 = 5;
 /// The log is no longer retained for a peer that has made no progress for this long.
 const STALLED_US: u64 = 10_000_000;
@@ -47,7 +47,7 @@ pub(super) struct LaggingPeer {
     heard_us: u64,
     is_installed: bool,
     /// Whether this node retains the log and the file for the peer.
-    is_served: bool,
+    is_log_retained: bool,
     /// While this peer causes writes to be throttled: how many more bytes clients may write.
     room_bytes: Option<u64>,
 }
@@ -57,7 +57,7 @@ impl LaggingPeer {
         now_us: u64,
         file: FileId,
         have: u64,
-        share: &LogShare,
+        share: &LogMemoryBudget,
         lag_bytes: u64,
     ) -> LaggingPeer {
         // Let the lag grow by up to a third of the log's memory budget right away, and by another
@@ -74,7 +74,7 @@ impl LaggingPeer {
             progress_us: now_us,
             heard_us: now_us,
             is_installed: false,
-            is_served: true,
+            is_log_retained: true,
             room_bytes: None,
         }
     }
@@ -107,7 +107,7 @@ impl LaggingPeer {
         view: &PeerView,
         is_queued: bool,
         leads: bool,
-        share: &LogShare,
+        share: &LogMemoryBudget,
         log_bytes: impl Fn(Slot) -> u64,
     ) -> bool {
         let mut lag_bytes = log_bytes(self.needs);
@@ -120,17 +120,17 @@ impl LaggingPeer {
         }
         // Do not count this as a stall: client writes may be saturating the link. The peer will
         // make progress again once they are throttled.
-        if self.is_served && is_queued {
+        if self.is_log_retained && is_queued {
             (self.progress_us, self.heard_us) = (now_us, now_us);
         }
-        let is_served =
+        let is_log_retained =
             now_us < self.progress_us + STALLED_US && lag_bytes <= self.abandon_lag_bytes;
         let peer = view.node;
-        if std::mem::replace(&mut self.is_served, is_served) && !is_served {
+        if std::mem::replace(&mut self.is_log_retained, is_log_retained) && !is_log_retained {
             tracing::warn!(%peer, lag_bytes, "the peer is not catching up; no longer retaining the log for it");
         }
         let receives = view.connected || now_us < self.heard_us + SILENT_US;
-        let may_slow = is_served && receives && !self.is_loading() && leads;
+        let may_slow = is_log_retained && receives && !self.is_loading() && leads;
         if !may_slow {
             // Raise the limit to the current lag, so that clients are not throttled later for what
             // they write now.
@@ -152,13 +152,13 @@ impl LaggingPeer {
 
 impl Snapshots {
     /// Returns the lagging peers, if any, that currently cause this node to throttle writes.
-    pub fn throttled_for(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub fn peers_causing_throttle(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.lagging.iter().filter_map(|(peer, lagging)| lagging.room_bytes.map(|_| *peer))
     }
 
     /// Returns the lagging peers for which this node retains log entries and a snapshot file.
     pub(super) fn served(&self) -> impl Iterator<Item = &LaggingPeer> {
-        self.lagging.values().filter(|lagging| lagging.is_served)
+        self.lagging.values().filter(|lagging| lagging.is_log_retained)
     }
 
     /// Returns the first slot that a lagging peer needs from the log.

@@ -253,6 +253,6 @@ fn writers_are_throttled_although_heartbeats_to_the_peer_are_late() {
     (world.rate, world.heartbeat_delay_us) = (20_000, SECOND);
     world.begin_transfer();
     world.until(40, "throttled writers", |world| {
-        world.machines[&A].snapshots.throttled_for().any(|peer| peer == B)
+        world.machines[&A].snapshots.peers_causing_throttle().any(|peer| peer == B)
     });
 }

@@ -13,15 +13,15 @@
 /// Writes are throttled once less than 1 / `THROTTLE_DIVISOR` of the log's memory limit remains
 /// available.
 const THROTTLE_DIVISOR: u64 = 8;
-/// Even when throttled, clients may write [`LogShare::step_bytes`] per this interval, so that they
-/// can still delete data when the disk is full and no snapshot can be written.
+/// Even when throttled, clients may write [`LogMemoryBudget::step_bytes`] per this interval, so
+/// that they can still delete data when the disk is full and no snapshot can be written.
 const FLOOR_US: u64 = 256_000_000;
 
 /// How many bytes throttled writers may propose until the next tick, and their maximum batch size.
 pub(super) type Pace = (u64, usize);
 
 #[derive(Default)]
-pub struct LogShare {
+pub struct LogMemoryBudget {
     share_bytes: u64,
     step_bytes: u64,
     /// The log's current memory limit: `share_bytes`, or half of it if the node is low on memory.
@@ -38,10 +38,15 @@ pub struct LogShare {
     paced_us: u64,
 }
 
-impl LogShare {
-    pub(super) fn new(bytes_max: u64, every_bytes: u64) -> LogShare {
+impl LogMemoryBudget {
+    pub(super) fn new(bytes_max: u64, every_bytes: u64) -> LogMemoryBudget {
         let step_bytes = every_bytes.min(bytes_max / 16);
-        LogShare { share_bytes: bytes_max, step_bytes, bytes_max, ..LogShare::default() }
+        LogMemoryBudget {
+            share_bytes: bytes_max,
+            step_bytes,
+            bytes_max,
+            ..LogMemoryBudget::default()
+        }
     }
 
     pub(super) fn share_bytes(&self) -> u64 {
@@ -125,7 +130,7 @@ mod tests {
     /// `snapshot_s` seconds. Returns the peak log size, and the bytes written in the first and
     /// second half of that time.
     fn race(writers: u64, snapshot_s: u64) -> (u64, u64, u64) {
-        let mut share = LogShare::new(MAX, MAX);
+        let mut share = LogMemoryBudget::new(MAX, MAX);
         let mut bytes = MAX / 2;
         share.pace(0, bytes, None, None);
         share.snapshot_begins();
@@ -228,7 +233,7 @@ mod tests {
     #[test]
     fn log_borrows_only_memory_that_clients_do_not_use() {
         let is_exceeded = |log_bytes, client_bytes| {
-            let mut share = LogShare::new(MAX, MAX);
+            let mut share = LogMemoryBudget::new(MAX, MAX);
             share.note_memory(false, 0, client_bytes);
             share.pace(0, log_bytes, Some(0.0), None);
             share.is_exceeded(0)
@@ -240,7 +245,7 @@ mod tests {
 
     #[test]
     fn writers_continue_slowly_if_the_snapshot_hangs() {
-        let mut share = LogShare::new(MAX, MAX);
+        let mut share = LogMemoryBudget::new(MAX, MAX);
         share.pace(0, MAX, None, None);
         let allowed = share.pace(1_000_000, MAX, Some(0.0), None);
         assert_eq!(allowed, Some((MAX / 4 / 1_024, 4 << 10)));

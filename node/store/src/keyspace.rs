@@ -35,7 +35,7 @@ use self::key_versions::KeyVersions;
 pub(crate) use self::kind::{Element, Field, Kind, score};
 pub(crate) use self::loader::IncompleteRecord;
 use self::record::SHORT_BYTES_MAX;
-pub(crate) use self::record::{Form, Parts, Record, Value, WrongType, natural};
+pub(crate) use self::record::{Form, Parts, Record, Value, WrongType, with_default_encoding};
 pub(crate) use self::table::{ENTRY_BYTES, Position, Secret};
 pub(crate) use self::undo::{CHANGE_BYTES, Compaction};
 use self::undo::{Change, KeyName, Undo};

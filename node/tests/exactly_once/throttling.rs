@@ -110,7 +110,7 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
         }
         sender.tick(&mut cluster, written);
         receiver.tick(&mut cluster, 0);
-        slowed |= sender.driver.snapshots.throttled_for().next().is_some();
+        slowed |= sender.driver.snapshots.peers_causing_throttle().next().is_some();
         carried += STEP_BYTES;
         let outbox = &sender.driver.outbox.0;
         while outbox.borrow().front().is_some_and(|it| borsh::object_length(it).unwrap() <= carried)

@@ -20,11 +20,11 @@ pub(crate) fn should_write(name: &str) -> bool {
     std::env::var_os("FORMATS").is_some_and(|value| value == "write") && !path(name).exists()
 }
 
-/// Checks that `today`, the output of the current code, still matches the golden file `name`. The
+/// Checks that `current`, the output of the current code, still matches the golden file `name`. The
 /// number in `name` is the format version, and `version` says where the code defines that number.
-pub(crate) fn check(name: &str, version: &str, today: &str) {
+pub(crate) fn check(name: &str, version: &str, current: &str) {
     if should_write(name) {
-        std::fs::write(path(name), today).unwrap();
+        std::fs::write(path(name), current).unwrap();
     }
     assert!(
         path(name).exists(),
@@ -33,13 +33,13 @@ pub(crate) fn check(name: &str, version: &str, today: &str) {
          the files of older versions, because this test must read them too"
     );
     let kept = read(name);
-    if kept == today {
+    if kept == current {
         return;
     }
     let differs = |(_, (ours, theirs)): &(usize, (&str, &str))| ours != theirs;
-    let line = today.lines().zip(kept.lines()).enumerate().find(differs);
+    let line = current.lines().zip(kept.lines()).enumerate().find(differs);
     let (number, (ours, theirs)) =
-        line.unwrap_or((kept.lines().count().min(today.lines().count()), ("", "")));
+        line.unwrap_or((kept.lines().count().min(current.lines().count()), ("", "")));
     panic!(
         "node/tests/formats/{name}: the current code writes different bytes under the same \
          version. First difference, at line {}:\n  golden:  {theirs}\n  current: {ours}\nOther \

@@ -105,7 +105,7 @@ impl Simulation {
         let voters: Vec<NodeId> = newest.voters().collect();
         let all_up = voters.iter().all(|voter| self.process(*voter).is_some());
         let leads_by_ballot = self.plan.behaviour.election == Election::Ballot;
-        if self.has_violation() || self.less.omits("experiment") || !leads_by_ballot {
+        if self.has_violation() || self.omissions.omits("experiment") || !leads_by_ballot {
             return;
         }
         // Skip the experiment if there is not exactly one leader, or if a voter is down. Also skip it

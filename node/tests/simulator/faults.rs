@@ -37,11 +37,11 @@ impl Simulation {
         let leader = self.leaders().last().map_or(victim, |(id, _)| *id);
         self.faults_drawn += 1;
         let (number, kind) = (self.faults_drawn, format!("{fault:?}"));
-        if !self.less.allows_fault(number, &kind) {
+        if !self.omissions.allows_fault(number, &kind) {
             return;
         }
         self.trace(|| format!("---- {kind} {victim}, leader {leader}"));
-        self.strikes.push(InjectedFault { number, at_us: self.time_us, kind });
+        self.injected_faults.push(InjectedFault { number, at_us: self.time_us, kind });
         match fault {
             Fault::Kill => self.kill(victim),
             Fault::PowerCut => self.power_cut(victim),

@@ -12,7 +12,7 @@ use workload::history::Action;
 
 use super::identities::Backup;
 use super::machine::{Machine, Process};
-use super::plan::{Plan, TRAITS};
+use super::plan::{FEATURES, Plan};
 use super::seeds::Omissions;
 use super::simulation::{Run, Simulation};
 use super::{MS, SECOND};
@@ -47,9 +47,9 @@ fn three_quiet_nodes(plan: &mut Plan) {
 
 impl Simulation {
     fn scripted(seed: u64) -> Simulation {
-        let less = Omissions::parse(&format!("without={}", TRAITS.join(",")))
+        let omissions = Omissions::parse(&format!("without={}", FEATURES.join(",")))
             .expect("the options are valid");
-        let run = Run { seed, less, ..Run::default() };
+        let run = Run { seed, omissions, ..Run::default() };
         let mut simulation = Simulation::with_plan(run, three_quiet_nodes);
         simulation.clients_enabled = false;
         simulation.bring_up(&[STALE, WITNESS, THIRD]);

@@ -53,7 +53,7 @@ use broken::{Broken, SEEDS_MAX};
 use coverage::{
     ACTOR_EVENTS, CORRUPTION_EVENTS, FENCING_EVENTS, GATEWAY_EVENTS, LEFT_TO_PROTOCOL, Rare,
 };
-use plan::TRAITS;
+use plan::FEATURES;
 use rare::Event;
 use seeds::{Omissions, Simulator, describe, shrink, violation_kind};
 use simulation::{Outcome, Run, missing_commands, run};
@@ -83,9 +83,9 @@ const TRACE_LINES: usize = 300;
 const SIMULATOR: Simulator<Rare> = Simulator {
     name: "whole nodes",
     package: "node",
-    features: &TRAITS,
+    features: &FEATURES,
     run: |seed, less, trace_lines_max| {
-        run(Run { seed, less: less.clone(), trace_lines_max, ..Run::default() })
+        run(Run { seed, omissions: less.clone(), trace_lines_max, ..Run::default() })
     },
     too_rare: LEFT_TO_PROTOCOL,
 };
@@ -148,7 +148,7 @@ fn long_script_of_the_clients_needs_more_than_brief_steps() {
 fn runs_with_actors() -> impl Iterator<Item = (u64, Outcome)> {
     let less = Omissions::parse("without=experiment,gateways").expect("the options are valid");
     let seeds = (0..).filter(|seed| plan::favors_snapshots(*seed)).take(SEEDS_MAX as usize);
-    seeds.map(move |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() })))
+    seeds.map(move |seed| (seed, run(Run { seed, omissions: less.clone(), ..Run::default() })))
 }
 
 /// Checks that a few seeds are enough to cover all blocked-client and subscriber events.
@@ -187,7 +187,7 @@ fn single_faults_are_invisible_to_gateway_clients() {
 fn corrupt_disks_are_repaired() {
     let less = Omissions::parse("without=experiment,gateways,actors,types")
         .expect("the options are valid");
-    let outcome = |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() }));
+    let outcome = |seed| (seed, run(Run { seed, omissions: less.clone(), ..Run::default() }));
     expect_events((0..SEEDS_MAX).map(outcome), &CORRUPTION_EVENTS);
 }
 
@@ -196,7 +196,7 @@ fn runs_with_stale_disks() -> impl Iterator<Item = (u64, Outcome)> {
     let less = Omissions::parse("without=experiment,gateways,actors,types")
         .expect("the options are valid");
     let seeds = (0..).filter(|seed| plan::favors_stale_disks(*seed)).take(SEEDS_MAX as usize);
-    seeds.map(move |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() })))
+    seeds.map(move |seed| (seed, run(Run { seed, omissions: less.clone(), ..Run::default() })))
 }
 
 #[test]
@@ -278,7 +278,7 @@ fn every_mutant_of_forwarding_is_detected() {
     ] {
         node::break_rules(&[rule]);
         let found = std::iter::once(known).chain(0..SEEDS_MAX).find_map(|seed| {
-            Some((seed, run(Run { seed, less: less.clone(), ..Run::default() }).violation?))
+            Some((seed, run(Run { seed, omissions: less.clone(), ..Run::default() }).violation?))
         });
         node::break_rules(&[]);
         let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} was not detected"));
@@ -373,7 +373,7 @@ mod long_runs {
         let count = if std::env::var_os("ALL_PROOFS").is_some() { 3 } else { 2 };
         for broken in defects.into_iter().take(count) {
             let outcome = |seed, less: &Omissions| {
-                run(Run { seed, broken: Some(broken), less: less.clone(), ..Run::default() })
+                run(Run { seed, broken: Some(broken), omissions: less.clone(), ..Run::default() })
             };
             let failing = broken.seeds().find_map(|seed| {
                 let outcome = outcome(seed, &Omissions::default());
@@ -385,7 +385,8 @@ mod long_runs {
             });
             let (seed, strikes, wanted) =
                 failing.expect("the mutant is detected within the seed limit");
-            let (less, short) = shrink(&TRAITS, |less| outcome(seed, less)).expect("the run fails");
+            let (less, short) =
+                shrink(&FEATURES, |less| outcome(seed, less)).expect("the run fails");
             eprintln!(
                 "{broken:?}, from {strikes} faults: {}",
                 describe("node", seed, &less, &short)

@@ -174,7 +174,7 @@ pub const CHUNK_BYTES: usize = 256 << 10;
 
 /// Properties of a run, such as lost messages or clock drift. When a failing run is shrunk, each
 /// one is disabled if the run still fails without it.
-pub const TRAITS: [&str; 16] = [
+pub const FEATURES: [&str; 16] = [
     "loss",
     "changes",
     "duplicates",

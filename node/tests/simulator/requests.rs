@@ -153,7 +153,7 @@ impl Simulation {
         };
         self.trace(|| format!("client {client} < {}", bytes.escape_ascii()));
         let leader = self.leaders().into_iter().map(|(_, ballot)| ballot).max();
-        self.clients.note_leader(self.time_us, leader, self.strikes.len());
+        self.clients.note_leader(self.time_us, leader, self.injected_faults.len());
         match self.clients.receive(client, self.time_us, bytes) {
             Next::Wait => {}
             Next::Think => self.think(client),

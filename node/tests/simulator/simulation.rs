@@ -180,7 +180,7 @@ pub enum Event {
 pub struct Run {
     pub seed: u64,
     pub broken: Option<Broken>,
-    pub less: Omissions,
+    pub omissions: Omissions,
     pub trace_lines_max: Option<usize>,
 }
 
@@ -191,11 +191,11 @@ pub struct Simulation {
     pub(super) seed: u64,
     pub(super) plan: Plan,
     pub(super) broken: Option<Broken>,
-    pub(super) less: Omissions,
+    pub(super) omissions: Omissions,
     /// Number of random faults generated so far, including those omitted from a shrunk run.
-    /// `strikes` holds the faults that were actually injected.
+    /// `injected_faults` holds the faults that were actually injected.
     pub(super) faults_drawn: u64,
-    pub(super) strikes: Vec<InjectedFault>,
+    pub(super) injected_faults: Vec<InjectedFault>,
     pub(super) chance: Chance,
     pub(super) machines: BTreeMap<NodeId, Machine>,
     pub(super) clients: Clients,
@@ -271,7 +271,7 @@ pub fn run(run: Run) -> Outcome {
         coverage,
         trace: simulation.trace.into(),
         plan: format!("{:?}", simulation.plan),
-        injected_faults: simulation.strikes,
+        injected_faults: simulation.injected_faults,
         clients: simulation.plan.clients,
         steps: simulation.steps,
         acknowledged: simulation.clients.acknowledged_count as u64,
@@ -304,7 +304,7 @@ impl Simulation {
 
     pub(super) fn with_plan(run: Run, change: fn(&mut Plan)) -> Simulation {
         let mut chance = Chance::new(run.seed);
-        let mut plan = Plan::of(run.seed, run.broken, &run.less, &mut chance);
+        let mut plan = Plan::of(run.seed, run.broken, &run.omissions, &mut chance);
         change(&mut plan);
         let mut configuration = configuration(plan.nodes);
         // Start some runs at the oldest store version, like a cluster whose upgrade has not been
@@ -325,9 +325,9 @@ impl Simulation {
             checker: Checker::new(configuration.clone()),
             plan,
             broken: run.broken,
-            less: run.less,
+            omissions: run.omissions,
             faults_drawn: 0,
-            strikes: Vec::new(),
+            injected_faults: Vec::new(),
             chance,
             machines,
             coverage: Coverage::default(),

@@ -49,7 +49,7 @@ impl Simulation {
         for number in 1..=FAULT_COUNT {
             let single = singles.remove(self.chance.below(singles.len() as u64) as usize);
             let kind = format!("{single:?}");
-            if self.has_violation() || !self.less.allows_fault(number, &kind) {
+            if self.has_violation() || !self.omissions.allows_fault(number, &kind) {
                 continue;
             }
             // Usually target the leader, because gateways prefer it. Sometimes target a random
@@ -61,7 +61,7 @@ impl Simulation {
                 false => self.leaders()[0].0,
             };
             self.trace(|| format!("---- {kind} {victim}"));
-            self.strikes.push(InjectedFault { number, at_us: self.time_us, kind });
+            self.injected_faults.push(InjectedFault { number, at_us: self.time_us, kind });
             self.inject(single, victim);
             self.recover();
             self.coverage.count(Rare::SingleFaultHidden);

@@ -9,7 +9,8 @@
 use bytes::Bytes;
 use redis_client::resp::Reply;
 use redis_client::{
-    Client, Command, CommandResult, Connection, Lost, REDIRECTS_MAX, result_of, should_switch_node,
+    Client, Command, CommandResult, Connection, ConnectionError, REDIRECTS_MAX, result_of,
+    should_switch_node,
 };
 
 /// The result of one attempt to run a transaction on one node.
@@ -72,7 +73,8 @@ pub async fn guarded(
 async fn watch(connection: &mut Connection, key: &Bytes) -> Result<Option<Bytes>, Attempt> {
     // The client has only sent reads so far. If the connection is lost, no write was executed, so
     // the transaction counts as rejected.
-    let rejected = |lost: Lost| Attempt::Ended(CommandResult::Rejected(lost.word().to_owned()));
+    let rejected =
+        |lost: ConnectionError| Attempt::Ended(CommandResult::Rejected(lost.word().to_owned()));
     for words in [&[b"WATCH", &key[..]], &[b"GET".as_slice(), key]] {
         let reply = connection.call(words).await.map_err(rejected)?;
         if let Some(address) = reply.moved_to() {

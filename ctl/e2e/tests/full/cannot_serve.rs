@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use monitoring::http;
 use redis_client::resp::Reply;
-use redis_client::{Client, Connection, Lost};
+use redis_client::{Client, Connection, ConnectionError};
 
 use crate::clients::{ClientProcess, python, script};
 use e2e::local_cluster::{
@@ -76,7 +76,7 @@ async fn partitioned_node_reports_no_master_and_closes_connections_after_a_rejec
 
     let rejection = flatten(&ask(&mut client, "SET k v").await);
     assert!(rejection.starts_with("CLUSTERDOWN This node reaches no leader"), "{rejection}");
-    assert!(matches!(client.receive().await, Err(Lost::Closed)));
+    assert!(matches!(client.receive().await, Err(ConnectionError::Closed)));
     (1..=3).for_each(|id| drop(admin(&cluster, id, "chaos heal").unwrap()));
     until("a node that is ready again", async || is_ready(listen.http).await).await;
 }

@@ -18,12 +18,12 @@ fn path(name: &str) -> PathBuf {
 }
 
 /// Returns the lines of the file `name` in the `compatibility` directory. If the environment has
-/// `FORMATS=write`, first adds the lines in `today` to the file.
-fn recorded(name: &str, today: &BTreeSet<String>) -> BTreeSet<String> {
+/// `FORMATS=write`, first adds the lines in `current` to the file.
+fn recorded(name: &str, current: &BTreeSet<String>) -> BTreeSet<String> {
     let text = fs::read_to_string(path(name)).unwrap();
     let mut lines = BTreeSet::from_iter(text.lines().map(str::to_owned));
     if std::env::var_os("FORMATS").is_some_and(|value| value == "write") {
-        lines.extend(today.clone());
+        lines.extend(current.clone());
         fs::write(path(name), String::from_iter(lines.iter().map(|line| format!("{line}\n"))))
             .unwrap();
     }
@@ -62,20 +62,21 @@ fn add_fields(place: &str, json: &Value, lines: &mut BTreeSet<String>) {
 /// the same types. `null` matches any type.
 #[track_caller]
 pub(crate) fn check_json(command: &str, stdout: &str) {
-    let (prefix, mut today) = (format!("{command}: "), BTreeSet::new());
+    let (prefix, mut current) = (format!("{command}: "), BTreeSet::new());
     for line in stdout.lines() {
         let json: Value = serde_json::from_str(line).expect("each line is JSON");
         // Skip these events, because whether they occur depends on the speed of the machine.
         if !matches!(json["event"].as_str(), Some("tick" | "warnings")) {
-            add_fields(&prefix, &json, &mut today);
+            add_fields(&prefix, &json, &mut current);
         }
     }
-    let mut lost = recorded("json.txt", &today);
+    let mut lost = recorded("json.txt", &current);
     lost.retain(|line| line.starts_with(&prefix));
     assert!(!lost.is_empty(), "`{command}` is not recorded: run this test with FORMATS=write");
     lost.retain(|line| {
         let (field, kind) = line.rsplit_once(' ').unwrap();
-        let mut kinds = today.iter().filter_map(|line| line.strip_prefix(field)?.strip_prefix(' '));
+        let mut kinds =
+            current.iter().filter_map(|line| line.strip_prefix(field)?.strip_prefix(' '));
         !kinds.any(|found| found == kind || found == "null" || kind == "null")
     });
     assert!(lost.is_empty(), "the JSON output is missing {lost:#?}: {ADVICE}\n{stdout}");
@@ -83,7 +84,7 @@ pub(crate) fn check_json(command: &str, stdout: &str) {
 
 #[test]
 fn metrics_keep_their_names_types_and_labels() {
-    let mut today = BTreeSet::new();
+    let mut current = BTreeSet::new();
     for Metric { name, kind, labels, .. } in
         metrics::TABLE.iter().chain(metrics::gateway::TABLE).chain(metrics::monitor::TABLE)
     {
@@ -92,11 +93,11 @@ fn metrics_keep_their_names_types_and_labels() {
             metrics::Kind::Gauge => "gauge",
             metrics::Kind::Histogram(_) => "histogram",
         };
-        today.insert(format!("{name} {kind}"));
-        today.extend(labels.iter().map(|label| format!("{name} label {label}")));
+        current.insert(format!("{name} {kind}"));
+        current.extend(labels.iter().map(|label| format!("{name} label {label}")));
     }
-    let recorded = recorded("metrics.txt", &today);
-    let (lost, new) = (&recorded - &today, &today - &recorded);
+    let recorded = recorded("metrics.txt", &current);
+    let (lost, new) = (&recorded - &current, &current - &recorded);
     assert!(lost.is_empty(), "the metrics are missing {lost:#?}: {ADVICE}");
     assert!(new.is_empty(), "add {new:#?} to ctl/e2e/compatibility/metrics.txt");
 }

@@ -18,7 +18,7 @@ use e2e::local_cluster::{
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use redis_client::resp::Reply;
-use redis_client::{Client, Command, Connection, Lost};
+use redis_client::{Client, Command, Connection, ConnectionError};
 use test_support::wait::until;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -48,7 +48,7 @@ const SHARED_KEY: &str = "common";
 struct Shared {
     /// For each node, a counter that is incremented before each kill and after each restart. An odd
     /// value means that the node is down.
-    lives: [AtomicU64; NODES],
+    restart_counters: [AtomicU64; NODES],
     /// For each client, the number of completed requests. A request is one command or one pipeline.
     requests: [AtomicU64; CLIENTS],
     /// The highest value of [`SHARED_KEY`] that a client has received.
@@ -140,11 +140,11 @@ async fn inject(
     let leader = cluster.wait_for_leader(TIMEOUT, |_| true).await.unwrap();
     let all = [leader, leader % 3 + 1, (leader + 1) % 3 + 1];
     let victim = if deposes { leader } else { all[1] };
-    let lives = &shared.lives[victim as usize - 1];
+    let restart_counters = &shared.restart_counters[victim as usize - 1];
     let mut ignored: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     match fault {
         Fault::KillLeader | Fault::KillFollower => {
-            lives.fetch_add(1, SeqCst);
+            restart_counters.fetch_add(1, SeqCst);
             cluster.node(victim).kill();
         }
         Fault::PauseLeader | Fault::PauseFollower => cluster.node(victim).pause(),
@@ -164,7 +164,7 @@ async fn inject(
     match fault {
         Fault::KillLeader | Fault::KillFollower => {
             cluster.node(victim).start().unwrap();
-            lives.fetch_add(1, SeqCst);
+            restart_counters.fetch_add(1, SeqCst);
         }
         Fault::PauseLeader | Fault::PauseFollower => cluster.node(victim).resume(),
         _ => ignored.keys().for_each(|id| drop(admin(cluster, *id, "chaos heal").unwrap())),
@@ -173,10 +173,10 @@ async fn inject(
 
 /// Sends requests to one node until the test ends. Reconnects only if this node was killed.
 async fn run_client(number: usize, address: String, shared: Arc<Shared>) -> Results {
-    let lives = &shared.lives[number % NODES];
+    let restart_counters = &shared.restart_counters[number % NODES];
     let mut results = Results::default();
     while !shared.stopping.load(SeqCst) {
-        let life = lives.load(SeqCst);
+        let life = restart_counters.load(SeqCst);
         let opened = Connection::open(&address, TIMEOUT).await;
         let Some(connection) = opened.ok().filter(|_| life.is_multiple_of(2)) else {
             sleep(Duration::from_millis(10)).await;
@@ -187,7 +187,7 @@ async fn run_client(number: usize, address: String, shared: Arc<Shared>) -> Resu
         let keys = OwnKeys { name: format!("{number}:{life}"), count: 0, text: String::new() };
         if let Err(lost) = send_requests(number, connection, keys, &shared, &mut results).await {
             assert_ne!(
-                lives.load(SeqCst),
+                restart_counters.load(SeqCst),
                 life,
                 "client {number}: {lost}, but {address} is running"
             );
@@ -203,7 +203,7 @@ async fn send_requests(
     mut keys: OwnKeys,
     shared: &Shared,
     results: &mut Results,
-) -> Result<(), Lost> {
+) -> Result<(), ConnectionError> {
     let mut rng = SmallRng::seed_from_u64(number as u64);
     while !shared.stopping.load(SeqCst) {
         let (highest, began) = (shared.highest.load(SeqCst), Instant::now());

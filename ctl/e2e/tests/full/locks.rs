@@ -45,11 +45,11 @@ async fn acquire(cluster: &TestCluster, token: &str) -> Option<i64> {
 
 /// The resource that the lock protects. It is outside the cluster.
 #[derive(Default)]
-struct Guarded {
+struct ProtectedResource {
     highest: i64,
 }
 
-impl Guarded {
+impl ProtectedResource {
     fn write(&mut self, number: i64) -> Result<(), i64> {
         if number < self.highest {
             return Err(self.highest);
@@ -62,7 +62,7 @@ impl Guarded {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_lock_holder_is_rejected_after_expiry_pitfall_83() {
     let mut cluster = start(3, |_| ()).await;
-    let mut guarded = Guarded::default();
+    let mut guarded = ProtectedResource::default();
     let first = acquire(&cluster, "first").await.expect("the lock is free");
     guarded.write(first).expect("the first holder");
     assert_eq!(acquire(&cluster, "second").await, None, "the lock is taken");

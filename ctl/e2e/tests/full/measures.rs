@@ -238,7 +238,7 @@ impl Gaps {
         let mut is_taking = directories.iter().any(|directory| files(directory).1);
         // For a large store, observe at least ten periods with a snapshot and ten without one.
         let windows_min = if keys() >= 100_000 { 10 * WINDOWS } else { 0 };
-        let is_few = |gaps: &Gaps| {
+        let needs_more_samples = |gaps: &Gaps| {
             let quiet_enough = gaps.quiet.len() >= gaps.taking.len().max(windows_min);
             let is_long = began.elapsed() >= 20 * observation_time();
             let all = gaps.snapshots >= 9
@@ -246,7 +246,7 @@ impl Gaps {
                 && began.elapsed() >= observation_time();
             began.elapsed() < LONG_TIMEOUT && !(all && (quiet_enough || is_long))
         };
-        while is_few(&gaps) {
+        while needs_more_samples(&gaps) {
             // Request snapshots explicitly, because under this load a large store would take
             // minutes to trigger one.
             let is_requested = !is_taking && gaps.quiet.len() > gaps.taking.len();

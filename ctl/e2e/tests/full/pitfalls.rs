@@ -13,7 +13,7 @@ fn every_pitfall_has_a_test() {
         let [_, _, references] = cells(row)[..] else { panic!("three cells: {row}") };
         if !references.starts_with("cannot happen: ") {
             repository.assert_references_exist(references, row);
-            assert!(can_be_broken(references), "{row}");
+            assert!(names_mutant_or_reason(references), "{row}");
         }
     }
 }
@@ -58,14 +58,14 @@ fn every_protocol_rule_has_a_mutant() {
         text.split("\n## ").skip(1).filter(|section| !section.starts_with("Leases and reads"))
     {
         for row in rows(section, "| rule") {
-            assert!(can_be_broken(row), "{row}");
+            assert!(names_mutant_or_reason(row), "{row}");
         }
     }
 }
 
 /// Returns true if a protocol rule's row names the mutant that breaks the rule, or explains why
 /// there is none.
-fn can_be_broken(row: &str) -> bool {
+fn names_mutant_or_reason(row: &str) -> bool {
     ["rule `", "mutant `", "no mutant: "].iter().any(|word| row.contains(word))
 }
 

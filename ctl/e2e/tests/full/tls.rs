@@ -11,7 +11,7 @@ use config::NodeConfig;
 use ctl::local::metric;
 use deploy::artifacts::certificates::{Authority, Pair, Trust};
 use redis_client::resp::Reply;
-use redis_client::{Connection, Lost, Tls, command};
+use redis_client::{Connection, ConnectionError, Tls, command};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -112,7 +112,7 @@ async fn reload_replaces_the_certificate_and_keeps_the_connections() {
     let expires = expired.chain.expires_ms() / 1_000;
     site.until_metric("paxos_certificate_expiry_time_seconds", expires).await;
     let rejected = Connection::open_with(&site.address(), Some(&site.tls), TIMEOUT).await;
-    assert!(matches!(rejected, Err(Lost::Handshake(_))), "{rejected:?}");
+    assert!(matches!(rejected, Err(ConnectionError::Handshake(_))), "{rejected:?}");
 
     site.reload(&site.issue(0), false).unwrap();
     let error = site.reload(&Pair { key: expired.key, ..site.issue(0) }, false).unwrap_err();
@@ -155,7 +155,7 @@ async fn long_pipeline_gets_all_replies_before_the_connection_ends() {
     }
     assert_eq!(connection.receive().await.unwrap(), ok());
     let end = connection.receive().await;
-    assert!(matches!(end, Err(Lost::Closed)), "{end:?}");
+    assert!(matches!(end, Err(ConnectionError::Closed)), "{end:?}");
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use crate::migration::{Error as Failure, Plan, Side};
 use api::format::{counted, sanitize_text};
 use deploy::artifacts::certificates::HandshakeFailure;
-use redis_client::Lost;
+use redis_client::ConnectionError;
 
 use crate::cluster::auth;
 use crate::error::{Error, Kind};
@@ -75,15 +75,17 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
 }
 
 /// Describes a failed or lost connection to `name`, which is the cluster or the Redis server.
-fn lost_connection(name: &str, is_cluster: bool, lost: &Lost) -> Error {
+fn lost_connection(name: &str, is_cluster: bool, lost: &ConnectionError) -> Error {
     let doing = match lost {
-        Lost::Connect { .. } | Lost::Handshake(_) => format!("cannot connect to {name}"),
+        ConnectionError::Connect { .. } | ConnectionError::Handshake(_) => {
+            format!("cannot connect to {name}")
+        }
         _ => format!("lost the connection to {name}"),
     };
     let error = Error::new(Kind::Remote, doing).because(auth::explain(lost));
     match lost {
         _ if is_cluster => Error { kind: Kind::Unavailable, ..error }.hint(STATUS_HINT),
-        Lost::Handshake(cause) => error.hint(match HandshakeFailure::of(cause) {
+        ConnectionError::Handshake(cause) => error.hint(match HandshakeFailure::of(cause) {
             HandshakeFailure::Issuer => {
                 "pass the server's CA certificate with `--cacert FILE`. `--insecure` accepts any \
                  certificate"

@@ -22,13 +22,13 @@ pub(super) struct Detached {
 impl Detached {
     /// Returns the directories that a running process called `name` was started for.
     pub(super) fn directories(name: &str) -> impl Iterator<Item = PathBuf> + use<> {
-        markers::directories(&mark_name(name), name).into_iter()
+        markers::directories(&marker_name(name), name).into_iter()
     }
 
     /// Returns the process `name` if it is running for `dir`. A running process holds a lock on its
     /// marker file, which contains its pid.
     pub(super) fn find(dir: &Path, name: &str) -> Option<Detached> {
-        let mark = dir.join(mark_name(name));
+        let mark = dir.join(marker_name(name));
         let pid = io::read_to_string(markers::open_held(&mark)?).ok()?;
         Some(Detached { pid: Pid::from_raw(pid.parse().ok()?)?, mark })
     }
@@ -38,7 +38,7 @@ impl Detached {
         // Delete the old log instead of truncating it, because it may belong to another account.
         let _ = std::fs::remove_file(log_file(dir, name));
         let output = File::create(log_file(dir, name))?;
-        let mut mark = markers::hold(&dir.join(mark_name(name)))?;
+        let mut mark = markers::hold(&dir.join(marker_name(name)))?;
         let child = command
             .stdin(mark.try_clone()?)
             .stdout(output.try_clone()?)
@@ -74,7 +74,7 @@ impl Detached {
     }
 }
 
-fn mark_name(name: &str) -> String {
+fn marker_name(name: &str) -> String {
     format!("{name}.running")
 }
 

@@ -7,7 +7,7 @@ use monitoring::sample::{Failure, Sample};
 
 /// Marks the sample of each crashing node as `Failure::Crashing`, and returns advice for the
 /// operator. `facts` covers only the hosts that were queried over ssh.
-pub(super) fn mark(
+pub(super) fn mark_crashing_nodes(
     inventory: &Inventory,
     samples: &mut [Sample],
     mut facts: AllFacts,

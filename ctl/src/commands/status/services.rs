@@ -203,7 +203,7 @@ impl Reading {
         match &self.report {
             Ok(Report::Running(status)) if status.problem.is_none() => "ready",
             Ok(Report::Running(_)) => "not ready",
-            Ok(Report::Silent) => "no answer",
+            Ok(Report::Unresponsive) => "no answer",
             Ok(Report::Stopped) => "down",
             Err(Failure::Unreachable(_)) => "unreachable",
             Err(_) => "unknown",
@@ -232,7 +232,7 @@ impl Reading {
         let (name, kind) = (&self.host.name, self.host.role());
         let status = match &self.report {
             Ok(Report::Running(status)) => status,
-            Ok(Report::Silent) => {
+            Ok(Report::Unresponsive) => {
                 return vec![message!(
                     Verb::Logs.on(name),
                     " may show why a {kind} is not responding, and ",

@@ -78,8 +78,10 @@ async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result
         // The reboot closes the connection, so an ssh error is expected.
         _ => {}
     }
-    let waits =
-        hosts.iter().zip(absences).map(|(host, absence)| await_boot(run, host, absence, began));
+    let waits = hosts
+        .iter()
+        .zip(absences)
+        .map(|(host, suspended_session)| await_boot(run, host, suspended_session, began));
     Error::merge(join_all(waits).await.into_iter().filter_map(Result::err).collect())
 }
 
@@ -87,7 +89,7 @@ async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result
 async fn await_boot(
     run: &Run<'_>,
     host: &Rebooted<'_>,
-    absence: SuspendedSession<'_>,
+    suspended_session: SuspendedSession<'_>,
     began: Instant,
 ) -> Result<()> {
     let name = &host.member.host.name;
@@ -96,9 +98,9 @@ async fn await_boot(
         tokio::time::sleep(pause).await;
         pause = (2 * pause).min(BACKOFF_MAX);
         run.fail_if_stopped("wait until the host has booted")?;
-        let cause = match log_in(host, &absence).await {
+        let cause = match log_in(host, &suspended_session).await {
             Ok(LoginOutcome::Booted(member)) => {
-                absence.resume(member.session).await;
+                suspended_session.resume(member.session).await;
                 run.progress
                     .step(name, format!("back online after {} s", began.elapsed().as_secs()));
                 return Ok(());
@@ -131,8 +133,12 @@ enum LoginOutcome {
 
 /// Reconnects and checks whether the host has booted. An error means that the host is not back
 /// online yet.
-async fn log_in(host: &Rebooted<'_>, absence: &SuspendedSession<'_>) -> Result<LoginOutcome> {
-    let member = Member { host: host.member.host.clone(), session: absence.connect().await? };
+async fn log_in(
+    host: &Rebooted<'_>,
+    suspended_session: &SuspendedSession<'_>,
+) -> Result<LoginOutcome> {
+    let member =
+        Member { host: host.member.host.clone(), session: suspended_session.connect().await? };
     // While the host is still handling the reboot request, the old connection holds the lock, so
     // this call fails.
     member.call("reacquire the operator lock", TakeLock(host.holder.clone())).await?;

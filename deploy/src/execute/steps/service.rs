@@ -54,7 +54,7 @@ pub(super) async fn wait(
         run.fail_if_stopped(&format!("wait until the {role} is healthy"))?;
         let problem = match report::read_through_ssh(member).await? {
             Report::Stopped => return Err(exited(member).await),
-            Report::Silent => Some("it is not responding".to_owned()),
+            Report::Unresponsive => Some("it is not responding".to_owned()),
             Report::Running(status) if status.is_prometheus_missing() => {
                 return Err(failed().because("Prometheus is not installed on its host").hint(
                     message!(

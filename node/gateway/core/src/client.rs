@@ -153,10 +153,10 @@ impl Client {
         if self.must_leave_serving_node(&shared.nodes) {
             return self.on_upstream_lost(shared);
         }
-        self.leave_lost_node(shared);
+        self.reroute_if_node_failed(shared);
     }
 
-    pub(crate) fn leave_lost_node(&mut self, shared: &mut Shared) {
+    pub(crate) fn reroute_if_node_failed(&mut self, shared: &mut Shared) {
         let is_urgent = self.is_urgent() && self.state.can_reroute();
         let Some(upstream) = &self.upstream else { return };
         // Keep a connection that is still delivering a chunk's replies, even if its node is

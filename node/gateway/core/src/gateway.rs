@@ -202,7 +202,7 @@ impl Gateway {
         }
         if nodes.suspect_deposed_leader(sockets) {
             for socket in self.clients.sockets_where(Client::is_urgent) {
-                self.change(socket, Client::leave_lost_node);
+                self.change(socket, Client::reroute_if_node_failed);
             }
         }
         if self.is_ready() && !had_service {

@@ -72,7 +72,7 @@ impl Heap {
             nonempty_lists: 0,
             collection_used_bytes: 0,
         };
-        heap.plan_collection();
+        heap.schedule_collection();
         heap
     }
 
@@ -84,7 +84,7 @@ impl Heap {
     pub(super) unsafe fn resume(&self, end: usize) -> Heap {
         assert!(self.touched_bytes() <= end && end < NO_CELL, "the cells must fit into the heap");
         let mut heap = Heap { end, ..*self };
-        heap.plan_collection();
+        heap.schedule_collection();
         heap
     }
 
@@ -106,7 +106,7 @@ impl Heap {
     /// collection is due once used memory has doubled, or earlier if the heap is nearly full,
     /// because an allocation cannot wait for a collection. Only the largest free range counts as
     /// free, since the other ranges may be too small for the next allocation.
-    pub(super) fn plan_collection(&mut self) {
+    pub(super) fn schedule_collection(&mut self) {
         let mut free_bytes = self.end - self.top;
         if let Some(class) = self.nonempty_lists.checked_ilog2() {
             free_bytes = free_bytes.max(self.size(self.lists[class as usize] as Cell));

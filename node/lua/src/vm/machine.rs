@@ -318,7 +318,7 @@ unsafe extern "C" fn sandbox_plan_collection() {
     // SAFETY: A script is running.
     unsafe {
         let limits = &mut *ffi::limits();
-        (*limits.heap.cast::<Heap>()).plan_collection();
+        (*limits.heap.cast::<Heap>()).schedule_collection();
         limits.is_collection_due = false;
     }
 }

@@ -91,7 +91,7 @@ impl Slowness {
 impl Election {
     /// Called on every tick. Once per second, compares this node's round-trip time to a quorum with
     /// the one that each peer reports.
-    pub(crate) fn compare_paces(&mut self, now_us: u64, configuration: &Configuration) {
+    pub(crate) fn compare_round_trips(&mut self, now_us: u64, configuration: &Configuration) {
         if now_us < self.slowness.started_us + SECOND_US {
             return;
         }

@@ -146,7 +146,7 @@ impl Replica {
         match self.acceptor.prepare(ballot, from_slot, first_unchosen, limits) {
             PrepareReply::Promise { raised: true } => self.record_promise(ballot),
             PrepareReply::Promise { raised: false } => {
-                if self.is_promise_under_way(from, ballot) {
+                if self.is_promise_in_flight(from, ballot) {
                     return;
                 }
             }
@@ -173,7 +173,7 @@ impl Replica {
     /// True if this node's promise to `candidate` is waiting for an fsync, or is large and may
     /// still be in transit. A resent Prepare then needs no reply, because a second promise would
     /// only delay the first.
-    fn is_promise_under_way(&self, candidate: NodeId, ballot: Ballot) -> bool {
+    fn is_promise_in_flight(&self, candidate: NodeId, ballot: Ballot) -> bool {
         let sent = self.election.peers.get(&candidate).and_then(|peer| peer.sent_promise);
         let is_promise = |message: &Message| match message {
             Message::Promise { ballot: promised, .. } => *promised == ballot,

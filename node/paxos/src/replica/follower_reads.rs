@@ -76,7 +76,7 @@ impl Replica {
         let Some(leading) = self.proposer.leading() else {
             return self.reply_to_read(requester, None);
         };
-        let (ballot, slot) = (leading.ballot, self.read_point(leading.own_slot));
+        let (ballot, slot) = (leading.ballot, self.current_read_index(leading.own_slot));
         if self.holds_lease(self.now, ballot) {
             return self.reply_to_read(requester, Some(slot));
         }
@@ -86,7 +86,7 @@ impl Replica {
     /// Returns the slot that must be applied before a read that arrives now can be served. It is at
     /// least `own_slot`, this leader's first new entry, because that entry is above all writes that
     /// earlier leaders acknowledged (PITFALLS 32).
-    pub(super) fn read_point(&self, own_slot: Slot) -> Slot {
+    pub(super) fn current_read_index(&self, own_slot: Slot) -> Slot {
         let last_chosen = self.learner.first_unchosen.previous();
         last_chosen.max(rule!(ReadWaitsForOwnEntry, own_slot))
     }

@@ -227,7 +227,7 @@ impl Replica {
         for removed in &previous.removed {
             self.membership.removed_in.entry(*removed).or_insert(previous.slot);
         }
-        self.membership.removal.known_to = Tally::default();
+        self.membership.removal.confirmed_by = Tally::default();
         let (led, leader) = (self.leading(), self.leader());
         if led.is_some() {
             self.send_configuration(&previous);

@@ -16,7 +16,7 @@ pub(super) struct Removal {
     /// removed it.
     pub(super) announced_us: u64,
     /// The members that have confirmed that they have this node's removal on disk.
-    pub(super) known_to: Tally,
+    pub(super) confirmed_by: Tally,
     /// All slots below this one are chosen, according to the members' replies.
     pub(super) chosen_below: Slot,
     /// True once the event loop has been told that this node may stop.
@@ -58,7 +58,7 @@ impl Replica {
             return self.send_missing(from);
         }
         let removal = &mut self.membership.removal;
-        removal.known_to.add(from);
+        removal.confirmed_by.add(from);
         removal.chosen_below = removal.chosen_below.max(first_unchosen);
         self.announce_new_leader(from);
         self.report_removal();
@@ -78,7 +78,7 @@ impl Replica {
         // new voters accepted that slot, and each of them had made the change durable first. This
         // matters because those voters may since have been removed too, and may never reply.
         let is_later_slot_chosen = removal.chosen_below > self.configuration.slot.next();
-        let is_known = removal.known_to.reached(&self.configuration)
+        let is_known = removal.confirmed_by.reached(&self.configuration)
             || rule!(LaterSlotConfirmsRemoval, is_later_slot_chosen);
         if !required!(RemovalWaitsForQuorum, is_known) || self.released.is_some() {
             return false;

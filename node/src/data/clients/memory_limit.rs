@@ -194,7 +194,7 @@ impl ClientTable {
 
     /// Records how many more bytes a client's incomplete request needs, according to its length
     /// headers.
-    pub fn announced(&mut self, id: ClientId, bytes: usize) {
+    pub fn set_missing_bytes(&mut self, id: ClientId, bytes: usize) {
         if let Some(client) = self.get_mut(id) {
             client.memory.announced_bytes = bytes;
         }
@@ -279,7 +279,7 @@ impl ClientTable {
 
     /// Records that the client made progress. Called after bytes are sent to it, and when its
     /// connection starts closing.
-    pub fn progressed(&mut self, id: ClientId) {
+    pub fn note_activity(&mut self, id: ClientId) {
         let (now_us, clock_us) = (self.now_us, self.pressure.clock_us());
         self.update(id, |client| {
             client.memory.progress_us = now_us;

@@ -371,7 +371,7 @@ impl Client {
     }
 
     /// Discards the first `bytes` bytes of the replies after they have been sent.
-    pub fn has_sent(&mut self, bytes: usize) {
+    pub fn consume_sent(&mut self, bytes: usize) {
         let ReplyQueue { ready, frame_rest_bytes, .. } = &mut self.replies;
         if self.connection.is_upstream() {
             while *frame_rest_bytes < bytes {
@@ -389,7 +389,7 @@ impl Client {
         let mut replies = Vec::new();
         while self.has_unsent() {
             replies.extend_from_slice(self.next_write());
-            self.has_sent(self.next_write().len());
+            self.consume_sent(self.next_write().len());
         }
         replies
     }

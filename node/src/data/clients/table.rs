@@ -31,7 +31,7 @@ impl ClientTable {
         self.next_id += 1;
         let id = ClientId(self.next_id);
         self.by_id.insert(id, Client { connection: make(id.0), ..Client::default() });
-        self.progressed(id);
+        self.note_activity(id);
         id
     }
 
@@ -132,7 +132,7 @@ impl ClientTable {
     /// Closes a connection once the ready replies have been sent.
     pub(in crate::data) fn close_after_ready_replies(&mut self, id: ClientId) {
         self.change(id, |client| client.closing = true);
-        self.progressed(id);
+        self.note_activity(id);
     }
 
     /// Like [`ClientTable::close_after_ready_replies`], but waits for writes that are in a batch,
@@ -147,7 +147,7 @@ impl ClientTable {
 
     pub fn close_after_replies(&mut self, id: ClientId) {
         self.change(id, |client| client.closes_when_idle = true);
-        self.progressed(id);
+        self.note_activity(id);
     }
 
     pub(super) fn check_invariants(&self) {

@@ -89,7 +89,7 @@ impl ClientTable {
     pub fn close_upstream(&mut self, id: ClientId) {
         if rule!(UpstreamClosesInsteadOfRejecting, self.is_upstream(id)) {
             self.change(id, |client| client.close_after(b""));
-            self.progressed(id);
+            self.note_activity(id);
         }
     }
 
@@ -97,7 +97,7 @@ impl ClientTable {
     /// client, but disconnects it.
     pub fn dismiss_now(&mut self, id: ClientId) {
         self.change(id, Client::dismiss_now);
-        self.progressed(id);
+        self.note_activity(id);
     }
 
     /// Closes a connection after its replies. A gateway does not reroute the client, but
@@ -121,7 +121,7 @@ mod tests {
                 client.queue_push(&[b'x'; 1_000]);
             }
             let mut bytes = client.next_write()[..sent_bytes].to_vec();
-            client.has_sent(sent_bytes);
+            client.consume_sent(sent_bytes);
             client.dismiss_now();
             bytes.extend(client.take_replies());
             let pushes = bytes_of(&Frame::Push(&[b'x'; 1_000])).repeat(sent_bytes.div_ceil(1_005));

@@ -25,7 +25,11 @@ impl Writer {
         if self.sent_bytes < self.stops_at && node.engine.data.clients.table.has_room(self.id) {
             self.sent_bytes += READ_BYTES;
             node.engine.data.clients.table.received(self.id, self.sent_bytes % WRITE_BYTES);
-            node.engine.data.clients.table.announced(self.id, WRITE_BYTES - self.sent_bytes);
+            node.engine
+                .data
+                .clients
+                .table
+                .set_missing_bytes(self.id, WRITE_BYTES - self.sent_bytes);
             if self.sent_bytes == WRITE_BYTES {
                 node.submit(self.id, &[b"SET", b"written", &vec![b'v'; WRITE_BYTES]]);
             }
@@ -106,7 +110,7 @@ fn normal_client_never_waits_for_greedy_ones_that_reconnect() {
         for (words, reply) in
             [(&[&b"SET"[..], b"k", value.as_bytes()][..], "+OK\r\n"), (&[b"GET", b"k"], &get)]
         {
-            node.engine.data.clients.table.progressed(normal);
+            node.engine.data.clients.table.note_activity(normal);
             assert!(node.engine.data.clients.table.has_room(normal), "in tick {tick}");
             node.submit(normal, words);
             node.run_until_idle();
@@ -143,7 +147,7 @@ fn waiting_long_requests_do_not_use_up_the_share_of_short_ones() {
     let clients = &mut node.engine.data.clients;
     for (id, bytes) in waiting.into_iter().chain([(normal, 100_000)]) {
         clients.table.received(id, 1_000);
-        clients.table.announced(id, bytes);
+        clients.table.set_missing_bytes(id, bytes);
         assert_eq!(clients.table.has_room(id), id == normal);
     }
 }

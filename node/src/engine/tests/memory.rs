@@ -488,7 +488,7 @@ fn client_that_leaves_replies_unread_is_closed_after_a_time_limit() {
     for (is_closing, limit_us) in [(false, 60_000_000), (true, 10_000_000)] {
         let (mut node, id) = TestNode::single();
         let clients = &mut node.engine.data.clients;
-        clients.table.progressed(id);
+        clients.table.note_activity(id);
         if is_closing {
             clients.table.close_after_replies(id);
         }
@@ -572,7 +572,7 @@ fn slow_unauthenticated_reader_does_not_count_against_client_memory() {
         }
         assert_eq!(data.clients.table.memory.bytes(), before);
         data.clients.table.update(unauthenticated_client, |client| {
-            client.has_sent(client.next_write().len().min(100))
+            client.consume_sent(client.next_write().len().min(100))
         });
     }
 }

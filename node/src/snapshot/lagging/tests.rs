@@ -11,7 +11,7 @@ const TICK_US: u64 = 5_000;
 /// file covers no slots.
 struct Race {
     peer: LaggingPeer,
-    share: LogShare,
+    share: LogMemoryBudget,
     now_us: u64,
     file_received: u64,
     log_received: u64,
@@ -33,7 +33,7 @@ enum End {
 
 impl Race {
     fn new(log_bytes_max: u64, file_bytes: u64) -> Race {
-        let share = LogShare::new(log_bytes_max, EVERY);
+        let share = LogMemoryBudget::new(log_bytes_max, EVERY);
         let file = FileId { below: Slot(1), bytes: file_bytes, sum: 1 };
         Race {
             peer: LaggingPeer::new(0, file, 0, &share, 0),
@@ -80,7 +80,7 @@ impl Race {
             ) {
                 return Some(End::CaughtUp);
             }
-            if !self.peer.is_served {
+            if !self.peer.is_log_retained {
                 return Some(End::GivenUp);
             }
             let pace = self.share.pace(self.now_us, 0, None, self.peer.room_bytes);

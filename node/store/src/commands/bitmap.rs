@@ -68,7 +68,7 @@ fn extend(db: &mut Db<'_>, key: &[u8], length: usize) -> Outcome<bool> {
     }
     db.store.check_length(length)?;
     if !db.exists(key) {
-        db.put(Parts { form: Form::Raw, ..natural(key, b"", ExpiresAt::NEVER) })?;
+        db.put(Parts { form: Form::Raw, ..with_default_encoding(key, b"", ExpiresAt::NEVER) })?;
     }
     db.write_at(key, length - 1, &[0])?;
     Ok(true)
@@ -242,7 +242,10 @@ fn bitop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
     if result.is_empty() {
         db.delete(destination)?;
     } else {
-        db.put(Parts { form: Form::Raw, ..natural(destination, &result, ExpiresAt::NEVER) })?;
+        db.put(Parts {
+            form: Form::Raw,
+            ..with_default_encoding(destination, &result, ExpiresAt::NEVER)
+        })?;
         db.notify(Class::String, "set", destination);
     }
     reply.count(result.len());

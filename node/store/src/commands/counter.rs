@@ -41,13 +41,13 @@ fn decrby(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
 
 /// A missing key is treated as 0.
 fn counter<'a>(db: &'a mut Db<'_>, key: &'a [u8]) -> Outcome<Parts<'a>> {
-    Ok(db.string(key)?.unwrap_or(natural(key, b"0", ExpiresAt::NEVER)))
+    Ok(db.string(key)?.unwrap_or(with_default_encoding(key, b"0", ExpiresAt::NEVER)))
 }
 
 fn add(key: &[u8], by: i64, mut db: Db<'_>, reply: &mut ReplyWriter) -> Outcome {
     let Parts { value, expires, .. } = counter(&mut db, key)?;
     let sum = integer_sum(integer(value)?, by)?;
-    db.put(natural(key, sum.to_string().as_bytes(), expires))?;
+    db.put(with_default_encoding(key, sum.to_string().as_bytes(), expires))?;
     db.notify(Class::String, "incrby", key);
     reply.integer(sum);
     Ok(())
@@ -65,7 +65,7 @@ fn incrbyfloat(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) 
     let Parts { value, expires, .. } = counter(&mut db, key)?;
     let text = float_sum(float(value)?, float(by)?)?;
     db.view().spend(text.len() * DIGIT_STEPS)?;
-    db.put(Parts { form: Form::Text, ..natural(key, text.as_bytes(), expires) })?;
+    db.put(Parts { form: Form::Text, ..with_default_encoding(key, text.as_bytes(), expires) })?;
     db.notify(Class::String, "incrbyfloat", key);
     reply.bulk(text);
     Ok(())

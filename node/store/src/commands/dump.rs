@@ -171,7 +171,7 @@ fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
         STRING => {
             let value = input.string()?;
             db.store.check_length(value.len())?;
-            db.put(natural(key, &value, ExpiresAt::NEVER))?;
+            db.put(with_default_encoding(key, &value, ExpiresAt::NEVER))?;
             return Ok(());
         }
         STREAM_OF_REDIS_5 => return stream::restore(db, key, Release::Redis5, input),

@@ -52,7 +52,7 @@ impl Union {
 fn put(db: &mut Db<'_>, key: &[u8], value: &[u8]) -> Outcome {
     db.store.check_length(value.len())?;
     let expires = db.find(key).map_or(ExpiresAt::NEVER, Record::expires);
-    db.put(Parts { form: Form::Raw, ..natural(key, value, expires) })?;
+    db.put(Parts { form: Form::Raw, ..with_default_encoding(key, value, expires) })?;
     Ok(())
 }
 

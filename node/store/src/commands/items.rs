@@ -10,7 +10,7 @@ pub(super) fn at_least(min: u64, argument: &[u8], text: &'static str) -> Outcome
 }
 
 /// Parses the count argument of a pop command. Zero is allowed.
-pub(super) fn positive_count(argument: &[u8]) -> Outcome<usize> {
+pub(super) fn non_negative_count(argument: &[u8]) -> Outcome<usize> {
     at_least(0, argument, "ERR value is out of range, must be positive")
 }
 

@@ -6,7 +6,7 @@ mod labels;
 use std::ops::Range;
 
 use self::chunks::{End, List};
-use super::items::{at_least, owned_items, positive_count, signed_count};
+use super::items::{at_least, non_negative_count, owned_items, signed_count};
 use super::prelude::*;
 use super::timeout::{keys_before_timeout, timeout_ms};
 use crate::spec::{Begin, Blocks, Find};
@@ -264,7 +264,7 @@ fn pop(mut args: Args<'_>, db: Access<Db<'_>>, end: End, reply: &mut ReplyWriter
     if args.len() > 2 {
         return Err(wrong_number_of_arguments(&args));
     }
-    let (key, count) = (args.word()?, args.next().map(positive_count).transpose()?);
+    let (key, count) = (args.word()?, args.next().map(non_negative_count).transpose()?);
     pop_items(&mut db.open()?, key, end, count, reply)
 }
 

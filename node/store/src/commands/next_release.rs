@@ -11,7 +11,7 @@ pub(super) const COMMANDS: &[Spec] = &[Spec {
 
 /// `SETNEXT key`
 fn setnext(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    db.open()?.put(natural(args.word()?, b"next", ExpiresAt::NEVER))?;
+    db.open()?.put(with_default_encoding(args.word()?, b"next", ExpiresAt::NEVER))?;
     reply.ok();
     Ok(())
 }

@@ -1,7 +1,9 @@
 //! Imports and helpers shared by all modules that implement data commands.
 
 pub(super) use crate::budget::{Budget, Counted, Limit, STEP_BYTES, TREE_STEPS};
-pub(super) use crate::keyspace::{Collection, Element, ExpiresAt, Kind, Parts, Record, natural};
+pub(super) use crate::keyspace::{
+    Collection, Element, ExpiresAt, Kind, Parts, Record, with_default_encoding,
+};
 pub(super) use crate::resp::number::{integer, parse_i64};
 pub(super) use crate::resp::{Args, Reply, ReplyWriter};
 pub(super) use crate::spec::{Access, Keys, Spec, for_display, key, keys, read, write};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::items::{at_least, owned_items, positive_count};
+use super::items::{at_least, non_negative_count, owned_items};
 use super::listing::{begin_scan_reply, choose, random_count, scan_elements};
 use super::prelude::*;
 use crate::spec::{Begin, Find};
@@ -179,7 +179,7 @@ fn srandmember(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrit
 fn spop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (key, count) = (args.word()?, args.next());
     args.end()?;
-    let (count, mut db) = (count.map(positive_count).transpose()?, db.open()?);
+    let (count, mut db) = (count.map(non_negative_count).transpose()?, db.open()?);
     let view = db.view();
     let chosen = choose(view, view.collection(key, Kind::Set)?, count.unwrap_or(1) as i64)?;
     let chosen = owned_items(view, chosen.into_iter().map(|[member, _]| member))?;

@@ -235,7 +235,7 @@ fn set_with(
         false => reply.null(),
     }
     if holds {
-        db.put(natural(key, value, deadline.unwrap_or(kept)))?;
+        db.put(with_default_encoding(key, value, deadline.unwrap_or(kept)))?;
         db.notify(Class::String, "set", key);
         if let Some(deadline) = deadline {
             db.notify(Class::Generic, "expire", key);
@@ -310,7 +310,7 @@ fn msetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     }
     for [key, value] in pairs {
         let kept = if options.keep_ttl { db.find(key).map(Record::expires) } else { None };
-        db.put(natural(key, value, deadline.or(kept).unwrap_or(ExpiresAt::NEVER)))?;
+        db.put(with_default_encoding(key, value, deadline.or(kept).unwrap_or(ExpiresAt::NEVER)))?;
         // As in Redis, `expire` is emitted before `set` here, whereas `SET` emits them in the
         // opposite order.
         if deadline.is_some() {
@@ -327,7 +327,7 @@ fn msetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
 
 fn set_all<'a>(pairs: impl Iterator<Item = Element<'a>>, db: &mut Db<'_>) -> Outcome {
     for [key, value] in pairs {
-        db.put(natural(key, value, ExpiresAt::NEVER))?;
+        db.put(with_default_encoding(key, value, ExpiresAt::NEVER))?;
         db.notify(Class::String, "set", key);
     }
     Ok(())
@@ -344,7 +344,7 @@ fn append(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
             db.store.check_length(length + value.len())?;
             db.write_at(key, length, value)?;
         }
-        None => db.put(natural(key, value, ExpiresAt::NEVER))?,
+        None => db.put(with_default_encoding(key, value, ExpiresAt::NEVER))?,
     }
     db.notify(Class::String, "append", key);
     reply.count(old_length.unwrap_or(0) + value.len());
@@ -364,7 +364,7 @@ fn setrange(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> 
     }
     db.store.check_length(offset.saturating_add(value.len()))?;
     if old_length.is_none() {
-        db.put(Parts { form: Form::Raw, ..natural(key, b"", ExpiresAt::NEVER) })?;
+        db.put(Parts { form: Form::Raw, ..with_default_encoding(key, b"", ExpiresAt::NEVER) })?;
     }
     db.write_at(key, offset, value)?;
     db.notify(Class::String, "setrange", key);

@@ -71,7 +71,11 @@ pub(crate) struct Parts<'a> {
     pub(crate) expires: ExpiresAt,
 }
 
-pub(crate) fn natural<'a>(key: &'a [u8], value: &'a [u8], expires: ExpiresAt) -> Parts<'a> {
+pub(crate) fn with_default_encoding<'a>(
+    key: &'a [u8],
+    value: &'a [u8],
+    expires: ExpiresAt,
+) -> Parts<'a> {
     Parts { key, value, form: Form::Natural, expires }
 }
 
@@ -367,7 +371,7 @@ mod tests {
             (near + random.random_range(0..3) - 1).min(max)
         };
         let (mut value, mut expires) = (Vec::new(), ExpiresAt::NEVER);
-        let mut record = Record::new(natural(b"key", &value, expires));
+        let mut record = Record::new(with_default_encoding(b"key", &value, expires));
         for step in 0..1_000_u64 {
             let (copy, old_value) = (record.with(b"other", expires), value.clone());
             let length = any_length(usize::MAX);
@@ -376,8 +380,8 @@ mod tests {
             record.write_at(length, offset, &written, Form::Natural);
             value.resize(length, 0);
             value[offset..][..written.len()].copy_from_slice(&written);
-            check(&record, natural(b"key", &value, expires));
-            check(&copy, natural(b"other", &old_value, expires));
+            check(&record, with_default_encoding(b"key", &value, expires));
+            check(&copy, with_default_encoding(b"other", &old_value, expires));
             expires = ExpiresAt(step % 3);
             record = record.with(b"key", expires);
         }
@@ -387,7 +391,7 @@ mod tests {
     fn state_hash_of_a_long_string_depends_on_every_part() {
         let value: Vec<u8> = [[1; 4 * BLOCK_BYTES], [2; 4 * BLOCK_BYTES]].concat();
         let swapped: Vec<u8> = value.iter().rev().copied().collect();
-        let parts = natural(b"key", &value, ExpiresAt::NEVER);
+        let parts = with_default_encoding(b"key", &value, ExpiresAt::NEVER);
         for other in [
             Parts { key: b"other", ..parts },
             Parts { value: &swapped, ..parts },

@@ -18,7 +18,9 @@ use super::subscribers::publication;
 use super::users::UserId;
 use crate::activity::CallLog;
 use crate::budget::Budget;
-use crate::keyspace::{ExpiresAt, Kind, Publication, Record, SUBSCRIBERS, Topic, natural};
+use crate::keyspace::{
+    ExpiresAt, Kind, Publication, Record, SUBSCRIBERS, Topic, with_default_encoding,
+};
 
 /// Maximum number of steps for the events of one log entry.
 const STEPS_MAX: usize = 1 << 25;
@@ -133,7 +135,7 @@ impl Store {
 
     pub(crate) fn set_event_flags(&mut self, flags: EventFlags) {
         let value = flags.0.to_le_bytes();
-        let record = Record::new(natural(FLAGS_KEY, &value, ExpiresAt::NEVER));
+        let record = Record::new(with_default_encoding(FLAGS_KEY, &value, ExpiresAt::NEVER));
         self.keyspace.put(SUBSCRIBERS, FLAGS_KEY, record);
         self.events.flags = flags;
     }

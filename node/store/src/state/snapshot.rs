@@ -14,7 +14,8 @@ use rules::required;
 
 use super::Store;
 use crate::keyspace::{
-    Collection, DATABASES, ExpiresAt, Form, IncompleteRecord, Parts, Record, Secret, USERS, natural,
+    Collection, DATABASES, ExpiresAt, Form, IncompleteRecord, Parts, Record, Secret, USERS,
+    with_default_encoding,
 };
 
 /// The target length of a snapshot chunk. A chunk ends after the first piece that brings it to at
@@ -82,20 +83,20 @@ impl Store {
             Ok(())
         };
         for (key, value) in self.sessions.save() {
-            add(SESSIONS, natural(&key, &value, ExpiresAt::NEVER))?;
+            add(SESSIONS, with_default_encoding(&key, &value, ExpiresAt::NEVER))?;
         }
         for section in self.keyspace.key_versions.save() {
             let numbers = borsh::to_vec(&section).expect("a section is small enough to serialize");
-            add(KEY_VERSIONS, natural(b"", &numbers, ExpiresAt::NEVER))?;
+            add(KEY_VERSIONS, with_default_encoding(b"", &numbers, ExpiresAt::NEVER))?;
         }
         for (key, value) in self.long_writes.save() {
-            add(LONG_WRITE, natural(&key, value, ExpiresAt::NEVER))?;
+            add(LONG_WRITE, with_default_encoding(&key, value, ExpiresAt::NEVER))?;
         }
         for (db, table) in (0..).zip(self.keyspace.into_tables()) {
             if table.len() == 0 {
                 continue;
             }
-            add(DATABASE, natural(b"", &[db], ExpiresAt::NEVER))?;
+            add(DATABASE, with_default_encoding(b"", &[db], ExpiresAt::NEVER))?;
             table.into_tree().consume(&mut |record| {
                 let collection = match record.content() {
                     Ok(parts) => return add(parts.form.number(), parts),
@@ -103,13 +104,21 @@ impl Store {
                 };
                 add(
                     COLLECTION,
-                    natural(record.key(), &[collection.kind() as u8], record.expires()),
+                    with_default_encoding(
+                        record.key(),
+                        &[collection.kind() as u8],
+                        record.expires(),
+                    ),
                 )?;
                 let mut deadlines = collection.deadlines_from(0);
                 for [name, value] in collection.iter() {
                     add(
                         ELEMENT,
-                        natural(name, value, deadlines.next().unwrap_or(ExpiresAt::NEVER)),
+                        with_default_encoding(
+                            name,
+                            value,
+                            deadlines.next().unwrap_or(ExpiresAt::NEVER),
+                        ),
                     )?;
                 }
                 Ok(())

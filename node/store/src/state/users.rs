@@ -10,7 +10,7 @@ use std::sync::Arc;
 use borsh::{BorshDeserialize, BorshSerialize};
 
 use super::{Applying, Store};
-use crate::keyspace::{ExpiresAt, Record, USERS, natural};
+use crate::keyspace::{ExpiresAt, Record, USERS, with_default_encoding};
 use crate::permissions::{ALL_PERMISSIONS, NO_PERMISSIONS, Permissions};
 use crate::resp::{Command, CommandBuf};
 
@@ -218,7 +218,11 @@ impl Store {
 
     fn put_users_record(&mut self, key: &[u8], value: impl BorshSerialize) {
         let value = borsh::to_vec(&value).expect("a user is small enough to serialize");
-        self.keyspace.put(USERS, key, Record::new(natural(key, &value, ExpiresAt::NEVER)));
+        self.keyspace.put(
+            USERS,
+            key,
+            Record::new(with_default_encoding(key, &value, ExpiresAt::NEVER)),
+        );
     }
 
     /// Parses the user records. Returns `None` if any of them is invalid.

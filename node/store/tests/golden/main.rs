@@ -39,11 +39,11 @@ fn every_build_computes_the_recorded_results_of_all_commands() {
     for version in STORE_VERSION_OLDEST..=STORE_VERSION_NEWEST {
         let mut run = Run::new(version);
         for (name, recorded) in read(version) {
-            let today =
+            let current =
                 if name == TABLE { run.table(&recorded) } else { run.log(&name, &recorded) };
-            if run.records && run.differences.is_empty() && today != recorded {
+            if run.records && run.differences.is_empty() && current != recorded {
                 fs::create_dir_all(directory(version)).unwrap();
-                fs::write(directory(version).join(name), today).unwrap();
+                fs::write(directory(version).join(name), current).unwrap();
             }
         }
         run.assert_no_differences();
@@ -56,17 +56,18 @@ fn log_of_a_released_version_is_never_rewritten() {
     for version in STORE_VERSION_OLDEST..=STORE_VERSION_NEWEST {
         let mut files = read(version);
         files.remove(ADDED);
-        let today = digest(String::from_iter(files.into_values()).as_bytes());
+        let current = digest(String::from_iter(files.into_values()).as_bytes());
         match released_digest(version) {
             Some(released) => assert!(
-                today == released,
-                "store version {version} is released, but its files have changed (digest {today}). \
-                 Restore node/store/tests/golden/{version} from git, and add new lines to {ADDED}"
+                current == released,
+                "store version {version} is released, but its files have changed (digest \
+                 {current}). Restore node/store/tests/golden/{version} from git, and add new lines \
+                 to {ADDED}"
             ),
             None => assert!(
                 version == STORE_VERSION_NEWEST,
-                "the log of store version {version} must be final: add ({version}, \"{today}\") to \
-                 RELEASED in node/store/tests/golden/main.rs"
+                "the log of store version {version} must be final: add ({version}, \"{current}\") \
+                 to RELEASED in node/store/tests/golden/main.rs"
             ),
         }
     }
@@ -120,7 +121,7 @@ impl Run {
 
     /// Applies a file, and returns it with the results of this build.
     fn log(&mut self, name: &str, text: &str) -> String {
-        let mut today = String::new();
+        let mut current = String::new();
         let mut node = Node::new(self.version);
         // Report only the first difference in each section, because later ones are usually
         // consequences of it.
@@ -131,7 +132,7 @@ impl Run {
                 section_differs = false;
             }
             if line.is_empty() || line.starts_with('#') {
-                writeln!(today, "{line}").unwrap();
+                writeln!(current, "{line}").unwrap();
                 continue;
             }
             let location = format!("node/store/tests/golden/{}/{name}:{number}", self.version);
@@ -147,18 +148,18 @@ impl Run {
                 let changes = entry::changes(recorded, &results);
                 self.differences.push(format!("{location}: {requests}\n{changes}"));
             }
-            writeln!(today, "{requests}{ARROW}{results}").unwrap();
+            writeln!(current, "{requests}{ARROW}{results}").unwrap();
         }
-        today
+        current
     }
 
     /// Formats the command table and compares it with `recorded`. Includes every property that
     /// decides whether a logged command is executed: for a given user, from a script, in a full
     /// store, or in a gateway's chunk.
     fn table(&mut self, recorded: &str) -> String {
-        let mut today = format!("{CHUNK_LIMITS:?}\n");
+        let mut current = format!("{CHUNK_LIMITS:?}\n");
         for spec in specs(self.version) {
-            write!(today, "{} {}", spec.name, spec.arity).unwrap();
+            write!(current, "{} {}", spec.name, spec.arity).unwrap();
             for (holds, word) in [
                 (spec.is_read(), "reads"),
                 (spec.is_write(), "writes"),
@@ -168,19 +169,19 @@ impl Run {
                 (spec.needs_no_permissions, "norights"),
             ] {
                 if holds {
-                    write!(today, " {word}").unwrap();
+                    write!(current, " {word}").unwrap();
                 }
             }
             let categories = Vec::from_iter(spec.categories.names()).join(" @");
             let keys = Vec::from_iter(spec.keys.iter().map(|keys| keys.access)).join(", ");
-            writeln!(today, " @{categories} {:?} [{keys}]", spec.key_range()).unwrap();
+            writeln!(current, " @{categories} {:?} [{keys}]", spec.key_range()).unwrap();
         }
-        let [old, new] = [recorded, &today].map(|text| BTreeSet::from_iter(text.lines()));
+        let [old, new] = [recorded, &current].map(|text| BTreeSet::from_iter(text.lines()));
         for line in old.symmetric_difference(&new).filter(|_| !self.rewrites) {
             let side = if old.contains(line) { "recorded" } else { "now" };
             self.differences.push(format!("{TABLE}, {side}: {line}\n"));
         }
-        today
+        current
     }
 
     fn assert_no_differences(&self) {

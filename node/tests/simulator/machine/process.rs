@@ -256,7 +256,7 @@ impl Process {
         // A real node exposes these counters on its HTTP endpoints. The simulator adds them to its
         // coverage counters instead.
         result.counts = std::mem::take(&mut self.node.counts);
-        result.throttles = self.snapshots.throttled_for().next().is_some();
+        result.throttles = self.snapshots.peers_causing_throttle().next().is_some();
         result.frames = std::mem::take(&mut self.outbox.frames.borrow_mut());
         self.effects = effects;
         result

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use redis_client::resp::Reply;
-use redis_client::{Client, CommandResult, Connection, Lost, Target};
+use redis_client::{Client, CommandResult, Connection, ConnectionError, Target};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -137,7 +137,7 @@ impl Shared {
         node: usize,
         mut connection: Connection,
         since_ns: &mut u64,
-    ) -> Result<(), Lost> {
+    ) -> Result<(), ConnectionError> {
         connection.keep_alive()?;
         let route = route_to(node);
         let stay = Duration::from_millis(actor.stay_ms);
@@ -162,7 +162,7 @@ impl Shared {
                             None => *since_ns = self.routes.now_ns(),
                         }
                     }
-                    Ok(Err(Lost::Silent(_))) => {}
+                    Ok(Err(ConnectionError::Silent(_))) => {}
                     Ok(Err(lost)) => return Err(lost),
                     Err(_) if self.may_leave(actor, route) => return Ok(()),
                     Err(_) => leaves_at += stay,

@@ -209,7 +209,7 @@ fn inject_faults(
             if is_single { "" } else { ", which clients may notice" }
         ));
         assert!(
-            evidence.iter().all(|seen| seen.acted),
+            evidence.iter().all(|seen| seen.had_effect),
             "unknown: {faults:?} had no visible effect"
         );
         let do_all_run = fleet.running.iter().all(|id| fleet.process(*id).is_some());

@@ -73,8 +73,8 @@ mod long_runs {
     }
 }
 
-fn install_upgrade_and_restart(kinds: &[HostKind], breaks: Interruptions) {
-    let Some(net) = SafetyNet::new("broken", &kinds[..3], breaks) else { return };
+fn install_upgrade_and_restart(kinds: &[HostKind], interruptions: Interruptions) {
+    let Some(net) = SafetyNet::new("broken", &kinds[..3], interruptions) else { return };
     net.first_up();
     net.hosts.check_kinds();
     let old = net.hosts.release_of("n1");
@@ -88,8 +88,8 @@ fn install_upgrade_and_restart(kinds: &[HostKind], breaks: Interruptions) {
 /// Interrupts `member replace` at each step. After each interruption, the cluster must have three
 /// running voters. The new node must be unable to start until it is a member, because a non-member
 /// would not be notified of member removals. Its disk must be formatted only once.
-fn replace_a_member(kinds: &[HostKind], breaks: Interruptions) {
-    let Some(net) = SafetyNet::new("swap", kinds, breaks) else { return };
+fn replace_a_member(kinds: &[HostKind], interruptions: Interruptions) {
+    let Some(net) = SafetyNet::new("swap", kinds, interruptions) else { return };
     let hosts = &net.hosts;
     hosts.ctl(&["up"]).expect(0);
     hosts.add_to_inventory("n4");
@@ -128,8 +128,8 @@ fn replace_a_member(kinds: &[HostKind], breaks: Interruptions) {
     hosts.ctl(&["debug", "audit"]).expect(0).prints("member replace n1 n4");
 }
 
-fn restore_and_recover(kinds: &[HostKind], breaks: Interruptions) {
-    let Some(net) = SafetyNet::new("again", &kinds[..3], breaks) else { return };
+fn restore_and_recover(kinds: &[HostKind], interruptions: Interruptions) {
+    let Some(net) = SafetyNet::new("again", &kinds[..3], interruptions) else { return };
     let hosts = &net.hosts;
     hosts.ctl(&["up"]).expect(0);
     net.check_writes();
@@ -159,14 +159,18 @@ fn restore_and_recover(kinds: &[HostKind], breaks: Interruptions) {
 
 struct SafetyNet {
     hosts: MixedHosts,
-    breaks: Interruptions,
+    interruptions: Interruptions,
     /// The number of acknowledged writes. Each one added a number to the set `written`.
     writes: Cell<usize>,
 }
 
 impl SafetyNet {
-    fn new(purpose: &str, kinds: &[HostKind], breaks: Interruptions) -> Option<SafetyNet> {
-        Some(SafetyNet { hosts: MixedHosts::new(purpose, kinds)?, breaks, writes: Cell::new(0) })
+    fn new(purpose: &str, kinds: &[HostKind], interruptions: Interruptions) -> Option<SafetyNet> {
+        Some(SafetyNet {
+            hosts: MixedHosts::new(purpose, kinds)?,
+            interruptions,
+            writes: Cell::new(0),
+        })
     }
 
     /// Interrupts the command at each step, and calls `check` after each interruption. Returns the
@@ -179,12 +183,13 @@ impl SafetyNet {
     ) -> CommandOutput {
         let (site, inventory) = (self.hosts.site(), &self.hosts.releases.inventory);
         let mut count = 0;
-        let output = site.interrupt_at_each_step(inventory, args, self.breaks, |how, step| {
-            show(&format!("{}: {how:?} at `{step}`", args[0]));
-            count += 1;
-            check();
-        });
-        let count_min = self.breaks.iter().cycle().take(steps_min).flatten().count();
+        let output =
+            site.interrupt_at_each_step(inventory, args, self.interruptions, |how, step| {
+                show(&format!("{}: {how:?} at `{step}`", args[0]));
+                count += 1;
+                check();
+            });
+        let count_min = self.interruptions.iter().cycle().take(steps_min).flatten().count();
         assert!(count >= count_min, "{args:?} was interrupted only {count} times: {output:?}");
         output
     }

@@ -10,7 +10,7 @@ const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 100.0;
 /// The bottom of the logarithmic latency axis.
 const LATENCY_MS_MIN: f64 = 0.1;
-const POWERS: f64 = 5.0;
+const LATENCY_DECADES: f64 = 5.0;
 /// Maximum number of points per line. Longer runs are downsampled.
 const POINTS_MAX: usize = 400;
 
@@ -44,7 +44,7 @@ impl Report {
                 div.panel {
                     h3 { "Latency (99th percentile)" }
                     @for (text, power) in [("1 s", 4.0), ("100 ms", 3.0), ("10 ms", 2.0), ("1 ms", 1.0)] {
-                        span.scale style=(format!("top:{}%", 100.0 * (1.0 - power / POWERS))) { (text) }
+                        span.scale style=(format!("top:{}%", 100.0 * (1.0 - power / LATENCY_DECADES))) { (text) }
                     }
                     svg viewBox="0 0 1000 100" preserveAspectRatio="none" role="img" {
                         title { "Latency over time, on a logarithmic scale. Faults are shaded." }
@@ -144,8 +144,8 @@ impl Report {
                 svg_command = 'M';
                 continue;
             };
-            let powers_above_min = (ms / LATENCY_MS_MIN).log10().clamp(0.0, POWERS);
-            let y = HEIGHT * (1.0 - powers_above_min / POWERS);
+            let powers_above_min = (ms / LATENCY_MS_MIN).log10().clamp(0.0, LATENCY_DECADES);
+            let y = HEIGHT * (1.0 - powers_above_min / LATENCY_DECADES);
             path += &format!("{svg_command}{} {y:.1}", self.x(sample.at_s));
             svg_command = 'L';
         }

@@ -134,7 +134,7 @@ impl<'a> StreamEditor<'a, '_> {
     }
 
     /// Allocates an internal ID for a group or consumer. IDs are never reused within a stream.
-    pub(super) fn new_number(&mut self) -> Outcome<u64> {
+    pub(super) fn allocate_id(&mut self) -> Outcome<u64> {
         let mut header = self.view().header()?;
         header.last_number = header.last_number.wrapping_add(1);
         self.set_header(header)?;
@@ -174,7 +174,7 @@ impl<'a> StreamEditor<'a, '_> {
             Some(consumer) => Consumer { seen_ms, ..consumer },
             None => {
                 self.has_new_consumer = true;
-                let number = self.new_number()?;
+                let number = self.allocate_id()?;
                 self.set(&Section::ConsumerNames.of(number), name)?;
                 Consumer { number, seen_ms, active_ms: NEVER }
             }

@@ -83,7 +83,7 @@ pub(super) fn create(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
         if stream.group(name)?.is_some() {
             return Err(error("BUSYGROUP Consumer Group name already exists"));
         }
-        let number = editor.new_number()?;
+        let number = editor.allocate_id()?;
         reply.ok();
         editor.set_group(name, Group { number, last_id, entries_read })
     })

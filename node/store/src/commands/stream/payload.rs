@@ -257,7 +257,7 @@ impl Builder<'_, '_> {
         };
         let group = self.edit(|editor| {
             require(editor.view().group(&name)?.is_none())?;
-            let group = Group { number: editor.new_number()?, last_id, entries_read };
+            let group = Group { number: editor.allocate_id()?, last_id, entries_read };
             editor.set_group(&name, group)?;
             Ok(group)
         })?;

@@ -43,7 +43,7 @@ impl Groups {
     }
 
     /// Returns the ID up to which all groups have read.
-    pub(super) fn read_id(&self) -> Id {
+    pub(super) fn min_delivered_id(&self) -> Id {
         self.0.iter().map(|group| group.last_id).min().unwrap_or(Id::MAX)
     }
 

@@ -171,7 +171,7 @@ impl Trim {
             Threshold::MinId(id) => (header.len, id.previous().unwrap_or(Id::ZERO)),
         };
         let (count_max, highest_id) =
-            (surplus.min(self.count_max()), highest_id.min(groups.read_id()));
+            (surplus.min(self.count_max()), highest_id.min(groups.min_delivered_id()));
         let mut removed = 0;
         while removed < count_max {
             let count = ENTRIES_MAX.min(count_max - removed);

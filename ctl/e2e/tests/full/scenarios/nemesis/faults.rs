@@ -33,19 +33,19 @@ fn second_faults(fault: Fault) -> &'static [Fault] {
 
 /// An observation, and whether it proves that the fault had an effect.
 pub(crate) struct Evidence {
-    pub(crate) acted: bool,
+    pub(crate) had_effect: bool,
     pub(crate) what: String,
 }
 
 impl Evidence {
-    pub(crate) fn of(acted: bool, what: String) -> Evidence {
-        Evidence { acted, what }
+    pub(crate) fn of(had_effect: bool, what: String) -> Evidence {
+        Evidence { had_effect, what }
     }
 }
 
 impl fmt::Display for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", if self.acted { "" } else { "NOT PROVEN: " }, self.what)
+        write!(f, "{}{}", if self.had_effect { "" } else { "NOT PROVEN: " }, self.what)
     }
 }
 
@@ -184,8 +184,8 @@ impl Fleet {
                 signal(process, Signal::CONT);
                 self.paused.remove(&node);
                 let resumed = within(SOON, || (state_of(process) != Some('T')).then_some(()));
-                let acted = state == Some('T') && resumed.is_some();
-                vec![Evidence::of(acted, format!("n{node} was paused and resumed"))]
+                let had_effect = state == Some('T') && resumed.is_some();
+                vec![Evidence::of(had_effect, format!("n{node} was paused and resumed"))]
             }
             Active::Full { nodes, all } => self.free_space(&nodes, all),
             Active::Chaos(node) => vec![self.heal(node)],
@@ -199,10 +199,10 @@ impl Fleet {
         }
         let gone = |node: &u32| self.process(*node).is_none() && self.is_connection_refused(*node);
         let ended = within(SOON, || nodes.iter().all(gone).then_some(()));
-        let acted = processes.iter().all(Option::is_some) && ended.is_some();
+        let had_effect = processes.iter().all(Option::is_some) && ended.is_some();
         let evidence = format!("{nodes:?}: processes {processes:?} are gone, connections refused");
         self.running.retain(|node| !nodes.contains(node));
-        (Active::Killed(nodes), vec![Evidence::of(acted, evidence)])
+        (Active::Killed(nodes), vec![Evidence::of(had_effect, evidence)])
     }
 
     /// Kills a voter, corrupts a byte of its oldest segment, and restarts it. It must repair the
@@ -256,8 +256,9 @@ impl Fleet {
         let mut evidence = Vec::new();
         for node in &nodes {
             let output = self.fill_disk(*node);
-            let acted = output.contains("No space left");
-            evidence.push(Evidence::of(acted, format!("no space left on the disk of n{node}")));
+            let had_effect = output.contains("No space left");
+            evidence
+                .push(Evidence::of(had_effect, format!("no space left on the disk of n{node}")));
         }
         (Active::Full { nodes, all }, evidence)
     }
@@ -354,8 +355,8 @@ impl Fleet {
         let within = Duration::from_millis(300);
         let tried = TcpStream::connect_timeout(&self.all[&node].client(), within);
         let silent = tried.is_err_and(|error| error.kind() == ErrorKind::TimedOut);
-        let acted = silent && self.process(node).is_some();
-        Evidence::of(acted, format!("n{node} is running, and connecting to it times out"))
+        let had_effect = silent && self.process(node).is_some();
+        Evidence::of(had_effect, format!("n{node} is running, and connecting to it times out"))
     }
 }
 
