@@ -189,8 +189,8 @@ mod tests {
     }
 
     fn summarize(merged: &[PastEvent]) -> Vec<(u64, EventKind, &str)> {
-        let summarize = |past: &PastEvent| past.ago_ms / 1_000;
-        merged.iter().map(|past| (summarize(past), past.event.kind, &*past.event.node)).collect()
+        let age_seconds = |past: &PastEvent| past.ago_ms / 1_000;
+        merged.iter().map(|past| (age_seconds(past), past.event.kind, &*past.event.node)).collect()
     }
 
     #[test]

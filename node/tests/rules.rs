@@ -125,8 +125,8 @@ fn write_tasks(below: u64, value: &[u8], configuration: Configuration) -> Vec<Sn
     })]
 }
 
-fn work(files: &mut Files, write_tasks: Vec<SnapshotTask>) -> Vec<Done> {
-    write_tasks.into_iter().filter_map(|task| files.work(task)).collect()
+fn work(files: &mut Files, tasks: Vec<SnapshotTask>) -> Vec<Done> {
+    tasks.into_iter().filter_map(|task| files.work(task)).collect()
 }
 
 /// PITFALLS 6: a node reads back each new snapshot file, and renames it to its final name only if

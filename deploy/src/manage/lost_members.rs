@@ -269,11 +269,11 @@ fn evaluate<'a>(
         let mut found_down_count = 0;
         for reports in by_machine.into_values() {
             let accepted = reports.iter().find(|report| report.response.is_some());
-            let http_response = reports.iter().find(|report| report.address == member.http);
-            let http_response = http_response.and_then(|http_response| {
-                Some((*http_response, previous.identify(http_response.response.as_ref()?)))
+            let http_report = reports.iter().find(|report| report.address == member.http);
+            let http_report = http_report.and_then(|http_report| {
+                Some((*http_report, previous.identify(http_report.response.as_ref()?)))
             });
-            match (http_response, accepted) {
+            match (http_report, accepted) {
                 (Some((report, Listener::Member)), _) => {
                     return Err((&member.name, report, Listener::Member));
                 }

@@ -29,7 +29,7 @@
 //! #[cfg(debug_assertions)]
 //! mod rule;
 //! #[cfg(debug_assertions)]
-//! pub use rule::{Strategy, break_rules, broken_rules};
+//! pub use rule::{Rule, break_rules, broken_rules};
 //!
 //! // rule.rs
 //! rules::names! {
@@ -39,7 +39,7 @@
 //! }
 //! ```
 //!
-//! `break_rules(&[Strategy::PromiseNeverGoesBack])` breaks this rule on the calling thread until
+//! `break_rules(&[Rule::PromiseNeverGoesBack])` breaks this rule on the calling thread until
 //! the next call to `break_rules`. A rule's name states an invariant that holds unless the rule is
 //! broken. Code running with a broken rule is called a mutant.
 
@@ -49,10 +49,7 @@
 ///
 /// If a test breaks the rule, the expression is not evaluated. The result is then the default value
 /// of its type (false, `None`, 0, no action), or the value after `instead_of`.
-#[expect(
-    clippy::crate_in_macro_def,
-    reason = "`Strategy` belongs to the crate that uses the macro"
-)]
+#[expect(clippy::crate_in_macro_def, reason = "`Rule` belongs to the crate that uses the macro")]
 #[macro_export]
 macro_rules! rule {
     ($rule:ident, $value:expr, instead_of = $wrong:expr $(,)?) => {{

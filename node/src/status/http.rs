@@ -359,8 +359,8 @@ mod tests {
 
     /// Sends a request and returns the response's status code and body.
     fn fetch(pages: &Arc<Endpoints>, from: &str, method: &str, path: &str) -> (u16, String) {
-        let respond = block_on(pages.respond(from.parse().unwrap(), request(method, path, &[])));
-        (respond.status, respond.body)
+        let response = block_on(pages.respond(from.parse().unwrap(), request(method, path, &[])));
+        (response.status, response.body)
     }
 
     fn ready() -> NodeStatus {
@@ -434,8 +434,8 @@ mod tests {
         let pages = pages(&[]);
         let fetch_with_hosts = |hosts: &[&str], path: &str| {
             let request = request("GET", path, hosts);
-            let respond = block_on(pages.respond("127.0.0.1".parse().unwrap(), request));
-            (respond.status, respond.body)
+            let response = block_on(pages.respond("127.0.0.1".parse().unwrap(), request));
+            (response.status, response.body)
         };
         assert_eq!(fetch_with_hosts(&["n1.example:7381"], "/metrics").0, 200, "during loading");
         let member = Member {
@@ -530,9 +530,9 @@ mod tests {
         let pages = pages(&[]);
         pages.latest_status.store(ready());
         tokio::time::advance(Duration::from_millis(2_001)).await;
-        let respond =
+        let response =
             pages.respond(OUTSIDER.parse().unwrap(), request("GET", "/healthz", &[])).await;
-        assert_eq!(respond, HttpResponse::plain(503, "the event loop has not run for 2001 ms\n"));
+        assert_eq!(response, HttpResponse::plain(503, "the event loop has not run for 2001 ms\n"));
     }
 
     #[tokio::test(start_paused = true)]

@@ -217,8 +217,8 @@ impl Follower {
     }
 
     /// Receives a part of a peer's snapshot. The part may contain arbitrary bytes.
-    pub fn receive_part(&mut self, receive_part: TransferMessage) {
-        self.snapshots.received(NOW, NodeId(1), receive_part, &self.node.replica, &NullSender);
+    pub fn receive_part(&mut self, part: TransferMessage) {
+        self.snapshots.received(NOW, NodeId(1), part, &self.node.replica, &NullSender);
     }
 
     /// Returns the first unapplied slot, and the hash of the state before it.

@@ -167,8 +167,8 @@ impl Simulation {
     pub(super) fn count_done(&mut self, node: NodeId, done: &Done) {
         let (rare, text) = match done {
             Done::Written { below, .. } => (Rare::SnapshotWritten, format!("written {below}")),
-            Done::RestoredState { file: run_file_task, .. } => {
-                (Rare::SnapshotInstalled, format!("installed {}", run_file_task.below))
+            Done::RestoredState { file, .. } => {
+                (Rare::SnapshotInstalled, format!("installed {}", file.below))
             }
             Done::WriteFailed { error, .. }
             | Done::ReceiveFailed { error, .. }

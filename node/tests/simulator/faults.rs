@@ -117,8 +117,8 @@ impl Simulation {
         let connections = machine.kill();
         self.coverage.count(Rare::Killed);
         self.trace(|| format!("{node} is killed"));
-        let draw_downtime_us = self.draw_downtime_us();
-        self.on_exit(node, connections, draw_downtime_us);
+        let downtime_us = self.draw_downtime_us();
+        self.on_exit(node, connections, downtime_us);
     }
 
     pub(super) fn power_cut(&mut self, node: NodeId) {
@@ -131,8 +131,8 @@ impl Simulation {
         let connections = machine.crash(seed);
         self.coverage.count(Rare::PowerCut);
         self.trace(|| format!("{node} loses power"));
-        let draw_downtime_us = self.draw_downtime_us();
-        self.on_exit(node, connections, draw_downtime_us);
+        let downtime_us = self.draw_downtime_us();
+        self.on_exit(node, connections, downtime_us);
     }
 
     fn count_interrupted(&mut self, node: NodeId) {

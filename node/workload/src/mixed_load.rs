@@ -392,9 +392,8 @@ impl Worker {
         if let [Some(before), Some(new), Some(after)] = [0, 1, 3].map(|at| number(&results[at]))
             && !(before < new && new <= after)
         {
-            let impossible_replies =
-                format!("the pipeline GET, INCR, GET got {before}, {new}, {after}");
-            lock(&self.shared.impossible_replies).push(impossible_replies);
+            let description = format!("the pipeline GET, INCR, GET got {before}, {new}, {after}");
+            lock(&self.shared.impossible_replies).push(description);
         }
         for ((key, action), result) in steps.into_iter().zip(results) {
             self.record(key, action, invoked_ns, result);
@@ -495,9 +494,8 @@ impl Worker {
             CommandResult::Done(reply) => match commands::response(&key, &action, &reply) {
                 Some(response) => Outcome::Ok(response),
                 None => {
-                    let impossible_replies =
-                        format!("{action:?} on {key:?} got the reply {reply:?}");
-                    lock(&self.shared.impossible_replies).push(impossible_replies);
+                    let description = format!("{action:?} on {key:?} got the reply {reply:?}");
+                    lock(&self.shared.impossible_replies).push(description);
                     Outcome::Unknown
                 }
             },

@@ -271,7 +271,7 @@ fn data_side_files_have_no_call_cycles() {
         "blocking",
         "clients",
         "reply_cache",
-        "messages",
+        "pubsub",
         "monitors",
         "reads",
         "tracking",

@@ -169,8 +169,8 @@ impl LongWrites {
     }
 }
 
-fn serialize_numbers(serialize_numbers: impl BorshSerialize) -> Vec<u8> {
-    borsh::to_vec(&serialize_numbers).expect("serializing integers cannot fail")
+fn serialize_numbers(numbers: impl BorshSerialize) -> Vec<u8> {
+    borsh::to_vec(&numbers).expect("serializing integers cannot fail")
 }
 
 #[cfg(test)]

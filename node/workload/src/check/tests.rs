@@ -356,7 +356,7 @@ fn by_brute_force(operations: &[Operation]) -> bool {
                 Action::Set(value) => (Response::Stored, Some(value.clone())),
                 Action::Get => (Response::Value(state.clone()), state.clone()),
                 Action::Del => (Response::Number(i64::from(state.is_some())), None),
-                _ => unreachable!("`honest` generates no other actions"),
+                _ => unreachable!("`correct_history` generates no other actions"),
             };
             let fits = match &next.outcome {
                 Outcome::Ok(seen) => *seen == response,

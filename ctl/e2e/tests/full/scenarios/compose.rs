@@ -171,7 +171,7 @@ fn containers_elect_a_new_leader_when_the_leader_is_killed() {
 
     project.documented("make down").expect(0);
     assert_eq!(project.left(), "", "a container or network was left behind");
-    project.documented("make show").expect(0).prints("no containers here: make up");
+    project.documented("make show").expect(0).prints("there are no containers");
     if rustix::process::geteuid().is_root() {
         let mut route = Command::new("ip");
         route.args(["route", "get", &format!("{}.11", project.network)]);

@@ -33,7 +33,7 @@ fn attacker_on_a_host_cannot_compromise_the_operators_machine() {
 
     // From now on, every command on the host first produces endless output.
     fs::write(site.lab.dir().join("hosts/n1/disk/root/.bashrc"), "cat /dev/zero\n").unwrap();
-    site.ctl(inventory, &["up", "--dry-run"]).expect(3).prints("than 256 KiB");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(3).prints("exceeds 256 KiB");
 }
 
 fn node_status(site: &Site, host: &str) -> serde_json::Value {

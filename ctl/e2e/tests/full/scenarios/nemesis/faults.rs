@@ -264,9 +264,9 @@ impl Fleet {
     }
 
     fn fill_disk(&self, node: u32) -> String {
-        let fill_disk =
+        let command =
             format!("dd if=/dev/zero of=$(mktemp {DISK}/filler.XXXXXX) bs=16k 2>&1 || true");
-        self.shell(&self.all[&node].host, &fill_disk)
+        self.shell(&self.all[&node].host, &command)
     }
 
     /// Waits until the nodes notice that their disks are full, then frees the space and waits until

@@ -88,12 +88,12 @@ impl Fleet {
         let all = BTreeMap::new();
         let (placed, running, paused) = Default::default();
         let mut fleet = Fleet { site, runtime, rng, uuid, all, placed, running, paused };
-        let run_cli =
+        let node_binary =
             std::env::var_os("NEMESIS_NODE").map_or_else(node_with_test_hooks, PathBuf::from);
         for host in fleet.site.lab.host_names() {
             let place = fleet.opt(&host).join("paxos-node");
-            if std::fs::hard_link(&run_cli, &place).is_err() {
-                std::fs::copy(&run_cli, &place).expect("copy the node binary to the host");
+            if std::fs::hard_link(&node_binary, &place).is_err() {
+                std::fs::copy(&node_binary, &place).expect("copy the node binary to the host");
             }
             let mount =
                 format!("mkdir -p {DISK} && mount -t tmpfs -o size={DISK_MIB}m,mode=755 d {DISK}");
