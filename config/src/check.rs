@@ -88,7 +88,8 @@ pub(crate) fn behaviour(behaviour: &Behaviour, table: &Spanned, findings: &Findi
                 "silence_jitter_ms = {silence_jitter_ms} is more than four times silence_ms = \
                  {silence_ms}"
             ),
-            "the jitter only prevents simultaneous elections: a third of silence_ms is enough"
+            "such a large jitter only delays failover: a third of silence_ms is enough to prevent \
+             simultaneous elections"
                 .to_owned(),
         );
     }

@@ -176,7 +176,7 @@ settings!(MemberConfig {
 
 /// Returns a parser for a hex value of `digits` digits, as printed by `paxos-node identity`.
 fn identity(digits: usize) -> impl Fn(&str) -> Parsed<String> {
-    let tell_source = |why| format!("{why}; `paxos-node identity` prints them");
+    let tell_source = |why| format!("{why}; `paxos-node identity` prints the value");
     move |text| validate::hex(digits)(text).map_err(tell_source)
 }
 

@@ -319,7 +319,7 @@ fn members_are_checked_against_each_other() {
     16 | incarnation = "xyz"
        |               ^^^^^
        |
-       = hint: use 16 lowercase hex digits; `paxos-node identity` prints them
+       = hint: use 16 lowercase hex digits; `paxos-node identity` prints the value
 
     error: `public_key` of n1 has a value that is already used
       --> members.toml:17:14

@@ -6,7 +6,7 @@
 //! |---|---|---|---|
 //! | settings | [`crate::artifacts::render::node_toml`] | [`settings`] | [`settings`] |
 //! | is healthy when | all nodes have caught up | it reaches a node | its processes are running |
-//! | may restart if | the quorum is kept | it keeps its clients, or has none | its alert settings are valid |
+//! | may restart if | quorum is maintained | it keeps its clients, or has none | its alert settings are valid |
 
 pub mod report;
 pub mod settings;

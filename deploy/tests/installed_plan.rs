@@ -85,7 +85,7 @@ fn second_rollback_finishes_the_interrupted_one() {
     insta::assert_snapshot!(steps(&world), @r"
     ~     wait for a leader and for all nodes to catch up
     ~ n1  confirm the release and settings that the node is running
-    ! the current release stays on n2,n3. To roll back there too, run `paxosctl rollback -n n2,n3`
+    ! the current release remains installed on n2,n3. To roll back there too, run `paxosctl rollback -n n2,n3`
     ");
     // If only n2 is selected, the plan also confirms n1's deployment. Otherwise, n1 could restart
     // at the same time as n2.
@@ -106,7 +106,7 @@ fn second_rollback_finishes_the_interrupted_one() {
     + n1  start the node
     ~     wait for a leader and for all nodes to catch up
     ~ n1  confirm the release and settings that the node is running
-    ! the current release stays on n2,n3. To roll back there too, run `paxosctl rollback -n n2,n3`
+    ! the current release remains installed on n2,n3. To roll back there too, run `paxosctl rollback -n n2,n3`
     ");
 }
 
@@ -137,7 +137,7 @@ fn rollback_compares_releases_across_architectures() {
     insta::assert_snapshot!(steps(&world), @r"
     ~ n3  select the previous release bbbbbbbbbbbb and its settings instead of cccccccccccc
     ~ n3  restart the node
-    ! the current release stays on n1,n2. To roll back there too, run `paxosctl rollback -n n1,n2`
+    ! the current release remains installed on n1,n2. To roll back there too, run `paxosctl rollback -n n1,n2`
     ");
     world.of(3).previous = None;
     assert!(roll_back(&world).unwrap_err().to_string().contains("different releases"));
@@ -170,7 +170,7 @@ fn rollback_shows_its_steps_or_is_rejected() {
     ~ n3        confirm the release and settings that the node is running
     ~ n1        restart the node
     ~ n2        restart the node
-    Plan: 3 hosts to update, 0 hosts to add, 2 nodes to restart, 0 leadership transfers. The quorum is kept at every step (at least 2 of 3 voters running).
+    Plan: 3 hosts to update, 0 hosts to add, 2 nodes to restart, 0 leadership transfers. Quorum is maintained at every step (at least 2 of 3 voters running).
     ");
     // The replicated log already records n1's new port. Rolling back n1's settings must be
     // rejected, because n1 would then listen on the old port, where the other nodes could not reach

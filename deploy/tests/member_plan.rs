@@ -153,7 +153,7 @@ fn a_bare_host_becomes_a_voter() {
     ~ n4  wait until the node has caught up
     + n4  promote the node to voter
     ~ n4  save the inventory on the host
-    Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterward, the cluster can tolerate losing 1 of them. The quorum is kept at every step.
+    Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterward, the cluster can tolerate losing 1 of them. Quorum is maintained at every step.
     ");
 }
 
@@ -168,13 +168,13 @@ fn interrupted_addition_continues_with_the_remaining_steps() {
     + n4  add the node to the cluster as a learner
     ~ n4  wait until the node has caught up
     + n4  promote the node to voter
-    Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterward, the cluster can tolerate losing 1 of them. The quorum is kept at every step.
+    Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterward, the cluster can tolerate losing 1 of them. Quorum is maintained at every step.
     ");
     let voter = MemberRole::Voter;
     members(&mut world, &[(1, voter), (2, voter), (3, voter), (4, MemberRole::Learner)]);
     insta::assert_snapshot!(text(&add(&world, "n4").unwrap()), @r"
     + n4  promote the node to voter
-    Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterward, the cluster can tolerate losing 1 of them. The quorum is kept at every step.
+    Plan: change the voters from n1, n2, n3 to n1, n2, n3, n4. Afterward, the cluster can tolerate losing 1 of them. Quorum is maintained at every step.
     ");
     members(&mut world, &[(1, voter), (2, voter), (3, voter), (4, voter)]);
     assert_eq!(text(&add(&world, "n4").unwrap()), "No changes. The voters are n1, n2, n3, n4.");
@@ -213,19 +213,19 @@ fn member_is_replaced_in_one_step() {
     + n4  replace n3 (id 3) as voter, in one step
     - n3  make sure that the node has stopped permanently
     ~ n4  save the inventory on the host
-    Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterward, the cluster can tolerate losing 1 of them. The quorum is kept at every step.
+    Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterward, the cluster can tolerate losing 1 of them. Quorum is maintained at every step.
     ");
     insta::assert_snapshot!(text(&remove(&world, "n3").unwrap()), @r"
     - n3  remove the node from the cluster permanently
     - n3  make sure that the node has stopped permanently
-    Plan: change the voters from n1, n2, n3 to n1, n2. Afterward, the cluster can tolerate losing 0 of them. The quorum is kept at every step.
+    Plan: change the voters from n1, n2, n3 to n1, n2. Afterward, the cluster can tolerate losing 0 of them. Quorum is maintained at every step.
     ");
     let world = serving();
     insta::assert_snapshot!(text(&remove(&world, "n2").unwrap()), @r"
     - n2  remove the node from the cluster permanently
     - n2  make sure that the node has stopped permanently
     ! n2 is the leader, so it will transfer leadership first
-    Plan: change the voters from n1, n2, n3 to n1, n3. Afterward, the cluster can tolerate losing 0 of them. The quorum is kept at every step.
+    Plan: change the voters from n1, n2, n3 to n1, n3. Afterward, the cluster can tolerate losing 0 of them. Quorum is maintained at every step.
     ");
 }
 
@@ -253,7 +253,7 @@ fn host_with_a_new_id_stops_its_previous_node_first() {
     + n4  start the node
     ~ n4  wait until the node has caught up
     + n4  replace n3 (id 3) as voter, in one step
-    Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterward, the cluster can tolerate losing 1 of them. The quorum is kept at every step.
+    Plan: change the voters from n1, n2, n3 to n1, n2, n4. Afterward, the cluster can tolerate losing 1 of them. Quorum is maintained at every step.
     ");
     assert_rejected(add(&world, "n4"), Kind::Guard, &["same peer address", "member replace n3 n4"]);
     // If the machine still has n3's data, the replacement is rejected.
@@ -437,11 +437,11 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     ~ settings of n1
         ~ listen.client: "0.0.0.0:6379" -> "0.0.0.0:7479"
     ~ n1  record the change in the host's history
-    ~ n1  select the new settings (rolls back unless healthy)
+    ~ n1  select the new settings (rolls back if unhealthy)
     ~ n1  change the addresses in the log: clients 10.0.0.11:6379 -> 10.0.0.11:7479
     ~ n1  restart the node: its settings changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
-    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. The quorum is kept at every step (at least 2 of 3 voters running).
+    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. Quorum is maintained at every step (at least 2 of 3 voters running).
     "#);
 
     // An operator has already started the node with the new port. Only the address in the log must
@@ -467,12 +467,12 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     ~ settings of n1
         ~ listen.client: "0.0.0.0:6379" -> "0.0.0.0:7479"
     ~ n1  record the change in the host's history
-    ~ n1  select the new settings (rolls back unless healthy)
+    ~ n1  select the new settings (rolls back if unhealthy)
     ~ n1  restore the previous ports in the log until the node restarts: clients 10.0.0.11:7479 -> 10.0.0.11:6379
     ~     wait for a leader and for all nodes to catch up
     ~ n1  restart the node: its settings changed
     ! n4 (id 4) is in the inventory, but not a member of the cluster: `paxosctl member add n4` adds it
-    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. The quorum is kept at every step (at least 2 of 3 voters running).
+    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. Quorum is maintained at every step (at least 2 of 3 voters running).
     "#);
 }
 

@@ -85,7 +85,7 @@ fn plan_names_each_change_once() {
     ~ settings of n3
         ~ listen.http: "0.0.0.0:7381" -> "0.0.0.0:9000"
     ~ n1,n2,n3  record the change in the host's history
-    ~ n3        select the new settings (rolls back unless healthy)
+    ~ n3        select the new settings (rolls back if unhealthy)
     ~ n3        write the access settings
     ~ n1,n2     reload the access settings without a restart
     ~ n3        restart the node: its settings changed

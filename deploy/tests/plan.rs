@@ -58,7 +58,7 @@ fn pitfall_96_running_binary_is_compared_with_the_release() {
     ~ n3  record the change in the host's history
     ~ n3  restart the node: replace release bbbbbbbbbbbb with aaaaaaaaaaaa
     ! the node binary on n3 was modified or deleted after installation
-    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. The quorum is kept at every step (at least 2 of 3 voters running).
+    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. Quorum is maintained at every step (at least 2 of 3 voters running).
     ");
 }
 
@@ -87,9 +87,9 @@ fn pitfall_90_a_config_written_but_never_started_is_seen() {
     let mut world = World::running();
     world.of(1).process.as_mut().unwrap().deployment.settings = "c".repeat(12);
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
-    ~ n1  select the new settings (rolls back unless healthy)
+    ~ n1  select the new settings (rolls back if unhealthy)
     ~ n1  restart the node: its settings changed
-    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. The quorum is kept at every step (at least 2 of 3 voters running).
+    Plan: 1 host to update, 0 hosts to add, 1 node to restart, 0 leadership transfers. Quorum is maintained at every step (at least 2 of 3 voters running).
     ");
 }
 

@@ -58,7 +58,7 @@ fn leader_reboots_last_after_its_deployment_is_confirmed() {
     let plan = reboot(&world, 3).unwrap();
     assert_eq!(order(&plan), [[2], [3], [1]]);
     assert_eq!(steps_of(&plan, 1), [Step::Confirm, Step::Reboot { machine: 1 }]);
-    assert_eq!(plan.summary(), "Plan: 3 hosts to reboot. The quorum is kept at every step.");
+    assert_eq!(plan.summary(), "Plan: 3 hosts to reboot. Quorum is maintained at every step.");
 }
 
 #[test]

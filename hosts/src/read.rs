@@ -305,8 +305,8 @@ fn read_monitor(table: &Section<'_>, defaults: &Host, directory: &Path) -> Optio
     let host = Host { name, http_port: 7_384, role_settings, ..defaults.clone() };
     let host = read_gateway_or_monitor(table, host, directory)?;
     if host.advertise.parse::<IpAddr>().is_err() {
-        let message = "the monitor needs an IP address, so that the nodes can allow it to scrape their \
-             metrics";
+        let message = "the monitor must have an IP address, because the nodes grant access to \
+             their metrics by IP address";
         let hint = "set `advertise` to the IP address from which this host connects to the nodes";
         table.findings.add(Problem::error(&table.content.span, message).hint(hint));
     }

@@ -121,7 +121,7 @@ table! {
 
     // Leader and elections
     HAS_LEADER = gauge("paxos_has_leader",
-        "1 if the node knows a leader and has recently received a message from it.");
+        "1 if the node has recently heard from the leader.");
     IS_LEADER = gauge("paxos_is_leader",
         "1 if the node is the leader: it has completed phase 1 of its ballot, and has not been \
          deposed since.");
@@ -142,7 +142,7 @@ table! {
     LEASE_REMAINING = gauge("paxos_lease_remaining_seconds",
         "Remaining time of the node's read lease; 0 if it has no lease.");
     LEADERLESS_SECONDS = metric("paxos_leaderless_seconds_total", Kind::CounterF64,
-        "Total time during which the node had no known leader.");
+        "Total time the node has spent without a known leader.");
 
     // The replicated log
     SLOTS_CHOSEN = counter("paxos_slots_chosen_total",
@@ -190,8 +190,8 @@ table! {
     LOOP_DURATION = histogram("paxos_loop_iteration_duration_seconds", SYNC_BUCKETS,
         "Duration of one iteration of the consensus thread. Messages from peers wait during this time.");
     TICK_DELAY_MAX = gauge("paxos_loop_latest_tick_seconds",
-        "Longest timer delay on the consensus thread since the node started. No heartbeat was \
-         later than this.");
+        "Longest timer delay on the consensus thread since the node started. This is an upper \
+         bound on heartbeat delay.");
     LOOP_CPU_TIME_MAX = gauge("paxos_loop_most_processor_seconds",
         "Maximum CPU time of one iteration of the consensus thread since the node started. \
          Excludes time spent waiting for a CPU.");
@@ -219,10 +219,11 @@ table! {
     DATA_LOST = gauge("paxos_data_folder_lost",
         "1 if the running node's identity file or journal is no longer in its data directory.");
     LAST_COPY_SAVED = gauge("paxos_last_copy_saved",
-        "1 while the node has a saved state that may hold acknowledged writes which the cluster does not have.");
+        "1 while the node keeps a copy of its previous state that may hold acknowledged writes \
+         missing from the cluster.");
     SNAPSHOT_INSTALL_BLOCKED = gauge("paxos_snapshot_install_blocked",
-        "1 while the node cannot install a snapshot, because it is unable to save its own state \
-         first.");
+        "1 while the node cannot install a snapshot, because it must first save a copy of its \
+         current state and is unable to.");
     CORRUPT_FILES = gauge("paxos_damaged_files",
         "Number of corrupt files found by the last scrub. The node might fail to restart until \
          they are repaired.");
@@ -232,7 +233,8 @@ table! {
         "Time since the last scrub finished reading all files, or since node startup if none has \
          finished.");
     READ_ONLY = gauge("paxos_read_only",
-        "1 while the node is the leader and rejects writes that add data, because disks are full.");
+        "1 while the node is the leader and allows only reads and deletions, because disks are \
+         full.");
     LOADING = gauge("paxos_loading",
         "1 while the node is replaying its journal at startup. It does not participate in the \
          cluster during this time.");
@@ -317,7 +319,7 @@ table! {
     STORE_BYTES = gauge("paxos_store_bytes",
         "Memory used by the data, accurate to within a few percent.");
     STORE_BYTES_LIMIT = gauge("paxos_store_limit_bytes",
-        "Data size above which this node, as leader, rejects writes that add data \
+        "Data size above which this node, as leader, rejects writes that need more memory \
          (`store_bytes_max`); 0 for no limit.");
     READS = counter("paxos_reads_total",
         "Reads served, by how the node ensured that they are up to date: the leader's lease, a \
@@ -326,7 +328,7 @@ table! {
 
     // Scheduled backups
     BACKUP_INTERVAL = gauge("paxos_backup_interval_seconds",
-        "Scheduled interval between backups. 0 if this host sends none.");
+        "Scheduled interval between backups. 0 if this host has no scheduled backups.");
     BACKUP_TIME = gauge("paxos_backup_time_seconds",
         "Start time of the newest successful backup by any member, in seconds since the Unix \
          epoch. 0 if there is none.");

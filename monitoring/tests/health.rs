@@ -479,7 +479,8 @@ fn member_without_support_for_a_store_version_is_named() {
     for newest in [1, 0] {
         status(&mut samples, 3).store_version_newest = newest;
         let judged = evaluate_demo(&samples);
-        let hint = "n3 supports store versions up to 1, others up to 2: the store version cannot be raised";
+        let hint = "n3 supports store versions up to 1, while other nodes support up to 2: the store \
+             version cannot be raised";
         assert!(
             judged.hints.len() == 1 && hints_of(&judged)[0].starts_with(hint),
             "{:?}",

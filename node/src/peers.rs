@@ -253,8 +253,7 @@ impl PeerConnections {
         if self.fence_reason().is_none() {
             for peer in fence.borrow().pending_witnesses() {
                 tracing::info!(
-                    "{peer} has not confirmed that this disk is current; starting without its \
-                     confirmation"
+                    "{peer} has not confirmed that this node's disk is up to date; starting anyway"
                 );
             }
         }

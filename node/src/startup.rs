@@ -323,8 +323,8 @@ fn warn_if_edited(path: &Path, copy: &Members) {
     if Members::load(path).is_ok_and(differs) {
         tracing::warn!(
             file = %path.display(),
-            "ignoring this file, because its list of members changed after this node's first \
-             start. To change the membership, use `paxosctl member`"
+            "ignoring this file: its list of members was edited after this node's first start, and \
+             such edits have no effect. To change the membership, use `paxosctl member`"
         );
     }
 }

@@ -23,9 +23,9 @@ impl fmt::Display for InstallBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             InstallBlocker::NoSpace => "its disk has no space for the file",
-            InstallBlocker::EarlierFile => "an earlier saved state is still on its disk",
+            InstallBlocker::EarlierFile => "the copy that it saved earlier is still on its disk",
             InstallBlocker::WriteFailed => "writing the file failed",
-            InstallBlocker::Other => "the reason is unknown to this release",
+            InstallBlocker::Other => "it reported a reason that this release does not recognize",
         })
     }
 }

@@ -143,7 +143,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         return Ok(());
     }
     context.ui.confirm(&format!(
-        "Put load on {} for {:?}, with up to {} of data? This will slow down other clients.",
+        "Benchmark {} for {:?}, with up to {} of data? This will slow down other clients.",
         Vec::from_iter(server.target.nodes.iter().map(|node| server.target.route(node))).join(", "),
         args.duration.saturating_mul(workloads.len() as u32),
         mebibytes(u64::from(keys) * args.key_bytes()),

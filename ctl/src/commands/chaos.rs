@@ -162,8 +162,10 @@ pub async fn run(
     problems.extend(comparison::problem(&routes));
 
     let violation = problems.first().map(|problem| Verdict::Violated(problem.title.clone()));
-    let untested =
-        mixed_results.missing().first().map(|first| format!("`{first}` never had an effect"));
+    let untested = mixed_results
+        .missing()
+        .first()
+        .map(|first| format!("`{first}` never had an effect, so it was not tested"));
     let unknown = abort_reason.or(untested).map(Verdict::Unknown);
     let verdict = violation
         .into_iter()

@@ -54,8 +54,8 @@ impl Args {
     fn warning(&self, node: &str, gap: LogGap) -> String {
         match gap {
             LogGap::OverLimit => format!(
-                "{node} has more lines since that time than the {} shown; raise --lines, or add \
-                 --grep",
+                "{node} has more lines since that time (only {} are shown); increase --lines, or \
+                 add --grep",
                 self.lines()
             ),
             LogGap::BeginsLater { time } => {

@@ -197,7 +197,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let mut applied = applied.map_err(|error| match leaving {
         Some(name) if !matches!(error.kind, Kind::Usage | Kind::Guard | Kind::Lock) => error
             .and_hint(format!(
-                "if the host of {name} makes this command fail, delete its [[host]] from the \
+                "if the failure is caused by the host of {name}, delete its [[host]] from the \
                  inventory first, because paxosctl trusts every host listed there"
             )),
         _ => error,

@@ -196,7 +196,8 @@ fn show_findings(findings: &[Finding], context: &Context) -> Result<()> {
     match findings.iter().filter(|finding| finding.level == Level::Problem).count() {
         0 => Ok(()),
         count => Err(Error::new(Kind::Guard, format!("found {}", counted(count, "problem"))).hint(
-            "nothing was changed. A missing command matters only if your applications still use it",
+            "nothing was changed. An unsupported command matters only if your applications still \
+             use it",
         )),
     }
 }

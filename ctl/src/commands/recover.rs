@@ -58,8 +58,8 @@ pub struct Args {
 
 const DOING: &str = "cannot recover the cluster";
 /// Hint for a node that is still running although the user removed its host from the inventory.
-const STILL_RUNNING_HINT: &str = "add its host back to the inventory; `paxosctl status` then shows why the \
-                          cluster has no leader";
+const STILL_RUNNING_HINT: &str = "add the running node's host back to the inventory; \
+                          `paxosctl status` then shows why the cluster has no leader";
 
 /// Saves the data from the surviving disks to a backup, and starts a new cluster from it. Resumes
 /// an interrupted run if it finds that run's backup.

@@ -64,8 +64,9 @@ pub struct Start {
 }
 
 /// Hint for a member of the old cluster that is still running on a host outside the inventory.
-const STILL_RUNNING_HINT: &str = "hosts in this inventory belong to a running cluster. Stop that cluster, \
-                          or remove these hosts from it with `paxosctl member remove`";
+const STILL_RUNNING_HINT: &str = "some hosts in this inventory belong to a running cluster. Stop \
+                          that cluster, or remove these hosts from it with \
+                          `paxosctl member remove`";
 
 /// Verifies the backup and checks that the old cluster is not running, then starts a new cluster
 /// from the backup.
@@ -77,8 +78,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         "`restore` works on the whole cluster, not on selected nodes",
     )?;
     if args.drill && inventory.backup.is_some() {
-        return Err(Error::usage("cannot start a drill whose hosts would send backups")
-            .because("they could be mistaken for the backups of the real cluster")
+        return Err(Error::usage("cannot start a drill with scheduled backups enabled")
+            .because("the drill's backups could be mistaken for those of the real cluster")
             .hint(format!(
                 "remove [backup] from {}. If the copy needs backups, give it its own storage \
                  afterwards, with `paxosctl up`",

@@ -200,7 +200,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         Verdict::Holds if args.steady && observer.elections > 0 => {
             let logs = cluster.spec.dir.join("n*").join("stderr.log");
             let doing = format!(
-                "`--steady` allows no election after the first one, but there were {}",
+                "unexpected elections: {}; `--steady` allows only the initial election",
                 observer.elections
             );
             Err(Error::new(Kind::Degraded, doing)

@@ -153,9 +153,10 @@ fn with_failed_rollback_hint(error: Error) -> Error {
     };
     if has_different_replay(&error) || error.others.iter().any(has_different_replay) {
         return error.hint(
-            "the previous release would change acknowledged writes. To roll back with the current \
-             data, stop your applications, and run `paxosctl backup` and `paxosctl stop --all`. \
-             Then run `paxosctl restore --set-aside FILE` using the previous release",
+            "the previous release would replay acknowledged writes with different results. To roll \
+             back with the current data, stop your applications, and run `paxosctl backup` and \
+             `paxosctl stop --all`. Then run `paxosctl restore --set-aside FILE` using the \
+             previous release",
         );
     }
     error.and_hint(

@@ -116,7 +116,7 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     let mut reader = StatusReader::new(&inventory, !args.no_ssh).await;
     let is_wide = matches!(context.global.output, Format::Wide | Format::WideJson);
     if args.watch && is_wide {
-        return Err(Error::usage("--watch cannot show the wide output")
+        return Err(Error::usage("--watch does not support wide output")
             .hint("run the command again without --watch, or without -o"));
     }
     let read_services = async |within| Services::read(&inventory, !args.no_ssh, within).await;

@@ -178,14 +178,16 @@ fn say_next_steps(context: &Context, plan: &Plan, verb: Verb, has_other_nodes: b
         let for_all_nodes = Command::from(verb);
         context.ui.say(format!("then: {paxosctl} {for_all_nodes}   (updates the other nodes)"));
     } else if plan.unfinished_store_version.is_some() {
-        context.ui.say(format!("then: {paxosctl} up --finish   (when you trust this release)"));
+        context.ui.say(format!(
+            "then: {paxosctl} up --finish   (once you are confident in this release)"
+        ));
     }
 }
 
 /// Shows how to reach the status page, and how clients connect.
 async fn show_connection_hints(context: &Context, inventory: &Inventory, nodes: &[&Host]) {
     monitor::page::show(context, inventory, nodes).await;
-    context.ui.hint("`paxosctl monitor page` shows again how to open the status page");
+    context.ui.hint("to see the status page instructions again, run `paxosctl monitor page`");
     // If authentication is required, the user's next step is `user add`, which prints this hint
     // itself.
     if !inventory.requires_auth() {

@@ -291,9 +291,10 @@ impl PreparedChange {
         };
         let (result, password_heading) = match &outcome {
             Ok(()) => ("ok".to_owned(), "the password, which is shown only once:"),
-            Err(Error { kind: Kind::Unknown, .. }) => {
-                (error::word(Kind::Unknown), "keep this password, because it may be valid:")
-            }
+            Err(Error { kind: Kind::Unknown, .. }) => (
+                error::word(Kind::Unknown),
+                "keep this password, because the change may have been applied:",
+            ),
             Err(_) => return outcome,
         };
         let json = json!({

@@ -105,7 +105,9 @@ impl ExtraLibraries {
     /// Returns the warning to show if these libraries are kept.
     pub(crate) fn warning(&self) -> Option<String> {
         if let Some(message) = &self.list_error {
-            return Some(format!("the target keeps its functions, because it replied: {message}"));
+            return Some(format!(
+                "the target's functions are kept, because listing them failed: {message}"
+            ));
         }
         let names = self.names.join(", ");
         (!names.is_empty()).then(|| {

@@ -136,8 +136,8 @@ impl Findings {
         let runs_scripts = used.keys().any(|it| it.starts_with("eval") || it.starts_with("fcall"));
         if runs_scripts && target.facts.is_paxos {
             let text = "on the target, scripts can call data commands, PING, ECHO, TIME, SELECT, \
-                        and a reduced INFO; the source does not report whether its scripts need \
-                        more";
+                        and a subset of INFO; the source does not report whether its scripts use \
+                        other commands";
             self.add(Level::Warning, "scripts", text);
         }
         if !tool_commands.is_empty() {
@@ -200,8 +200,8 @@ impl Findings {
         let old_count = copier.ledger.unsupported_keys().filter(|key| target.contains(key)).count();
         if old_count > 0 {
             let text = format!(
-                "it has {old_count} of the keys that cannot be copied; --skip-unsupported deletes \
-                 them from the target"
+                "it already has {old_count} of the keys that cannot be copied; --skip-unsupported \
+                 deletes them from the target"
             );
             self.add(Level::Warning, "target", text);
         }
@@ -241,7 +241,7 @@ impl Findings {
             text += "; this leaves little room for growth";
             Level::Warning
         } else if replaces_all && needed_bytes + empty_bytes <= limit {
-            text += "; they fit only if its existing keys are replaced early enough";
+            text += "; they fit only if replacing the target's existing keys frees memory in time";
             Level::Warning
         } else {
             Level::Problem
@@ -252,7 +252,7 @@ impl Findings {
     fn check_eviction(&mut self, source: &Info, target: &Info) {
         let evicts =
             |it: &Info| it.sum("maxmemory") > 0 && !it.has("maxmemory_policy", "noeviction");
-        let rejects = "but the target rejects writes instead when it is full";
+        let rejects = "but the target rejects writes when it is full, instead of evicting keys";
         let (level, text) = match source.sum("evicted_keys") {
             _ if evicts(target) => {
                 (Level::Warning, "the target evicts keys when it is full".to_owned())

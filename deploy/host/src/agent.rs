@@ -365,7 +365,7 @@ impl Agent {
             (None, Some(0)) => self.start_later("the process stopped without `paxosctl stop`"),
             (None, Some(code)) if FINAL_EXITS.contains(&code) => {
                 self.log(&format!(
-                    "{exit_description}; not restarting, because that would not help"
+                    "{exit_description}; not restarting, because a restart cannot fix this error"
                 ));
                 self.exit_code = u8::try_from(code).ok();
             }

@@ -155,9 +155,11 @@ pub fn advice(inventory: &Inventory, facts: &AllFacts) -> Option<Advice> {
         Some(host) => {
             format!("It cannot be skipped, because {}: {ALTERNATIVES}", applied_by(host, *position))
         }
-        None => "Stop the client that sends it, then run `paxosctl skip` to skip this one request \
-                 and start the cluster with all other data"
-            .to_owned(),
+        None => {
+            "Stop the client that sends it, then run `paxosctl skip` to skip only this request \
+                 and start the cluster with the rest of its data intact"
+                .to_owned()
+        }
     };
     let text = format!("a request ({command:.24}) crashes nodes on every start. {remedy}");
     Some(Advice { text, is_skip: applier.is_none() })

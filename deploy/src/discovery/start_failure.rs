@@ -131,7 +131,7 @@ impl StartFailure {
                  ran on the volume mounted at {recorded}"
             ),
             StartFailure::Nested { subdirectory } => {
-                format!("{dir} holds no node, but its subdirectory {subdirectory} does")
+                format!("{dir} holds no node data, but its subdirectory {subdirectory} does")
             }
             StartFailure::UnknownVolume => format!(
                 "{dir} holds no data, and the cause is unknown, because the host has no record of \

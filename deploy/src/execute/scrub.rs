@@ -72,8 +72,10 @@ pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
             run.progress.warn(vec![message!("{name}: {repaired}").about(name)])
         }
         Some(why) => {
-            let error =
-                Error::new(Kind::Guard, "did not stop the node because it might fail to restart");
+            let error = Error::new(
+                Kind::Guard,
+                "the node was left running because it might fail to restart",
+            );
             return Err(error.on(&**name).because(why).hint(message!(
                 "`--settle 10m` allows more time. A repair also needs a leader and free disk \
                  space. To continue without the repair, run ",

@@ -157,7 +157,9 @@ impl<N: Node> Nodes<N> {
                 Some(node_error) => {
                     error.because_on(node.name(), Error { host: None, ..node_error })
                 }
-                None => error.because_on(node.name(), "no other node confirms its response"),
+                None => {
+                    error.because_on(node.name(), "no other node confirms this node's response")
+                }
             };
         }
         error

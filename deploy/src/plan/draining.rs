@@ -75,7 +75,7 @@ fn why_cannot_drain(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
         Some("another deployment is still unconfirmed")
     } else if facts.supervisor.draining_count >= DRAINING_MAX + usize::from(unconfirmed.is_rollback)
     {
-        Some("two draining processes still have clients")
+        Some("two draining processes from earlier updates still have clients")
     } else if changes("listen.client") || changes("listen.http") {
         Some("its addresses are changing")
     } else if !facts.supervisor.can_start_alongside

@@ -117,8 +117,8 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
         not_rolled_back.map(|host| host.name.as_str()).collect::<Vec<_>>().join(",");
     if !not_rolled_back.is_empty() {
         plan.notes.push(message!(
-            "the current release stays on {not_rolled_back}. To roll back there too, run \
-             `paxosctl rollback -n {not_rolled_back}`"
+            "the current release remains installed on {not_rolled_back}. To roll back there too, \
+             run `paxosctl rollback -n {not_rolled_back}`"
         ));
     }
     plan.confirm_unselected_deployments(hosts, facts);

@@ -27,7 +27,7 @@ pub fn advice(host_count: usize, facts: &AllFacts) -> Option<String> {
     }
     if facts.len() < host_count {
         return Some(
-            "none of the hosts that could be read holds cluster data. If the cluster has run \
+            "no cluster data was found on the hosts that could be read. If the cluster has run \
              before, repair the other hosts and run `paxosctl recover`. If their data is lost too, \
              `paxosctl restore FILE` starts the cluster from a backup"
                 .to_owned(),
@@ -64,8 +64,8 @@ pub fn advice_for_majority(inventory: &Inventory, facts: &AllFacts) -> Option<St
     };
     let lost_count = inventory.voters().filter(is_lost).count();
     (2 * lost_count >= inventory.voters().count()).then(|| {
-        "too few voters can start, so none of them can be rebuilt. If their data is lost or \
-         corrupt and you cannot put it back, run `paxosctl stop --all`. Then run \
+        "too few voters can start, so the failed voters cannot be rebuilt. If their data is lost \
+         or corrupt and you cannot put it back, run `paxosctl stop --all`. Then run \
          `paxosctl recover` to start a new cluster from the data that remains on all disks"
             .to_owned()
     })

@@ -168,8 +168,7 @@ impl<'a> MembershipPlanner<'a> {
         let name = &host.name;
         let cause = format!("{name} is a learner in {}", self.desired.inventory.origin);
         Err(self.error(Kind::Usage, name, cause).hint(message!(
-            "the command takes the role from the inventory: set role = \"voter\" for {name} there, \
-             then run ",
+            "the inventory determines each node's role: set role = \"voter\" for {name}, then run ",
             command,
             " again"
         )))
@@ -460,9 +459,9 @@ impl<'a> MembershipPlanner<'a> {
         let name = &departing.name;
         (!names.is_empty()).then(|| {
             format!(
-                "{names} may miss this change and keep trusting the key of {name} until caught up: \
-                 if that key may have been stolen, first restrict the peer port of {names} to the \
-                 remaining members"
+                "{names} may miss this change and keep trusting the key of {name} in the meantime. \
+                 If that key may have been stolen, first allow only the remaining members to reach \
+                 the peer port of {names}"
             )
         })
     }

@@ -100,9 +100,9 @@ pub(super) fn no_unfinished_wipe(inventory: &Inventory, facts: &AllFacts) -> Res
         .on(&*host.name)
         .because("this host reports that an earlier `paxosctl destroy` was interrupted")
         .hint(format!(
-            "only if you are certain that this is true, run `paxosctl destroy` again to remove the \
-             remaining data; then `paxosctl up` starts a new cluster. Otherwise an attacker may \
-             have created the file {}/wiping: see deploy/SECURITY.md",
+            "if you are certain that this is true, and only then, run `paxosctl destroy` again to \
+             remove the remaining data. After that, `paxosctl up` starts a new cluster. Otherwise \
+             an attacker may have created the file {}/wiping: see deploy/SECURITY.md",
             host.deploy_dir.display()
         )))
 }
@@ -136,8 +136,8 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
                 unknown_files(*files, host),
                 format!(
                     "nothing was changed. Check that the disk for {data_dir} is mounted. If \
-                     another command is changing this host (`paxosctl debug lock show` shows it), \
-                     run this command again later"
+                     another command is changing this host (check with \
+                     `paxosctl debug lock show`), run this command again later"
                 ),
             ),
             Some(Data::Unidentified { files }) => {
@@ -169,8 +169,8 @@ pub(super) fn unknown_files(files: u64, host: &Host) -> String {
 }
 
 pub(super) const TRY_LATER_HINT: &str = "nothing was changed. Another command may be changing this \
-     host: `paxosctl debug lock show` shows it. Run this command again once the other command has \
-     finished";
+     host: check with `paxosctl debug lock show`. Run this command again once the other command \
+     has finished";
 
 /// The hint for data that may belong to another node and must stay where it is.
 pub(super) const OTHER_DIR_HINT: &str =
@@ -211,8 +211,8 @@ pub(super) fn data_matches_ids(hosts: &[&Host], facts: &AllFacts) -> Result<()> 
         disks.find(|(other, identity)| other.id == id_on_disk && identity.id == id_in_inventory);
     Err(unusable(host, cause).hint(match (has_started(facts), swapped_with) {
         (true, Some((swapped_with, _))) => format!(
-            "{} has the data of {}: swap their `address` in the inventory, or their `data_dir` if \
-             both are on one machine",
+            "{} has the data of {}: swap their `address` values in the inventory, or their \
+             `data_dir` values if both are on one machine",
             swapped_with.name, host.name
         ),
         (true, None) => OTHER_DIR_HINT.to_owned(),
@@ -437,8 +437,8 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
     }
     if host.limits.memory_max.is_some() && !supervisor.limits_memory {
         return unsupported(
-            "memory_max requires a systemd that can limit the node's memory, and this host does \
-             not have one",
+            "memory_max requires a systemd version and setup that can limit the node's memory, \
+             which this host lacks",
             "remove memory_max from the inventory. To limit the data instead, set store_bytes_max in \
              the settings"
                 .into(),

@@ -15,7 +15,7 @@ impl Plan {
             // Reject address changes, because the new certificate would be valid only for the new
             // address, which takes a restart to apply.
             if !found.has_settings() || host.new_addresses().is_some() {
-                return Err(Error::usage("cannot change only the settings that need no restart")
+                return Err(Error::usage("cannot apply the settings without a restart")
                     .on(&*host.name)
                     .because("the node is not installed, or the inventory changes its addresses")
                     .hint("omit `--no-restart`, or select the other nodes with `-n`"));

@@ -94,7 +94,7 @@ impl Plan {
             risks.extend(changed.filter_map(|host| foreign_node_risk(inventory, host, facts)));
         }
         if self.hosts.iter().any(|host| host.steps.contains(&Step::StopBackups)) {
-            let remedy = "to keep them, add [backup] back to the inventory";
+            let remedy = "to keep taking backups, add [backup] back to the inventory";
             risks.push(RiskKind::NoBackups.risk("disables backups", remedy));
         }
         for host in &self.hosts {
@@ -177,7 +177,8 @@ fn stale_copy_risk(plan: &HostPlan, facts: &AllFacts) -> Option<Risk> {
                  {mount_point}",
                 plan.name
             ),
-            "mount the volume. Continue only if you have moved the latest data off it",
+            "mount the volume. Continue without it only if you have already moved the latest data \
+             off that volume",
         )
     })
 }
@@ -191,7 +192,11 @@ fn storage_risks(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Ve
     };
     let changes_data_dir = plan.activation().is_some() && !found.has_data_dir_of(host);
     let (verb, remedy) = if plan.reboots() {
-        ("reboots", "first move the node to a disk, or select the other hosts with `-n`")
+        (
+            "reboots",
+            "first move the node's files to persistent storage, or select the other hosts with \
+             `-n`",
+        )
     } else if changes_data_dir || plan.steps.contains(&Step::Format) {
         ("installs", diagnosis::PERSISTENT_STORAGE_HINT)
     } else {
@@ -329,8 +334,8 @@ fn tls_risks(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk>
     if old.certificate != new.certificate && certificates::is_from_other_ca(wanted, old) {
         risks.push(RiskKind::Lockout.risk(
             "locks out all clients that trust only the current CA",
-            "check that `tls.ca` points to this cluster's CA. Distribute a new CA to all clients \
-             first",
+            "check that `tls.ca` points to this cluster's CA. If you are changing the CA, \
+             distribute the new one to all clients first",
         ));
     }
     risks
@@ -342,7 +347,8 @@ fn rename_risk(present: &Values, new: &str) -> Option<Risk> {
         format!(
             "renames cluster {old} to {new} and locks out Sentinel clients that use the old name"
         ),
-        "a second cluster needs different hosts, or its own ports and directories",
+        "if you meant to create a second cluster, give it different hosts, or its own ports and \
+         directories",
     ))
 }
 

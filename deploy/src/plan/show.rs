@@ -89,7 +89,9 @@ impl Plan {
                 Goal::Inventory | Goal::Reloaded if self.has_unread_hosts => {
                     "Some hosts could not be read"
                 }
-                Goal::Reloaded => "The settings that need no restart match the inventory",
+                Goal::Reloaded => {
+                    "All settings that can change without a restart match the inventory"
+                }
                 Goal::Inventory if self.hosts.iter().any(|host| host.is_excluded) => {
                     "The hosts of all members match the inventory"
                 }
@@ -136,11 +138,11 @@ impl Plan {
             (_, voters) => match &self.quorum_risk {
                 Some(why) => format!(
                     " This is not currently possible: {why}. The command will stop before any \
-                     restart that would lose the quorum."
+                     restart that would cause a loss of quorum."
                 ),
-                None if reboots > 0 => " The quorum is kept at every step.".to_owned(),
+                None if reboots > 0 => " Quorum is maintained at every step.".to_owned(),
                 None => format!(
-                    " The quorum is kept at every step (at least {} of {voters} voters running).",
+                    " Quorum is maintained at every step (at least {} of {voters} voters running).",
                     voters - 1
                 ),
             },
@@ -181,7 +183,7 @@ impl Change {
         }
         format!(
             "Plan: change the voters from {} to {}. Afterward, the cluster can tolerate losing \
-             {headroom} of them. The quorum is kept at every step.",
+             {headroom} of them. Quorum is maintained at every step.",
             self.before.join(", "),
             self.after.join(", "),
         )

@@ -364,7 +364,7 @@ impl Step {
 /// Returns the plan line for the change from the release `from` to the release `to`.
 fn deployment(from: Option<&str>, to: &str, activation: Activation) -> String {
     let suffix =
-        if activation == Activation::Unconfirmed { " (rolls back unless healthy)" } else { "" };
+        if activation == Activation::Unconfirmed { " (rolls back if unhealthy)" } else { "" };
     match (from, activation) {
         (Some(from), Activation::Rollback) if from == to => {
             "select the previous settings".to_owned()

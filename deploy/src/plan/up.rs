@@ -58,8 +58,8 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         if found.process.is_some() && !found.has_settings() {
             let name = &host.name;
             let note = message!(
-                "{name} is missing files, so it cannot roll back automatically: repair it with the \
-                 release it is currently running"
+                "{name} is missing files, so it cannot roll back automatically: repair it by \
+                 reinstalling the release it is currently running"
             );
             plan.notes.push(note.about(name));
         }
@@ -268,7 +268,8 @@ fn reasons_to_restart(facts: &Facts, process: &Process, deployment: &Deployment)
         because.push("its service definition changed".to_owned());
     }
     if !is_deployed(facts, Some(process), deployment) && because.is_empty() {
-        because.push("its host would start a different release or settings".to_owned());
+        because
+            .push("its host is set to start a different release or different settings".to_owned());
     }
     because
 }

@@ -138,7 +138,8 @@ fn corruption(status: &NodeStatus) -> Option<Finding> {
             ))
             .about(name),
             needs_up: false,
-            next_step: "it will fetch them as soon as it reaches a node that has them".into(),
+            next_step: "it will fetch these slots as soon as it reaches a node that has them"
+                .into(),
         });
     }
     if scrub.corrupt_count > 0 {
@@ -148,8 +149,8 @@ fn corruption(status: &NodeStatus) -> Option<Finding> {
             what: message!("{name} has {files}, so it might fail to restart").about(name),
             needs_up: false,
             next_step: message!(
-                "do not stop it, because it repairs corrupt files from memory. If this persists \
-                 even though its disk has free space, run ",
+                "do not stop the node, because it repairs corrupt files from memory. If this \
+                 persists even though its disk has free space, run ",
                 Verb::MemberRebuild.with(name)
             ),
         });
@@ -182,8 +183,8 @@ fn last_copy(status: &NodeStatus) -> Option<Finding> {
         ),
         needs_up: false,
         next_step:
-            "copy it to this machine, open it with `paxosctl run --from FILE`, and import the \
-                    keys that you need. Then delete it on the host"
+            "copy the file to this machine, open it with `paxosctl run --from FILE`, and import \
+                    the keys that you need. Then delete it on the host"
                 .into(),
     })
 }
@@ -297,8 +298,8 @@ fn disk(status: &NodeStatus) -> Option<Finding> {
         what: message!("the disk of {name} {state}, {effect}"),
         needs_up: false,
         next_step: message!(
-            "delete {file_size} files from it, but inside the data directory delete only \
-             `replaced-*`. ",
+            "delete {file_size} files from that disk. In the data directory, only `replaced-*` is \
+             safe to delete. ",
             Verb::Exec.on(name).with(format!("df {df_option}")),
             " shows the disk usage"
         ),
@@ -356,7 +357,7 @@ pub(super) fn memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) -> Optio
         next_step: message!(
             "delete keys, or raise `store_bytes_max` and run ",
             Verb::Up.on(name),
-            ". If the limit is lower than this setting, the host needs more free memory"
+            ". If the reported limit is below `store_bytes_max`, the host needs more free memory"
         ),
     })
 }

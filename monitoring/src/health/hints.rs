@@ -177,7 +177,7 @@ impl View<'_> {
                 .into()
         } else if let Some(slots) = self.unrecoverable_slots() {
             let first_step = if voters_read < voters {
-                "start the other nodes, which may have them. Otherwise "
+                "start the other nodes, which may have these slots. Otherwise "
             } else {
                 ""
             };
@@ -268,7 +268,7 @@ impl View<'_> {
                 )
             } else {
                 Hint::with_up_or_start(
-                    format!("{what}, others up to {newest}"),
+                    format!("{what}, while other nodes support up to {newest}"),
                     format!(
                         "the store version cannot be raised until {name} runs a newer release, \
                          which `paxosctl up` installs"
@@ -296,8 +296,12 @@ impl View<'_> {
         }
         let late = members().find(|status| status.store_version_on_disk < in_effect)?;
         let what = format!("the upgrade is not finished, because {} has old snapshots", late.name);
-        (supported == in_effect)
-            .then(|| Hint::with_up_or_start(what, "`paxosctl up --finish` waits for new ones"))
+        (supported == in_effect).then(|| {
+            Hint::with_up_or_start(
+                what,
+                "`paxosctl up --finish` waits for new snapshots to replace them",
+            )
+        })
     }
 
     /// Returns a hint for each difference between the inventory (`rows`) and the cluster's

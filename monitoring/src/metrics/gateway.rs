@@ -17,7 +17,8 @@ table! {
         "Clients that stopped waiting for a write that was, or may have been, executed.");
     REROUTES = counter("paxos_gateway_moves_total", "Number of times a client lost its upstream connection to a node.");
     SETTLED = counter("paxos_gateway_settled_total",
-        "Chunks whose upstream connection broke, by outcome: executed or void.").by(&["outcome"]);
+        "Chunks of commands in flight when their upstream connection broke, by outcome: executed, \
+         or void (not executed).").by(&["outcome"]);
     CLOSED_CLIENTS = counter("paxos_gateway_closed_clients_total",
         "Client connections that the gateway closed or rejected on its own initiative.")
         .by(&["reason"]);

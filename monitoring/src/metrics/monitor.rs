@@ -4,6 +4,6 @@ use super::{Metric, gauge};
 
 table! {
     GATEWAY_HOST_UP = gauge("paxos_monitor_gateway_host_up",
-        "1 if this gateway's host accepts or refuses connections, and 0 if it is unreachable.")
+        "1 if the gateway's host is reachable, even if it refuses the connection; 0 otherwise.")
         .by(&["gateway"]);
 }

@@ -123,8 +123,8 @@ impl Report {
             ),
             Event::PathChanged { address, is_lossy: false } => {
                 info!(
-                    "the network path to {address} is no longer worse than the others; using it \
-                     again"
+                    "the network path to {address} is no longer worse than the others; using this \
+                     node again"
                 );
             }
             Event::UpstreamLost => {
@@ -142,8 +142,8 @@ impl Report {
             }
             Event::ClusterReplaced => {
                 warn!(
-                    "the cluster was restored or recreated; closing all clients and switching to \
-                     the new cluster"
+                    "the cluster was restored or recreated; disconnecting all clients and \
+                     switching to the new cluster"
                 );
             }
         }
@@ -265,7 +265,7 @@ impl Report {
             );
         }
         for (why, count) in summary.closed {
-            warn!(count, "closed a client because {why}");
+            warn!(count, "closed a client connection because {why}");
         }
     }
 

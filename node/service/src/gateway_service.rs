@@ -275,7 +275,7 @@ impl Service for GatewayService {
         self.dir.remove_socket(std::process::id());
         self.running.stop().map_err(|errors| {
             let texts = Vec::from_iter(errors.into_iter().map(|it| it.text)).join("; ");
-            anyhow!("{texts}. `paxosctl up` sends the current members and their CA")
+            anyhow!("{texts}. `paxosctl up` updates the gateway's member list and CA certificate")
         })
     }
 }

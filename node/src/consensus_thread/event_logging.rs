@@ -57,7 +57,7 @@ pub(super) fn log_uncounted(outage: UncountedOutage) {
             OUTAGE_MS_MAX / DAY_MS
         ),
         UncountedOutage::Negative { ms } => {
-            format!("the clocks are {} s behind the latest log entry", ms / 1_000)
+            format!("the clocks are {} s behind the timestamp of the latest log entry", ms / 1_000)
         }
     };
     tracing::warn!(

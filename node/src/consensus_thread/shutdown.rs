@@ -137,7 +137,7 @@ fn others_form_quorum(consensus: &Consensus, now: Now) -> bool {
 
 impl ConsensusThread {
     pub(super) fn begin_shutdown(&mut self, now: Now) {
-        tracing::info!("stopping; a leader first transfers its leadership");
+        tracing::info!("stopping; if this node is the leader, it transfers leadership first");
         self.shutdown.begin(&mut self.consensus, now);
     }
 

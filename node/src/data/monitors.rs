@@ -33,7 +33,7 @@ impl Monitors {
                 Some(lines) => _ = clients.send_push(*id, lines),
                 None => clients.disconnect_to_free_memory(
                     *id,
-                    "commands are executing faster than a monitor can follow",
+                    "commands are executing faster than a MONITOR client can read them",
                 ),
             }
         }

@@ -114,9 +114,9 @@ fn fence_error(data_dir: &Path, name: &str, reason: &str) -> DataDirError {
         reason: Reason::Fenced,
         cause: format!("{name} is fenced, because its data directory is stale ({reason})"),
         advice: format!(
-            "It will not start from this directory again. If it has never served from it, you can \
-             replace {} with the newest copy of the directory. Otherwise rebuild the node from its \
-             peers: paxosctl member rebuild {name}",
+            "The node will not start from this directory again. If it never served requests from \
+             this directory, you can replace {} with the newest copy. Otherwise rebuild the node \
+             from its peers: paxosctl member rebuild {name}",
             data_dir.display()
         ),
     }

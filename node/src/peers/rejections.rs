@@ -30,7 +30,7 @@ impl Rejections {
         let Some(disk) = self.disk.borrow().clone() else { return };
         let recording = tokio::task::spawn_blocking(move || {
             if let Err(error) = stale_peers::record(&*disk, peer) {
-                tracing::error!(%peer, %error, "cannot record on disk that this peer is stale");
+                tracing::error!(%peer, %error, "cannot record on disk that this peer's data directory is stale");
             }
         });
         // After the timeout, the task continues in the background.

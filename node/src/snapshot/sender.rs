@@ -39,7 +39,8 @@ impl Snapshots {
             None if self.writing.is_some() => {}
             None => {
                 tracing::error!(
-                    "{peer} needs a snapshot, but no readable one is left; writing one"
+                    "{peer} needs a snapshot, but this node has no readable snapshot; writing a \
+                     new one"
                 );
                 self.schedule.retry_us.get_or_insert(now.mono_us);
             }

@@ -232,7 +232,7 @@ impl Report {
                         p {
                             (fault.what)
                             @if fault.loses_quorum {
-                                " " em { "This deliberately left no majority." }
+                                " " em { "The cluster was deliberately left without a majority." }
                             }
                         }
                         p.client_impact { (fault.client_impact) }

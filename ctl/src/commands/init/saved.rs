@@ -74,9 +74,9 @@ pub(super) async fn print(
     context.ui.data(inventory.to_string());
     if !omitted.is_empty() {
         let names = Vec::from_iter(omitted.iter().map(|name| sanitize_word(name))).join(", ");
-        context
-            .ui
-            .say(format!("omitted these settings, because a host must not control them: {names}"));
+        context.ui.say(format!(
+            "omitted these settings, because they are unsafe to accept from a host: {names}"
+        ));
     }
     if hosts.iter().all(|host| host.address == hosts[0].address) {
         context.ui.warn("this inventory comes from a single host, so it could be forged");

@@ -30,7 +30,7 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
         Failure::Unsuitable(side, why) => {
             Error::usage(format!("cannot use {}", name_of(side))).because(sanitize_text(&why))
         }
-        Failure::CannotFollow(reply) => Error::usage(format!("{source} does not report its changes"))
+        Failure::CannotFollow(reply) => Error::usage(format!("cannot track changes on {source}"))
             .because(sanitize_text(&reply))
             .hint(
                 "allow CLIENT TRACKING, or send it `CONFIG SET notify-keyspace-events KEA`. \

@@ -181,8 +181,8 @@ impl Operator for Terminal<'_> {
             }
             return self.blocks_source;
         }
-        let question = "Make the source reject writes from the cutover on, so that a forgotten \
-                        client gets errors instead of losing data?";
+        let question = "Block writes on the source at cutover, so that any client still using it \
+                        gets errors instead of losing data?";
         self.blocks_source || self.context.ui.offer(question)
     }
 

@@ -82,7 +82,8 @@ impl ClusterInfo {
     fn how_to_kill(&self, name: &str) -> Option<String> {
         let directory = self.dir_to_kill.as_ref()?;
         Some(format!(
-            "kill any node, and clients only pause: `pkill -9 -f /{directory}/{name}/node.toml`"
+            "try killing a node (clients see only a pause): \
+             `pkill -9 -f /{directory}/{name}/node.toml`"
         ))
     }
 

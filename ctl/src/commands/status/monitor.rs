@@ -74,7 +74,7 @@ pub(super) fn hints(name: &str, status: &Status) -> Vec<Message> {
     for alert in alerts.critical.iter().take(3) {
         hints.push(Message::from(format!(
             "the critical alert {:.60} is firing; it clears about a minute after its cause is \
-             fixed. `paxosctl monitor page` leads to the runbook",
+             fixed. For the runbook, see `paxosctl monitor page`",
             sanitize_word(alert)
         )));
     }

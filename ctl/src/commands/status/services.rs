@@ -72,7 +72,7 @@ impl Services {
         let broken_count = gateways.iter().filter(|it| it.report.is_ok() && !it.is_ready()).count();
         if broken_count > 0 {
             let all = counted(gateways.len(), "gateway");
-            return Some(format!("{broken_count} of {all} cannot serve"));
+            return Some(format!("{broken_count} of {all} cannot serve clients"));
         }
         // A powered-off gateway machine runs no applications, so it affects no clients. But if all
         // of them appear to be off, that is unlikely to be intentional.
@@ -245,7 +245,7 @@ impl Reading {
                     Verb::Logs.on(name),
                     " shows why a {kind} is down, and ",
                     Verb::Start.on(name),
-                    " starts it. A new one needs `up`"
+                    " starts it. If it was never deployed, run `up`"
                 )];
             }
             Err(_) => {

@@ -113,7 +113,7 @@ fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> CheckResult {
         }
         return warn(format!(
             "the running {role} can open only {process_limit} files, but needs {needed}: it was \
-             started with a lower limit than a login session has. Raise the limit for cron and \
+             started with a lower limit than that of login sessions. Raise the limit for cron and \
              systemd too, then reboot the host"
         ));
     }
@@ -189,7 +189,7 @@ fn storage(host: &Host, inspection: &Inspection, allows_volatile: bool) -> Vec<C
         if path.starts_with("/var/tmp") {
             let path = path.display();
             found.push(warn(format!(
-                "the system may delete old files in {path}: use it only for tests"
+                "the system may delete old files in {path}: use this directory only for testing"
             )));
         }
         if inspection.probe.manually_mounted.contains(&directory) {

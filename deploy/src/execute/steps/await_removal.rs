@@ -72,7 +72,7 @@ async fn await_configuration_on_quorum(run: &Run<'_>, leaving: &str) -> Result<u
                 .on(leaving)
                 .because(format!(
                     "{leaving} must keep running until a quorum knows about its removal, but {} \
-                     did not confirm it",
+                     did not confirm the removal",
                     unaware.join(" and "),
                 ))
                 .hint(format!(

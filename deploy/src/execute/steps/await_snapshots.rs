@@ -29,6 +29,6 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, store_version: u32) -> R
                 .hint(message!(Verb::Logs.on(name), " shows the reason")));
         }
     }
-    run.progress.step(name, format!("now requires only store version {store_version}"));
+    run.progress.step(name, format!("its data on disk now uses store version {store_version}"));
     Ok(())
 }

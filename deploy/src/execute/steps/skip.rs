@@ -37,7 +37,7 @@ pub(crate) async fn check(
     for member in &newest.members {
         let name = sanitize_word(&member.name);
         if !run.is_participant(member.id) && !unchecked.contains(&name) {
-            let why = "it is a member, but no host in the inventory has its data";
+            let why = "it is a member, but its data is not on any host in the inventory";
             return Err(with_start_hint(crashes::unknown(&name, why)));
         }
     }

@@ -32,13 +32,13 @@ pub(crate) fn describe_unconfirmed_deployment(run: &Run<'_>, plan: &HostPlan) ->
     {
         true => format!(
             "{name} is running its previous release and settings, but the rollback is unconfirmed. \
-             To confirm it, run `paxosctl rollback` again within {seconds} s of its start. \
+             To confirm it, run `paxosctl rollback` again within {seconds} s of {name} starting. \
              Otherwise, the host undoes the rollback"
         ),
         false => format!(
             "{name} is running the new release and settings, but the deployment is unconfirmed. To \
-             confirm it, run `paxosctl up` again within {seconds} s of its start. Otherwise, the \
-             host rolls back automatically"
+             confirm it, run `paxosctl up` again within {seconds} s of {name} starting. Otherwise, \
+             the host rolls back automatically"
         ),
     }
 }

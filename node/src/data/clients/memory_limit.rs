@@ -151,7 +151,7 @@ impl ClientTable {
         let takes =
             client.reply_bytes() < unread_max && (!self.memory.is_far_above_limit() || is_short());
         if !takes {
-            self.disconnect_to_free_memory(id, "new messages for it keep arriving");
+            self.disconnect_to_free_memory(id, "new messages keep arriving for this client");
         }
         takes
     }

@@ -35,7 +35,7 @@ impl Statistics {
                 user,
                 gateway = %upstream.address,
                 "rejected a new session because all sessions are in use; reduce the number of this \
-                 user's clients that write or block at the same time{more}"
+                 user's clients that write or run blocking commands concurrently{more}"
             );
         });
     }

@@ -86,8 +86,8 @@ impl MemoryGuard {
                 tracing::warn!(
                     left_bytes,
                     data_bytes,
-                    "memory is low: rejecting writes that add data until keys are deleted or \
-                     memory is freed"
+                    "memory is low: rejecting writes that need more memory until keys are deleted \
+                     or memory is freed"
                 );
                 self.cap = Some(DataCap { data_bytes_max: data_bytes, left_bytes });
             }

@@ -132,7 +132,7 @@ fn hosts_move_to_ipv6(site: &Site, inventory: &Path, password: &str) {
     // direction.
     for text in [&ipv6, &ipv4] {
         fs::write(inventory, text).unwrap();
-        site.ctl(inventory, &["up", "-n", "n1", "--yes"]).expect(0).prints("The quorum is kept");
+        site.ctl(inventory, &["up", "-n", "n1", "--yes"]).expect(0).prints("Quorum is maintained");
     }
     // Now block IPv4 between the nodes.
     for host in hosts {

@@ -327,7 +327,7 @@ fn a_new_release_replaces_the_running_one_node_by_node() {
     site.ctl(inventory, &HEALTHY).expect(0);
     site.ctl(inventory, &["up", "--dry-run"])
         .expect(0)
-        .prints("3 nodes to restart, 1 leadership transfer. The quorum is kept");
+        .prints("3 nodes to restart, 1 leadership transfer. Quorum is maintained");
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &["up"]).expect(0).prints("No changes");
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
@@ -377,9 +377,11 @@ fn plan_warns_of_a_restart_that_would_lose_the_quorum(site: &Site, inventory: &P
     site.kill_node("n2");
     let output = site.ctl(inventory, &["restart", "-n", "n1", "--yes"]).expect(7);
     let output = output.prints("This is not currently possible: n2 is down; stopping n1 leaves 1");
-    output.prints("cannot stop nodes without losing the quorum").never_prints("The quorum is kept");
+    output
+        .prints("cannot stop nodes without losing the quorum")
+        .never_prints("Quorum is maintained");
     // This plan starts n2 before it restarts the others.
-    site.ctl(inventory, &["restart", "--dry-run"]).expect(0).prints("The quorum is kept");
+    site.ctl(inventory, &["restart", "--dry-run"]).expect(0).prints("Quorum is maintained");
 }
 
 /// If a host is dead, `status` must still finish quickly, and report that one node is not

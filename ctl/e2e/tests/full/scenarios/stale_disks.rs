@@ -71,7 +71,7 @@ impl Cluster {
         assert_eq!(output.suggested(), ["member rebuild n1"]);
         assert_eq!(output.stdout.matches("member rebuild").count(), 1);
         self.ctl("stop -n n3 --yes").expect(7);
-        self.ctl("logs -n n1").prints("not restarting, because that would not help");
+        self.ctl("logs -n n1").prints("not restarting, because a restart cannot fix this error");
         for command in ["start", "up"] {
             assert_ne!(self.ctl(command).prints("n1 is fenced").code, 0);
         }
