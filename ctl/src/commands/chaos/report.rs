@@ -235,7 +235,7 @@ impl Report {
                                 " " em { "The cluster was deliberately left without a majority." }
                             }
                         }
-                        p.client_impact { (fault.client_impact) }
+                        p.noticed { (fault.client_impact) }
                     }
                 }
             }

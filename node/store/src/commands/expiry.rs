@@ -51,13 +51,13 @@ impl TimeFormat {
     pub(super) fn deadline(self, time: i64, now_ms: u64) -> Option<ExpiresAt> {
         let base_ms = if self.absolute { 0 } else { now_ms as i64 };
         let ms = time.checked_mul(self.unit_ms)?.checked_add(base_ms)?.max(1) as u64;
-        Some(if self.absolute { ExpiresAt::at_wall_ms(ms) } else { ExpiresAt::at_log_ms(ms) })
+        Some(if self.absolute { ExpiresAt::at_unix_ms(ms) } else { ExpiresAt::at_log_ms(ms) })
     }
 
     /// Converts a future expiration time to a TTL or Unix timestamp in milliseconds.
     pub(super) fn reported_ms(self, view: View<'_>, expires: ExpiresAt) -> u64 {
         match self.absolute {
-            true => expires.wall_ms(view.behind_ms()),
+            true => expires.unix_ms(view.behind_ms()),
             false => expires.log_ms(view.behind_ms()) - view.now_ms(),
         }
     }

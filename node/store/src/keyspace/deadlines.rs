@@ -84,7 +84,7 @@ impl Deadlines {
     pub(crate) fn next_ms(&self, time_ms: u64, behind_ms: i64) -> Option<u64> {
         let after_ms = time_ms.saturating_add(1);
         let wall_after_ms = after_ms.saturating_add_signed(behind_ms);
-        let afters = [ExpiresAt::at_log_ms(after_ms), ExpiresAt::at_wall_ms(wall_after_ms)];
+        let afters = [ExpiresAt::at_log_ms(after_ms), ExpiresAt::at_unix_ms(wall_after_ms)];
         let trees = self.0.iter().zip(afters);
         let next = trees
             .filter_map(|(tree, after)| tree.iter_from(tree.rank((after, Position(0)))).next());

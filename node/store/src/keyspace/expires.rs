@@ -22,7 +22,7 @@ impl ExpiresAt {
         ExpiresAt(ms.clamp(1, WALL - 1))
     }
 
-    pub(crate) fn at_wall_ms(ms: u64) -> ExpiresAt {
+    pub(crate) fn at_unix_ms(ms: u64) -> ExpiresAt {
         ExpiresAt(ms.min(WALL - 1) | WALL)
     }
 
@@ -49,7 +49,7 @@ impl ExpiresAt {
     }
 
     /// Returns the wall time at which the deadline passes.
-    pub(crate) fn wall_ms(self, behind_ms: i64) -> u64 {
+    pub(crate) fn unix_ms(self, behind_ms: i64) -> u64 {
         match self.0 & WALL {
             0 => self.0.saturating_add_signed(behind_ms),
             _ => self.0 & !WALL,

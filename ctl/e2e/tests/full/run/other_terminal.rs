@@ -120,7 +120,7 @@ impl Terminal<'_> {
             "{}",
             output.stdout
         );
-        let (before, _) = output.stdout.split_once("` restarts it").expect(&output.stdout);
+        let (before, _) = output.stdout.split_once("` starts it").expect(&output.stdout);
         let (_, step) = before.rsplit_once("`paxosctl ").unwrap();
         self.ctl(&format!("{step} --dry-run")).expect(0).prints(&format!("would start {name}"));
         self.ctl(step).expect(0).prints(&format!("started {name}"));

@@ -215,7 +215,7 @@ impl<'a> Operator<'a> {
         });
         until("the alert arrives", || {
             let (_, alerts) = http_get(&address, "/am/api/v2/alerts");
-            alerts.contains("the last backup of n1 has failed: command_failed")
+            alerts.contains("the last backup on n1 failed: command_failed")
         });
     }
 

@@ -35,7 +35,7 @@ fn host_that_was_down_never_serves_a_removed_user() {
 
     site.lab.power_off(&leader).unwrap();
     ctl(&["user", "list"]).expect(0).prints("cannot count its connections").prints("at least 0");
-    ctl(&["user", "remove", "app"]).expect(2).prints(&format!("use user app at {leader}"));
+    ctl(&["user", "remove", "app"]).expect(2).prints(&format!("use user app on {leader}"));
     ctl(&["user", "remove", "app", "--allow", "lockout"]).expect(0).never_prints("warning");
     let web = add("web");
 

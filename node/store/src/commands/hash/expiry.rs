@@ -92,7 +92,7 @@ fn deadline(args: &mut Args<'_>, form: TimeFormat, view: Option<View<'_>>) -> Ou
     if time < 0 {
         return Err(error("ERR invalid expire time, must be >= 0"));
     }
-    let expires = form.deadline(time, now_ms).filter(|it| it.wall_ms(behind_ms) <= DEADLINE_MS_MAX);
+    let expires = form.deadline(time, now_ms).filter(|it| it.unix_ms(behind_ms) <= DEADLINE_MS_MAX);
     expires.ok_or_else(|| invalid_time(args.command_name()))
 }
 

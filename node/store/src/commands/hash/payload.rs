@@ -28,14 +28,14 @@ pub(in crate::commands) fn dump(
     out: &mut Writer<'_>,
 ) -> Outcome {
     view.spend(hash.len())?;
-    let wall_times_ms = || hash.deadlines().map(|expires| expires.wall_ms(view.behind_ms()));
-    let earliest_ms = wall_times_ms().min().unwrap_or(0);
+    let unix_times_ms = || hash.deadlines().map(|expires| expires.unix_ms(view.behind_ms()));
+    let earliest_ms = unix_times_ms().min().unwrap_or(0);
     out.bytes(&earliest_ms.to_le_bytes())?;
     out.count(hash.len());
-    let mut wall_times_ms = wall_times_ms();
+    let mut unix_times_ms = unix_times_ms();
     for [name, value] in hash.iter() {
         view.budget().hold(size_of::<u64>())?;
-        out.number(wall_times_ms.next().map_or(0, |ms| ms - earliest_ms + 1));
+        out.number(unix_times_ms.next().map_or(0, |ms| ms - earliest_ms + 1));
         out.string(name)?;
         out.string(value)?;
     }
@@ -54,8 +54,8 @@ pub(in crate::commands) fn restore(
             let earliest_ms = u64::from_le_bytes(input.bytes()?);
             for _ in 0..input.number()? {
                 let distance_ms = input.number()?.checked_sub(1);
-                let wall_ms = distance_ms.map(|ms| earliest_ms.saturating_add(ms));
-                add(db, &mut hash, [&input.string()?, &input.string()?], wall_ms)?;
+                let unix_ms = distance_ms.map(|ms| earliest_ms.saturating_add(ms));
+                add(db, &mut hash, [&input.string()?, &input.string()?], unix_ms)?;
             }
         }
         Layout::Listpack => {
@@ -83,13 +83,13 @@ fn add(
     db: &Db<'_>,
     hash: &mut Editor<'_>,
     [name, value]: Element<'_>,
-    wall_ms: Option<u64>,
+    unix_ms: Option<u64>,
 ) -> Outcome {
     db.store.check_length(name.len().max(value.len()))?;
-    require(wall_ms.is_none_or(|ms| i64::try_from(ms).is_ok()))?;
+    require(unix_ms.is_none_or(|ms| i64::try_from(ms).is_ok()))?;
     // Valkey allows later expiration times than Redis.
-    let wall_ms = wall_ms.map(|ms| ms.min(DEADLINE_MS_MAX));
-    let expires = wall_ms.map_or(ExpiresAt::NEVER, ExpiresAt::at_wall_ms);
+    let unix_ms = unix_ms.map(|ms| ms.min(DEADLINE_MS_MAX));
+    let expires = unix_ms.map_or(ExpiresAt::NEVER, ExpiresAt::at_unix_ms);
     // `set_field` returns false for a duplicate name.
     require(hash.set_field(name, Field { value, expires })?)
 }
