@@ -1,4 +1,4 @@
-//! Delivers chosen slots to the data side, dropping the entries and batches that are void, such as
+//! Delivers chosen slots to the data thread, dropping the entries and batches that are void, such as
 //! duplicates (`log/order.rs`). Their headers are enough to decide this, so delivery never waits
 //! for the store.
 
@@ -65,7 +65,7 @@ impl UnsupportedStoreVersion {
     }
 }
 
-/// The state of the log after the slots delivered to the data side so far.
+/// The state of the log after the slots delivered to the data thread so far.
 #[derive(Debug)]
 pub(super) struct ChosenLog {
     /// The first slot not yet delivered.
@@ -110,12 +110,12 @@ impl ChosenLog {
 }
 
 impl Consensus {
-    /// The first slot that the store has not applied, according to the data side's latest report.
+    /// The first slot that the store has not applied, according to the data thread's latest report.
     pub fn first_unapplied(&self) -> Slot {
         self.report.first_unapplied
     }
 
-    /// The first slot not yet delivered to the data side. A snapshot started now covers the slots
+    /// The first slot not yet delivered to the data thread. A snapshot started now covers the slots
     /// below it.
     pub fn first_undelivered(&self) -> Slot {
         self.log.next
@@ -159,7 +159,7 @@ impl Consensus {
                 || self.memory_is_full())
     }
 
-    /// Delivers the chosen slots in the replica's output to the data side. If this node just lost
+    /// Delivers the chosen slots in the replica's output to the data thread. If this node just lost
     /// its leadership, first drops the batches that it has not proposed yet; the originating nodes
     /// resend them to the next leader.
     pub(crate) fn deliver_chosen(&mut self, now: Now) {

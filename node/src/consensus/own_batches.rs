@@ -32,7 +32,7 @@ const DOUBLINGS_MAX: u32 = 3;
 #[derive(Debug)]
 struct SentBatch {
     batch: Batch,
-    /// When the data side delivered the batch. `None` if no client is waiting for its replies.
+    /// When the data thread delivered the batch. `None` if no client is waiting for its replies.
     awaited_since_us: Option<u64>,
 }
 

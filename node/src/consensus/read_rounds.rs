@@ -1,4 +1,4 @@
-//! Confirms reads for the data side. A leader that holds a lease passes the lease to the data side.
+//! Confirms reads for the data thread. A leader that holds a lease passes the lease to the data thread.
 //! Otherwise each group of reads needs a *round*: a leader asks a quorum whether it is still the
 //! leader, or a follower asks the leader for the *read index*, a slot at or above every write that
 //! was acknowledged before the round started.
@@ -10,7 +10,7 @@ use crate::exchange::{Event, Lease};
 
 #[derive(Debug, Default)]
 pub(super) struct ReadRounds {
-    /// The latest read confirmation round requested by the data side, if it has not started yet.
+    /// The latest read confirmation round requested by the data thread, if it has not started yet.
     pub(super) wanted: Option<u64>,
     /// A random offset added to a round's number to form its id, so that a late reply to a request
     /// from before a restart is not mistaken for a current one.
@@ -46,7 +46,7 @@ impl Consensus {
         Some(Lease { until_us, clock })
     }
 
-    /// Starts the read confirmation round requested by the data side. Returns false if none was
+    /// Starts the read confirmation round requested by the data thread. Returns false if none was
     /// requested.
     pub(super) fn begin_round(&mut self, now: Now) -> bool {
         let Some(round) = self.rounds.wanted.take() else { return false };
@@ -65,7 +65,7 @@ impl Consensus {
         true
     }
 
-    /// Reports the results of read rounds to the data side. Each confirmation is queued after all
+    /// Reports the results of read rounds to the data thread. Each confirmation is queued after all
     /// slots up to its read index.
     pub(super) fn end_rounds(
         &mut self,
@@ -76,7 +76,7 @@ impl Consensus {
         let clock_ms = self.log_time_ms(now).unwrap_or(self.rounds.leader_clock_ms);
         for (id, index) in confirmed {
             let round = id.0 - self.rounds.first_id;
-            // The slot at the read index has been delivered to the data side by now, unless
+            // The slot at the read index has been delivered to the data thread by now, unless
             // delivery stopped because the log requires a newer release.
             self.notify_data(match index < self.log.next {
                 true => Event::RoundConfirmed { round, clock_ms },
@@ -93,7 +93,7 @@ impl Consensus {
         self.replica.forget_reads_at_follower(ReadId(self.rounds.first_id + round));
     }
 
-    /// Discards the read rounds in progress, so that the data side restarts its pending reads. Call
+    /// Discards the read rounds in progress, so that the data thread restarts its pending reads. Call
     /// this before delivering a new leader's first entry.
     pub(super) fn restart_rounds(&mut self) {
         self.forget_rounds_up_to(self.rounds.last_begun);

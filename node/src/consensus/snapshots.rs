@@ -66,7 +66,7 @@ impl Consensus {
         self.replica.has_store() && self.copy.is_none()
     }
 
-    /// Asks the data side for a copy of the store that covers the slots below
+    /// Asks the data thread for a copy of the store that covers the slots below
     /// [`Consensus::first_undelivered`]. Collect it later with [`Consensus::take_snapshot`].
     pub fn begin_snapshot(&mut self) {
         let is_ready = self.can_begin_snapshot();
@@ -86,7 +86,7 @@ impl Consensus {
         self.copy.take_if(|(_, is_complete)| *is_complete).map(|(state, _)| state)
     }
 
-    /// Tells the data side to drop its store, because a durable snapshot of the slots below `below`
+    /// Tells the data thread to drop its store, because a durable snapshot of the slots below `below`
     /// is about to replace it. Returns false if the snapshot is not newer than the store, or
     /// requires a newer release.
     pub fn discard_store(&mut self, now: Now, below: Slot, configuration: &Configuration) -> bool {
@@ -100,7 +100,7 @@ impl Consensus {
         true
     }
 
-    /// Whether the data side has dropped its store, and no copy of the store is pending for a
+    /// Whether the data thread has dropped its store, and no copy of the store is pending for a
     /// snapshot.
     pub fn has_dropped_store(&self) -> bool {
         self.report.has_dropped_store && self.copy.is_none()

@@ -1,4 +1,4 @@
-//! Collects client writes in the open batch and hands it to the consensus side. The requests of a
+//! Collects client writes in the open batch and hands it to the consensus thread. The requests of a
 //! *sent* batch wait here until the batch comes back in a chosen slot.
 
 mod long_writes;
@@ -103,7 +103,7 @@ pub(super) struct Batches {
     /// This bounds the delay for small writes, which have to wait behind them in the log. The limit
     /// grows as long as large writes complete quickly, so it stays low only on a slow link.
     large_bytes_max: usize,
-    /// Number of times the consensus side has abandoned the sent batches.
+    /// Number of times the consensus thread has abandoned the sent batches.
     abandon_count: u64,
     /// Latency of the last executed batch, from sending to execution.
     last_took_us: u64,
@@ -198,7 +198,7 @@ impl Batches {
             && (commands.len_bytes() >= self.bytes_max || open.steps >= STEPS_MAX)
     }
 
-    /// Hands the open batch to the consensus side, unless it is waiting for more requests or too
+    /// Hands the open batch to the consensus thread, unless it is waiting for more requests or too
     /// many batches are in flight. Returns true if the batch was sent, which makes room for more
     /// requests.
     pub(super) fn send(
@@ -255,7 +255,7 @@ impl Batches {
         self.sent.pop_front().expect("only a sent batch can be lost").requests
     }
 
-    /// Removes all sent batches after the consensus side has abandoned them, and returns their
+    /// Removes all sent batches after the consensus thread has abandoned them, and returns their
     /// requests.
     pub(super) fn remove_sent(&mut self) -> Vec<BatchedRequest> {
         self.abandon_count += 1;

@@ -1,6 +1,6 @@
 //! Linearizable reads, served from the local store without a log entry. A read must first be
 //! *confirmed*: the node ensures that its store contains all writes that were acknowledged before
-//! the read arrived. A leader's lease proves this immediately. Otherwise the consensus side runs
+//! the read arrived. A leader's lease proves this immediately. Otherwise the consensus thread runs
 //! one *round* for all waiting reads. The read is then served (`confirmed_reads.rs`).
 //!
 //! A confirmed read is stamped with the leader's clock. If it finds a key that has expired by that

@@ -153,7 +153,7 @@ fn later_tasks_run_while_a_snapshot_is_written() {
 }
 
 impl Snapshots {
-    /// Runs a tick, and lets the data side respond immediately.
+    /// Runs a tick, and lets the data thread respond immediately.
     pub(super) fn tick_with_data(&mut self, now: Now, engine: &mut Engine, journal_bytes: u64) {
         self.tick(now, engine, &NullSender, journal_bytes);
         engine.run_data_iteration(now, &mut Default::default());

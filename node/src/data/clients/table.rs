@@ -16,7 +16,7 @@ pub struct ClientTable {
     dirty: Vec<ClientId>,
     pub memory: MemoryLimit,
     pub(super) pressure: MemoryPressure,
-    /// Monotonic time of the latest call into the data side.
+    /// Monotonic time of the latest call into the data thread.
     pub(in crate::data) now_us: u64,
 }
 
