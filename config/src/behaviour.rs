@@ -33,10 +33,10 @@ settings!(Behaviour {
     lease_ms: u64 = 100, integer(LEASE_MS);
     drift_percent: u32 = 20, integer(DRIFT_PERCENT);
     window_slots: u64 = 256, integer(1..=65_536);
-    /// Maximum number of batches that one node has in flight.
+    /// Maximum number of request batches in flight per node.
     window_batches: u64 = 4, integer(1..=4_096);
     window_bytes: u64 = 16 << 20, integer(64 << 10..=1 << 30);
-    /// How long a command waits for a leader before the node replies `-CLUSTERDOWN`.
+    /// How long a client command waits for a leader before the node replies `-CLUSTERDOWN`.
     hold_ms: u64 = 5_000, integer(0..=MINUTE_MS);
     /// True if a follower redirects its clients to the leader with `-MOVED` instead of serving
     /// them.
@@ -48,8 +48,8 @@ settings!(Behaviour {
     /// Memory limit for all client connections combined. If 0, the node derives the limit from the
     /// machine's memory.
     clients_bytes_max: u64 = 0, integer(0..=1 << 50);
-    /// Memory limit for the data. Above it, the leader rejects writes that increase the data size.
-    /// If 0, the node derives the limit from the machine's memory.
+    /// Memory limit for the stored data. Above it, the leader rejects writes that increase the data
+    /// size. If 0, the node derives the limit from the machine's memory.
     store_bytes_max: u64 = 0, integer(0..=1 << 50);
     /// Maximum work for one command, transaction or script, in steps (a deterministic unit of work,
     /// such as four Lua instructions).

@@ -119,8 +119,8 @@ pub(crate) fn behaviour(behaviour: &Behaviour, table: &Spanned, findings: &Findi
     check("command_bytes_max", "the lowest useful limit", 1 << 10, "ordinary commands must fit");
     let why = "the limit must accommodate a few clients that each send a maximum-size command";
     check("clients_bytes_max", "four times command_bytes_max", 4 * behaviour.command_bytes(), why);
-    // Cap the command size at 1 MiB, because larger commands are written to the journal in 1 MiB
-    // parts.
+    // Cap the command size at 1 MiB for this check, because the journal stores larger Redis
+    // commands in 1 MiB pieces.
     let why = "a segment must have room for its checkpoint and a batch";
     check("segment_bytes", "two batches", 2 * behaviour.command_bytes().min(1 << 20), why);
     if uses_leases {
@@ -150,7 +150,7 @@ pub(crate) fn node(config: &NodeConfig, root: &Spanned, findings: &Findings) {
     }
 }
 
-/// Reports listen addresses with the same port on the same IP address.
+/// Reports listen addresses that conflict because they use the same IP address and port.
 fn ports(listen: &Listen, root: &Spanned, findings: &Findings) {
     let listen = listen.named();
     for (position, (key, address)) in listen.iter().enumerate() {

@@ -35,6 +35,6 @@ pub use tls::{ClientTls, hide_private_keys};
 
 /// The Unix socket for clients, in a gateway's data directory.
 pub const GATEWAY_SOCKET: &str = "redis.sock";
-/// When a gateway runs as several processes, this environment variable holds the pid of the one
-/// that `paxos-node get /status` should query.
+/// If a gateway has several running processes, this environment variable tells
+/// `paxos-node get /status` which pid to query.
 pub const ASKED_PID_VARIABLE: &str = "PAXOS_ASKED_PID";

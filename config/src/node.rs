@@ -68,8 +68,8 @@ impl NodeConfig {
         }
     }
 
-    /// Returns a running node's settings after it reloads `file`. Only the settings that control
-    /// access to the node are reloadable; all others require a restart.
+    /// Returns the settings that result from reloading `file` into a running node. Only
+    /// access-control settings are reloadable; all others require a restart.
     pub fn reloaded_from(&self, file: NodeConfig) -> NodeConfig {
         let mut reloaded = self.clone();
         reloaded.security.clients = file.security.clients;
@@ -131,9 +131,10 @@ pub struct Members {
     /// its own `node.toml`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drift_percent: Option<u32>,
-    /// The store version at the first log slot. If unset, the node uses the newest version that its
-    /// release supports, and records it in its copy of `members.toml`. A restored cluster instead
-    /// keeps its backup's version, raised if necessary to one below that newest version.
+    /// The store version (the version of the command semantics) at the first log slot. If unset,
+    /// the node uses the newest version that its release supports, and records it in its copy of
+    /// `members.toml`. A restored cluster instead keeps its backup's version, raised if necessary
+    /// to the second-newest supported version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_version: Option<u32>,
     #[serde(rename = "member")]

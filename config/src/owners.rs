@@ -30,15 +30,16 @@ pub fn find_exposure(path: &Path) -> Option<(PathBuf, Exposure)> {
     walk(path)?.err()
 }
 
-/// Returns whether `path` exists and only root can replace it. A missing path is not safe even
-/// though [`find_exposure`] reports nothing for it, because another account may create it at any
-/// time, for example in `/tmp`.
+/// Returns whether `path` exists and only root can replace it.
+///
+/// Unlike [`find_exposure`], this treats a missing path as unsafe, because another account could
+/// create it at any time, for example in `/tmp`.
 pub fn is_controlled_by_root(path: &Path) -> bool {
     walk(path) == Some(Ok(()))
 }
 
-/// Checks each component of `path` and returns the first exposure as an `Err`. Returns `None` if a
-/// component does not exist.
+/// Checks each component of `path`, and returns the first one that a non-root account controls as
+/// an `Err`. Returns `None` if a component does not exist.
 fn walk(path: &Path) -> Option<Result<(), (PathBuf, Exposure)>> {
     let parts = |path: &Path| Vec::from_iter(path.iter().rev().map(PathBuf::from));
     let (mut above, mut left, mut symlinks) = (PathBuf::from("/"), parts(path), 0);

@@ -12,7 +12,7 @@ use crate::words;
 
 pub type Span = Range<usize>;
 
-/// The span of a problem that has no line in the file, such as a missing key.
+/// The span for a problem that has no location in the file, such as a missing key.
 pub const NOWHERE: Span = 0..0;
 
 /// Longer lines are not quoted in messages. A JSON file may be a single very long line.
@@ -26,7 +26,7 @@ pub struct Problem {
     pub severity: Severity,
     pub message: String,
     pub span: Span,
-    /// Text under the marked part of the line. May be empty.
+    /// Text shown below the underlined part of the source line. May be empty.
     label: String,
     /// A second location to show, with its label. For example, if two hosts have the same id, this
     /// points at the first host's id.
@@ -160,9 +160,9 @@ impl Problems {
         report
     }
 
-    /// Returns the annotated line on which `span` starts, or just the position if the line is too
-    /// long or may contain a password. The renderer is given only this line, because it would
-    /// otherwise also print the lines between two annotations.
+    /// Returns the annotated source line on which `span` starts, or only its position if the line
+    /// is too long or may contain a password. Passes just that line to the renderer, which would
+    /// otherwise print every line between two annotations.
     fn excerpt<'a>(&'a self, span: &Span, kind: AnnotationKind, label: &'a str) -> Element<'a> {
         let before = &self.text.as_bytes()[..span.start.min(self.text.len())];
         let start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);

@@ -25,8 +25,8 @@ const STRING_BYTES_MAX: usize = 4_096;
 pub struct Findings(RefCell<Vec<Problem>>);
 
 impl Findings {
-    /// Records a problem. The numbers of errors and warnings are capped, because the file may come
-    /// from a compromised host.
+    /// Records a problem, unless the limit for its severity has been reached. The limit exists
+    /// because the file may come from a compromised host.
     pub fn add(&self, problem: Problem) {
         let mut kept = self.0.borrow_mut();
         if kept.iter().filter(|other| other.severity == problem.severity).count() < KEPT_MAX {
@@ -59,7 +59,7 @@ impl Findings {
 pub struct Section<'a> {
     pub findings: &'a Findings,
     pub content: &'a Spanned,
-    /// The name of the table in messages, such as `[guard]` or `host n2`.
+    /// The table's name in error messages, such as `[guard]` or `host n2`.
     title: String,
     known: RefCell<Vec<&'static str>>,
 }
@@ -214,7 +214,7 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Parses one string. `name` is the name of the value in messages.
+    /// Parses one string value. `name` identifies the value in error messages.
     pub fn parse<T>(
         &self,
         name: &str,
@@ -254,8 +254,8 @@ impl<'a> Section<'a> {
     }
 }
 
-/// Overwrites `value` with `written` if the file contains the setting. Otherwise `value` keeps its
-/// default.
+/// Overwrites `value` with the setting from the file (`written`), if there is one. Otherwise
+/// `value` keeps its default.
 pub fn set<T>(value: &mut T, written: Option<T>) {
     if let Some(written) = written {
         *value = written;

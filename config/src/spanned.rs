@@ -4,8 +4,8 @@ use toml::de::{DeTable, DeValue};
 
 use crate::problem::{Problem, Span};
 
-/// A value and its span in the source. A table's span is that of its header. The root table has no
-/// header, so its span is [`NOWHERE`](crate::NOWHERE).
+/// A value and its span in the source. For a table, this is the header's span. The root table has
+/// no header, so its span is [`NOWHERE`](crate::NOWHERE).
 #[derive(Clone, Debug)]
 pub struct Spanned {
     pub span: Span,

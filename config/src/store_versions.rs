@@ -19,8 +19,8 @@ pub struct StoreVersions {
     pub newest: u32,
 }
 
-/// The marker embedded in a node binary. Its file offset is also a multiple of 256, so a search has
-/// to check only those offsets.
+/// The marker embedded in a node binary. The alignment makes its file offset a multiple of 256, so
+/// a search has to check only those offsets.
 #[repr(C, align(256))]
 pub struct Marker {
     prefix: [u8; 24],
@@ -45,7 +45,7 @@ impl Marker {
         StoreVersions { oldest, newest }
     }
 
-    /// Returns the offset of the marker's two version numbers in a binary.
+    /// Returns the file offset of the two store version numbers embedded in a node binary.
     pub fn find(binary: &[u8]) -> Option<usize> {
         let is_marker = |block: &[u8]| block[..24] == PREFIX && block[32..56] == PREFIX;
         let index = binary.chunks_exact(align_of::<Marker>()).position(is_marker)?;
@@ -61,7 +61,8 @@ impl Marker {
 }
 
 impl StoreVersions {
-    /// Reads the marker from a binary. Returns `None` if there is none.
+    /// Reads the supported store versions from the marker embedded in a node binary. Returns `None`
+    /// if the binary has no marker.
     pub fn from_binary(binary: &[u8]) -> Option<StoreVersions> {
         let (numbers, _) = binary[Marker::find(binary)?..].as_chunks();
         let [oldest, newest] = [numbers[0], numbers[1]].map(u32::from_le_bytes);

@@ -1,5 +1,5 @@
-//! The driver shared by all commands that change hosts. [`apply`] runs the stages (nodes first,
-//! then services), and [`Driver::run_stage`] plans, confirms and executes one stage. Nodes,
+//! The driver shared by all `paxosctl` commands that change hosts. [`apply`] runs the stages (nodes
+//! first, then services), and [`Driver::run_stage`] plans, confirms and executes one stage. Nodes,
 //! gateways and the monitor all go through the same steps.
 
 mod applied;
@@ -33,8 +33,8 @@ use crate::job::{self, Context};
 
 /// Hooks through which a command customizes its [`Operation`].
 pub trait Change {
-    /// Drafts the plan for the nodes. `_host_errors` has one error per host whose state could not
-    /// be read.
+    /// Drafts the node plan from the `facts` (observed state) of each host. `_host_errors` has one
+    /// error per host whose state could not be read.
     fn draft(
         &self,
         request: &Request<'_>,
@@ -68,8 +68,8 @@ pub trait Change {
         run.execute().await
     }
 
-    /// Records on this machine that the nodes have been changed. Called before the services stage,
-    /// because the user may interrupt that stage at any point.
+    /// Hook for recording the node changes on the operator's machine. Called before the services
+    /// stage, because the user may interrupt that stage at any point.
     fn record_nodes(&self, _context: &Context) {}
 }
 
@@ -154,7 +154,8 @@ struct Driver<'a, C> {
     change: &'a C,
 }
 
-/// A group's plan and the facts it is based on.
+/// The plan for a host group (all nodes, or one service), and the observed host state that it is
+/// based on.
 struct Planned<'a> {
     group: Group<'a>,
     plan: Plan,
@@ -177,8 +178,8 @@ impl Planned<'_> {
 type Executed<'a> = Result<(String, Planned<'a>)>;
 
 impl<'a, C: Change> Driver<'a, C> {
-    /// Plans, displays, confirms and executes one stage. With `--lock-wait`, replans any group that
-    /// another operator changed in the meantime.
+    /// Plans, displays, confirms and executes one stage. With `--lock-wait`, replans any host group
+    /// that another operator changed in the meantime.
     async fn run_stage(&self, stage: Stage, applied: &mut Applied<'_>) -> Result<()> {
         let mut groups = self.request.groups(stage);
         while !groups.is_empty() {
@@ -216,7 +217,8 @@ impl<'a, C: Change> Driver<'a, C> {
         Ok(())
     }
 
-    /// Plans each of `groups`, recording every plan and failure in `applied`.
+    /// Drafts a plan for each host group (all nodes, or one service), recording every plan and
+    /// failure in `applied`.
     async fn plan_all(
         &self,
         groups: Vec<Group<'a>>,
@@ -260,8 +262,8 @@ impl<'a, C: Change> Driver<'a, C> {
         Ok(planned)
     }
 
-    /// Gathers facts from the hosts, drafts the plan for `group`, and checks that it is allowed to
-    /// run.
+    /// Reads each host's current state, drafts the plan for `group`, and checks that it is allowed
+    /// to run.
     async fn plan(&self, group: Group<'a>, fleet: &Fleet) -> Result<Planned<'a>> {
         let (facts, host_errors) = facts::survey(fleet).await;
         let draft = match group {
@@ -300,8 +302,8 @@ impl<'a, C: Change> Driver<'a, C> {
                 Consent::Given => {}
                 Consent::Declined(error) => {
                     applied.fail(planned.group, error)?;
-                    // If the user declined the risks, skip the plan, unless it may still reload the
-                    // running process without restarting it.
+                    // If the user declined the risks, skip the plan, unless it can still be applied
+                    // by reloading the running process instead of restarting it.
                     if !planned.plan.may_reload_despite_risks() {
                         continue;
                     }

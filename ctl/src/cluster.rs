@@ -18,7 +18,8 @@ pub use selection::{ensure_no_selection, select, select_all, select_by_kind, sel
 
 use crate::error::{Result, internal};
 
-/// Returns `bytes` random bytes in hex, for use as an identifier or secret.
+/// Generates `bytes` random bytes and returns them as a hex string, for use as an identifier or
+/// secret.
 pub fn random(bytes: usize) -> Result<String> {
     deploy::digest::random(bytes).map_err(internal("read random bytes from the system"))
 }

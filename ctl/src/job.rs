@@ -55,7 +55,8 @@ impl<'a> Job<'a> {
     }
 }
 
-/// Runs the command `name` and prints its error, if any. Returns the process exit code.
+/// Runs the `paxosctl` subcommand `name` and prints its error, if any. Returns the process exit
+/// code.
 pub fn execute(name: &str, global: Global, job: impl FnOnce(&Context) -> Job<'_>) -> ExitCode {
     if global.verbose > 0 {
         ui::start_tracing(global.verbose);

@@ -42,7 +42,7 @@ const PORTS_PER_NODE: u16 = 3;
 pub struct Spec {
     pub servers: u32,
     pub address: IpAddr,
-    /// Client port of the first node. Its other ports follow consecutively.
+    /// The first node's client port. Its other ports follow consecutively.
     pub base_port: u16,
     pub dir: PathBuf,
     pub binary: PathBuf,
@@ -55,7 +55,7 @@ pub struct Spec {
     /// A protocol rule that the nodes deliberately violate, to test that the checks detect it.
     /// Requires a debug build of the node binary.
     pub broken_rule: Option<String>,
-    /// A backup that provides the initial data of a new cluster.
+    /// A backup to initialize a new cluster from.
     pub backup: Option<PathBuf>,
 }
 
@@ -108,7 +108,7 @@ fn copy_backup(spec: &Spec, node: &LocalNode) -> Result<()> {
     fs::copy(backup, copy).map(drop).map_err(|error| Error::usage(doing).because(error))
 }
 
-/// Returns the highest `base_port` for which the ports of all nodes and the gateway are at most 65535.
+/// Returns the highest `base_port` for which all node and gateway ports are at most 65535.
 pub fn highest_base_port(servers: u32) -> u16 {
     let last_offset = PORT_STRIDE * (servers as u16 - 1) + (PORTS_PER_NODE - 1);
     u16::MAX - last_offset.max(PORTS_PER_NODE)
@@ -121,7 +121,7 @@ pub struct LocalCluster {
     pub nodes: Vec<LocalNode>,
 }
 
-/// The cluster's state at one poll during a wait.
+/// A snapshot of the cluster's state, taken on each poll while waiting for a condition.
 struct Observation<'a> {
     nodes: &'a [LocalNode],
     leader: u32,
@@ -224,9 +224,9 @@ impl LocalCluster {
         self.wait_for_max_lag(within, 0).await
     }
 
-    /// Waits until every running node lags by at most `slots_max` slots, and returns the leader's
-    /// ID. Pass a nonzero value while clients are writing: the nodes are polled at different times,
-    /// so they report different slots.
+    /// Waits until every running node lags by at most `slots_max` log slots, and returns the
+    /// leader's ID. Pass a nonzero value while clients are writing: the nodes are polled at
+    /// different times, so they report different slots.
     pub async fn wait_for_max_lag(&mut self, within: Duration, slots_max: u64) -> Result<u32> {
         self.wait(within, "not all nodes caught up", |seen| {
             let Observation { nodes, leader, statuses, waited } = seen;

@@ -30,7 +30,7 @@ pub use live::Unit;
 use view::Space;
 pub use view::View;
 
-/// Maximum number of terminal rows for one host's progress message, so that it cannot push the
+/// Maximum number of terminal rows for a single host's progress message, so that it cannot push the
 /// other hosts off the screen.
 const STEP_ROWS_MAX: usize = 5;
 
@@ -209,7 +209,8 @@ impl Ui {
         self.say_wrapped(format!("{} {text}", self.on_stderr("hint:", Style::Bold)));
     }
 
-    /// Adds `-i` to those commands in a hint that need it and do not already have it.
+    /// Adds the inventory option `-i` to each `paxosctl` command in a hint that needs it and lacks
+    /// it.
     pub fn complete_hint(&self, hint: &str) -> String {
         let mut hint = hint.replace("`paxosctl ", &format!("`{} ", self.paxosctl));
         // Revert the replacement for commands that already specify an inventory or do not need one.
@@ -317,7 +318,8 @@ impl Ui {
         paint(text, style, self.stderr_color)
     }
 
-    /// Displays the current step for host `name`. On a terminal, it replaces the previous step.
+    /// Displays a progress message for host `name`. On a terminal, it replaces that host's previous
+    /// message.
     pub fn step(&self, name: &str, text: &str) {
         match self.stderr_is_live {
             true => self.tick(name, text),
@@ -334,7 +336,7 @@ impl Ui {
         }
     }
 
-    /// Displays a progress bar in place of the step for host `name`, but only on a terminal.
+    /// Displays a progress bar in place of host `name`'s progress message, but only on a terminal.
     pub fn bar(&self, name: &str, doing: &str, done: u64, total: u64, unit: Unit) {
         if self.stderr_is_live {
             live::bar(name, &format!("{name:12} {doing}"), done, total, unit);

@@ -24,8 +24,8 @@ use crate::remote::fleet::{Fleet, Member};
 use crate::remote::lock::{self, Holder};
 
 /// Fails if the plan starts a service that cannot work: its ports are taken or its alert
-/// configuration is invalid. The planner cannot make these checks, because they need more than the
-/// host's facts.
+/// configuration is invalid. The planner cannot make these checks, because they need further
+/// requests to the host.
 pub async fn ensure_can_start(member: &Member, facts: &Facts, plan: &HostPlan) -> Result<()> {
     let starts = plan.steps.contains(&Step::Start);
     if starts && facts.process.is_none() {
@@ -213,7 +213,7 @@ impl Run<'_> {
     }
 
     /// Extends the error with the number of completed steps and instructions for resuming. `left`
-    /// holds the failed step and all later ones.
+    /// contains the failed step and all later ones.
     fn with_progress(&self, mut error: Error, left: &[Scheduled<'_>]) -> Error {
         let resume = self.resume.clone();
         let completed = match self.steps_done() {

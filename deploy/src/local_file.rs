@@ -80,7 +80,8 @@ pub fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     persist(part, path)
 }
 
-/// Removes incomplete files left by killed commands, because such a file may be a large backup.
+/// Removes incomplete temporary files left by killed `paxosctl` processes, because such a file may
+/// be a large backup.
 fn remove_abandoned(directory: &Path) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         // Skip empty files, because one may belong to a running command that has not locked it yet.

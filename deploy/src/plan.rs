@@ -107,7 +107,7 @@ pub struct Plan {
     pub pins: BTreeMap<String, String>,
 }
 
-/// The state the hosts are in after the plan. It determines the wording of [`Plan::summary`].
+/// The hosts' state after the plan runs. It determines the wording of [`Plan::summary`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
     /// The hosts match the inventory in everything that this command changes.
@@ -295,7 +295,8 @@ impl Plan {
         }
     }
 
-    /// Returns the names of the [`Plan::pins`] that differ from those of a `saved` plan.
+    /// Returns the names of the plan inputs whose digests ([`Plan::pins`]) differ from a `saved`
+    /// plan's digests.
     pub fn changes_since(&self, saved: &BTreeMap<String, String>) -> Vec<String> {
         let names: BTreeSet<&String> = self.pins.keys().chain(saved.keys()).collect();
         let has_changed = |name: &&String| self.pins.get(*name) != saved.get(*name);
@@ -316,9 +317,9 @@ impl Plan {
             || !self.risks.is_subset(&shown.risks)
     }
 
-    /// Removes the steps of all hosts except `hosts`. The other running nodes stay in the plan
-    /// because the health checks need them, and their unconfirmed deployments are confirmed. Fails
-    /// if only part of a new cluster is selected.
+    /// Restricts the plan to `hosts` by removing all other hosts' steps. The other running nodes
+    /// stay in the plan because the health checks need them, and their unconfirmed deployments are
+    /// confirmed. Fails if only part of a new cluster is selected.
     pub fn limit_to(&mut self, hosts: &[&Host], facts: &AllFacts) -> Result<()> {
         let is_selected = |plan: &HostPlan| hosts.iter().any(|host| host.id == plan.id);
         let mut others = self.hosts.iter().filter(|plan| !is_selected(plan));
@@ -417,7 +418,7 @@ impl HostPlan {
         Some(UnconfirmedDeployment { deployment, is_rollback: self.is_rollback() })
     }
 
-    /// Returns whether the node's addresses in the log must change before it restarts.
+    /// Returns whether the node's addresses in the replicated log must change before it restarts.
     pub(crate) fn changes_addresses_now(&self) -> bool {
         let changes_addresses =
             |step: &Step| matches!(step, Step::ChangeAddresses { from, now, .. } if from != now);

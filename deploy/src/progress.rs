@@ -72,8 +72,8 @@ impl Progress {
         (self.emit)(Event::Tick { host: host.to_owned(), text: text.into() });
     }
 
-    /// Returns a callback that reports one transfer. It takes the bytes transferred so far and the
-    /// total size.
+    /// Returns a callback that reports one file transfer's progress. It takes the bytes transferred
+    /// so far and the total size.
     pub(crate) fn transfer<'a>(
         &'a self,
         host: &'a str,

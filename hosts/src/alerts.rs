@@ -1,4 +1,4 @@
-//! Reads the `[monitoring.alerts]` table, which configures the receivers of the monitor's alerts.
+//! Reads the `[monitoring.alerts]` table, which configures the monitor's alert receivers.
 
 use std::path::PathBuf;
 
@@ -80,7 +80,7 @@ fn smtp_server(text: &str) -> Parsed<String> {
     Ok(text.to_owned())
 }
 
-/// Parses `$NAME`.
+/// Parses an environment variable reference of the form `$NAME`.
 fn variable(text: &str) -> Parsed<Setting> {
     let is_name = |name: &&str| {
         !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')

@@ -29,14 +29,14 @@ impl<'a> HostWithSpans<'a> {
         self.table.get(key).or_else(|| self.defaults?.get(key))
     }
 
-    /// Returns the position of a value in the inventory, or of the host's table if the inventory
-    /// does not set the value.
+    /// Returns a setting's span in the inventory file. Falls back to the host table's span if the
+    /// setting is absent.
     fn span(&self, key: &str) -> &'a Span {
         &self.written(key).unwrap_or(self.table).span
     }
 
-    /// Returns the position of a port in the inventory. If the port is missing or invalid, the host
-    /// uses the default port, and this returns the position of the host's table.
+    /// Returns a port setting's span in the inventory file. Falls back to the host table's span if
+    /// the setting is missing or invalid, because the host then uses the default port.
     fn port_span(&self, key: &str, port: u16) -> &'a Span {
         let is_port = |item: &&Spanned| matches!(item.value, Value::Integer(n) if n == port.into());
         &self.written(key).filter(is_port).unwrap_or(self.table).span
@@ -145,8 +145,8 @@ fn port_conflict(this: &HostWithSpans<'_>, other: &HostWithSpans<'_>, findings: 
     }
     let clashing = host.shared_ports(earlier);
     let Some((key, other_key, port)) = clashing.first() else { return };
-    // The message points to the lines of both ports. If both come from the same line in
-    // `[defaults]`, it points to the addresses instead.
+    // Point the error at both port settings. If both come from the same line in `[defaults]`, point
+    // it at the two addresses instead.
     let mut spans = [this.port_span(key, *port), other.port_span(other_key, *port)];
     if spans[0] == spans[1] {
         spans = [this.span("address"), other.span("address")];
@@ -199,7 +199,7 @@ fn check_dirs(hosts: &[HostWithSpans<'_>], findings: &Findings) {
     }
 }
 
-/// Reports identical or nested directories of two hosts on the same machine.
+/// Reports an error if two hosts on the same machine have identical or nested directories.
 fn dir_conflict(this: &HostWithSpans<'_>, other: &HostWithSpans<'_>, findings: &Findings) {
     for (key, own) in named_dirs(this.host) {
         for (other_key, theirs) in named_dirs(other.host) {

@@ -19,7 +19,8 @@ pub enum EditError {
     Missing(String),
 }
 
-/// Comments out a host's lines. They stay in the file as a record that the id has been used.
+/// Comments out a host's lines in the inventory. They stay in the file as a record that its node id
+/// has been used.
 pub fn remove_host(text: &str, name: &str) -> Result<String, EditError> {
     let tree = read(text)?;
     let host = find(text, &tree, name)?;

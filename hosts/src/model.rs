@@ -30,7 +30,7 @@ pub struct Inventory {
     pub backup: Option<Backup>,
     /// Maximum number of concurrent ssh connections.
     pub max_parallel: usize,
-    /// The source of the inventory: a path, or `stdin`.
+    /// Where the inventory was read from: a path, or `stdin`.
     pub origin: String,
     /// The original text, which `up` copies to every host. It holds no secrets.
     pub text: String,
@@ -70,7 +70,7 @@ impl Binary {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Host {
     pub name: String,
-    /// The node id in the Paxos protocol. The id of a removed node is never reused. See also
+    /// The node id in the Paxos protocol. A removed node's id is never reused. See also
     /// [`Host::NO_ID`].
     pub id: u32,
     /// The address that ssh connects to.
@@ -111,7 +111,7 @@ pub enum RoleSettings {
     Monitor(Monitor),
 }
 
-/// The settings of the host that runs Prometheus, Grafana and Alertmanager.
+/// Settings for the monitor host, which runs Prometheus, Grafana and Alertmanager.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Monitor {
     pub prometheus_port: u16,
@@ -194,7 +194,8 @@ pub struct Monitoring {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alerts {
     pub receivers: api::receivers::Receivers,
-    /// A file on the operator's machine that defines the receivers' secret variables.
+    /// A file on the operator's machine that defines the alert receivers' secret environment
+    /// variables.
     pub environment: Option<PathBuf>,
 }
 
@@ -266,7 +267,8 @@ impl Inventory {
         self.hosts.iter().filter(|host| host.votes())
     }
 
-    /// Returns the settings that are less secure than the defaults, for `up` and `status`.
+    /// Describes each setting that is less secure than its default, for display by `paxosctl up`
+    /// and `paxosctl status`.
     pub fn insecure(&self) -> Vec<&'static str> {
         let mut exceptions = Vec::new();
         if !self.requires_auth() {
@@ -301,9 +303,9 @@ impl Inventory {
 }
 
 impl Host {
-    /// The `id` of every gateway and monitor. No node has this id, and `paxos-node identity` prints
-    /// it on their hosts. Services can share it without ambiguity, because `paxosctl` inspects each
-    /// service and plans its changes separately.
+    /// The placeholder `id` shared by all gateways and monitors, which `paxos-node identity` prints
+    /// on their hosts. No node has this id. Sharing it is harmless, because `paxosctl` inspects and
+    /// plans each gateway or monitor separately.
     pub const NO_ID: u32 = 0;
 
     pub fn role(&self) -> Role {
@@ -351,8 +353,8 @@ impl Host {
         }
     }
 
-    /// Returns the listen address of the HTTP port. A gateway's HTTP port is not limited to
-    /// loopback, because Prometheus scrapes it over the network.
+    /// Returns the IP address that the HTTP port listens on. For a gateway it is not limited to
+    /// loopback, because Prometheus scrapes the gateway over the network.
     pub fn http_listen(&self) -> IpAddr {
         match self.role_settings {
             RoleSettings::Node => self.listen,
@@ -382,13 +384,14 @@ impl Host {
         is_loopback(&self.advertise)
     }
 
-    /// Returns true if the listen addresses of the two nodes overlap, so that they could not use
-    /// the same port on one machine.
+    /// Returns whether the two hosts' listen addresses overlap, in which case they cannot use the
+    /// same port on one machine.
     pub fn listen_overlaps(&self, other: &Host) -> bool {
         self.listen == other.listen || self.listen.is_unspecified() || other.listen.is_unspecified()
     }
 
-    /// Returns the ports that both nodes use, with the inventory keys of this host and of `other`.
+    /// Returns the ports that both hosts use, as (this host's inventory key, `other`'s inventory
+    /// key, port).
     pub fn shared_ports(&self, other: &Host) -> Vec<(&'static str, &'static str, u16)> {
         let theirs = other.ports();
         let shared = |(key, port)| {

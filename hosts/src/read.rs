@@ -21,7 +21,7 @@ use crate::{alerts, backup, tls, validate};
 pub(crate) struct Draft<'a> {
     pub(crate) inventory: Inventory,
     pub(crate) root: &'a Spanned,
-    /// The table of each host, in the order of [`Inventory::all_hosts`].
+    /// Each host's table, in the same order as [`Inventory::all_hosts`].
     pub(crate) tables: Vec<&'a Spanned>,
     /// True if a host is missing from `inventory` because its table is invalid. Checks that count
     /// hosts are then skipped.
@@ -153,7 +153,7 @@ fn config_choice(text: &str, directory: &Path) -> Result<ConfigChoice, String> {
     })
 }
 
-/// Returns the default settings of a host.
+/// Returns a host with all settings at their defaults.
 fn default_host(directory: &Path) -> Host {
     Host {
         name: String::new(),
@@ -198,7 +198,7 @@ fn read_settings(table: &Section<'_>, host: &mut Host) {
     read_service(table, host);
 }
 
-/// Reads the settings that nodes and services have in common.
+/// Reads the settings that nodes, gateways and monitors have in common.
 fn read_service(table: &Section<'_>, host: &mut Host) {
     set(&mut host.http_port, table.integer("http_port", PORT));
     set(&mut host.deploy_dir, table.parsed("deploy_dir", validate::host_dir));
@@ -210,7 +210,7 @@ fn read_service(table: &Section<'_>, host: &mut Host) {
     });
 }
 
-/// Overrides the fields of `ssh` that the table sets.
+/// Overrides fields in `ssh` with any values that the table sets.
 fn read_ssh(table: &Section<'_>, ssh: &mut Ssh, directory: &Path) {
     let path = |key| table.parsed(key, |text| Ok(local_path(text, directory)));
     set(&mut ssh.user, table.parsed("user", validate::login).map(Some));
@@ -313,7 +313,7 @@ fn read_monitor(table: &Section<'_>, defaults: &Host, directory: &Path) -> Optio
     Some(host)
 }
 
-/// Reads the `labels` of a host, and reports invalid names and values.
+/// Reads a host's `labels`, and reports invalid names and values.
 fn read_labels(table: &Section<'_>) -> BTreeMap<String, String> {
     let label = |(key, value): &(config::spanned::Key, Spanned)| {
         if let Err(why) = word(&key.name) {

@@ -1,5 +1,5 @@
-//! Selects the hosts that a command applies to, from the options `-n n1,n2` (names) and `-l zone=a`
-//! (labels).
+//! Selects the hosts that a `paxosctl` command applies to, from the options `-n n1,n2` (names) and
+//! `-l zone=a` (labels).
 
 use std::collections::BTreeSet;
 

@@ -128,7 +128,7 @@ impl Exposition {
         histograms.with_label_values(label_values)
     }
 
-    /// Removes all series of the gauges that have this label.
+    /// Removes every series from each gauge that has this label.
     pub fn remove_gauges_with(&self, label: &str) {
         for metric in TABLE.iter().filter(|metric| metric.labels.contains(&label)) {
             if let Some(Family::Gauge(gauges)) = self.families.get(metric.name) {

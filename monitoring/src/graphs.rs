@@ -23,7 +23,7 @@ pub struct Point {
 }
 
 impl Point {
-    /// Returns the values that `status` reports. The point is empty if the node is stuck or has no
+    /// Builds a graph point from a node's status. The point is empty if the node is stuck or has no
     /// leader, because its values are then stale.
     fn of(status: &NodeStatus) -> Point {
         if status.leader.is_none() || status.is_stuck() {
@@ -59,7 +59,7 @@ impl From<Point> for [Option<u64>; 3] {
     }
 }
 
-/// A node's points since startup, covering at most one hour.
+/// The graph points that a node has recorded since startup, covering at most one hour.
 #[derive(Debug, Default)]
 pub struct Recorder {
     /// Newest first.
@@ -69,7 +69,8 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// Returns the data for the `/history` endpoint: one point per step, newest first.
+    /// Returns the data for the `/history` endpoint: one point per [`STEP_MS`] interval, newest
+    /// first.
     pub fn points(&self) -> Vec<Point> {
         self.points.iter().copied().collect()
     }

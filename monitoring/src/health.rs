@@ -55,7 +55,7 @@ pub enum Health {
     Unavailable,
     /// Too few nodes could be read to determine whether the cluster serves requests.
     Unknown,
-    /// Two nodes' reports contradict each other, which is a safety violation.
+    /// Two nodes' statuses contradict each other, which is a safety violation.
     Divergent,
 }
 
@@ -198,10 +198,10 @@ impl fmt::Display for Health {
     }
 }
 
-/// Evaluates the health of the cluster. The rows are in the order of `samples`.
+/// Evaluates the cluster's health. The resulting table rows are in the same order as `samples`.
 pub fn evaluate(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
-    // Check for modified binaries before discarding nodes of other clusters. Otherwise a
-    // compromised host could hide a modified binary by claiming to belong to another cluster.
+    // Check for modified binaries before discarding other clusters' nodes. Otherwise a compromised
+    // host could hide a modified binary by claiming to belong to another cluster.
     let changed_binaries = samples.iter().filter_map(findings::modified_binary);
     let samples = reject_other_clusters(samples, expect);
     let view = View::new(&samples, expect);
@@ -263,7 +263,8 @@ pub fn evaluate(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
     }
 }
 
-/// Replaces the status of each node that belongs to another cluster with an error.
+/// Returns a copy of `samples` in which any node that belongs to another cluster has an error
+/// instead of a status.
 fn reject_other_clusters(samples: &[Sample], expect: &Expectations) -> Vec<Sample> {
     let readings = samples.iter().filter_map(|sample| sample.outcome.as_ref().ok());
     let our_uuid = most_common(readings.map(|reading| &reading.status.cluster_uuid));

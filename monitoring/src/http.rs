@@ -22,7 +22,7 @@ pub struct Response {
     pub text: String,
 }
 
-/// Sends a GET request on a new connection, with the timeout `within`.
+/// Sends a GET request on a new connection, and gives up after `timeout`.
 pub async fn get(address: &str, path: &str, within: Duration) -> io::Result<Response> {
     send(TcpStream::connect(address), request_for(path)?, within).await
 }
@@ -35,13 +35,13 @@ pub async fn get_local(address: SocketAddr, path: &str, within: Duration) -> io:
     send(socket.connect(address), request_for(path)?, within).await
 }
 
-/// Builds an HTTP/1.0 request, so that we can omit the `Host` header. A node rejects requests whose
-/// `Host` is a name that it does not recognize.
+/// Builds an HTTP/1.0 request, so that we can omit the `Host` header. A node rejects requests with
+/// an unrecognized `Host` name.
 fn request_for(path: &str) -> io::Result<Request<String>> {
     Request::get(path).version(Version::HTTP_10).body(String::new()).map_err(io::Error::other)
 }
 
-/// Connects, sends the request and reads the response. The timeout `within` covers all three steps.
+/// Connects, sends the request and reads the response. `timeout` covers all three.
 pub async fn send<S: AsyncRead + AsyncWrite + Unpin>(
     connect: impl Future<Output = io::Result<S>>,
     request: Request<String>,

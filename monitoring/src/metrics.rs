@@ -46,15 +46,16 @@ pub const SNAPSHOT_BUCKETS: &[f64] = &[
 pub const BATCH_BUCKETS: &[f64] =
     &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0, 2048.0, 4096.0];
 
-/// Values of the label `op`: how the node serves a command. Labeling by command name would create
+/// Values for the `op` label: how the node serves a command. Labeling by command name would create
 /// too many series.
 pub const OPS: &[&str] = &["read", "write", "local", "invalid"];
 
-/// Values of the label `limit` of `paxos_limit_refusals_total`.
+/// Values for the `limit` label on `paxos_limit_refusals_total`.
 pub const LIMITS: &[&str] =
     &["data", "disk", "working_memory", "steps", "size", "reply", "sessions"];
 
-/// The values of the label `reason` of [`HELD_REQUESTS`].
+/// Values for the `reason` label on [`HELD_REQUESTS`]: why a request had to wait before it could
+/// start.
 pub const HOLD_REASONS: &[&str] = &[
     "no_leader",
     "earlier_request",
@@ -69,7 +70,7 @@ pub const HOLD_REASONS: &[&str] = &[
     "trial",
 ];
 
-/// The result of a command (label `code` of `paxos_client_requests_total`).
+/// Values for the `code` label on `paxos_client_requests_total`: a client command's result.
 pub const CODES: &[&str] = &[
     "ok",
     "moved",
@@ -83,13 +84,13 @@ pub const CODES: &[&str] = &[
     "unknown",
 ];
 
-/// Values of the label `result` of `paxos_elections_total`.
+/// Values for the `result` label on `paxos_elections_total`.
 pub const ELECTION_RESULTS: &[&str] = &["won", "preempted", "gave_up"];
-/// Values of the label `kind` of the snapshot metrics.
+/// Values for the `kind` label on the snapshot metrics.
 pub const SNAPSHOT_KINDS: &[&str] = &["write", "send", "install"];
-/// Values of the label `result` of `paxos_snapshots_total`.
+/// Values for the `result` label on `paxos_snapshots_total`.
 pub const SNAPSHOT_RESULTS: &[&str] = &["ok", "failed"];
-/// Values of the label `kind` of `paxos_chaos_active`.
+/// Values for the `kind` label on `paxos_chaos_active`.
 pub const CHAOS_KINDS: &[&str] = &["partition", "packets", "process", "disk", "clock"];
 
 macro_rules! table {

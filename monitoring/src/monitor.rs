@@ -30,7 +30,7 @@ pub struct File {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandLine {
     pub name: &'static str,
-    /// Candidate names or paths of the component's binary. The first one that exists is used.
+    /// Candidate names or paths for the component's binary. The first one that exists is used.
     pub binaries: &'static [&'static str],
     pub args: Vec<String>,
     /// Environment variables to set in addition to the inherited ones.
@@ -93,7 +93,8 @@ pub(crate) fn find_binary(binaries: &[&str]) -> Option<PathBuf> {
     std::path::absolute(candidates.find(|file| file.is_file())?).ok()
 }
 
-/// Returns the address at which a listener can be reached from the same machine.
+/// Returns the address to use for connecting to `listen` from the same machine: a wildcard IP is
+/// replaced by loopback.
 pub fn local(listen: SocketAddr) -> SocketAddr {
     match listen.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => (Ipv4Addr::LOCALHOST, listen.port()).into(),
@@ -111,7 +112,8 @@ pub const NOTIFICATION_LOG: &str = "alertmanager/data/nflog";
 const MONITOR_TARGET: &str = "prometheus/monitor.json";
 const ALERTMANAGERS: &str = "prometheus/alertmanagers.json";
 
-/// The path and contents of each file. [`render`] substitutes some settings in them.
+/// The path and template for each Prometheus configuration file. [`render`] substitutes the actual
+/// settings.
 const FILES: [(&str, &str); 3] = [
     ("prometheus/prometheus.yml", include_str!("../prometheus/prometheus.yml")),
     ("prometheus/rules/recording.yml", include_str!("../prometheus/rules/recording.yml")),
@@ -124,8 +126,8 @@ const RUNBOOK_LINK: &str = "{{ with query `up{job='paxos'} == 1` }}\
                             http://{{ . | first | label `instance` }}\
                             /runbook{{ else }}monitoring/RUNBOOK.md{{ end }}";
 
-/// Returns all files for a cluster with these nodes. `dir` must be absolute, because Grafana's
-/// files contain it.
+/// Returns all Prometheus and Grafana configuration files for a cluster with these nodes. `dir`
+/// must be absolute, because it is written into Grafana's files.
 pub fn render(
     dir: &Path,
     settings: &ComponentSettings,
@@ -185,8 +187,7 @@ pub fn gateways_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
     }
 }
 
-/// Returns the target file that makes Prometheus scrape the metrics of its parent process, the
-/// monitor.
+/// Returns the target file that makes Prometheus scrape its parent process, the monitor.
 pub fn monitor_file(cluster: &str, address: SocketAddr) -> File {
     let groups = json!([{ "targets": [local(address)], "labels": { "cluster": cluster } }]);
     File { path: MONITOR_TARGET.to_owned(), text: format!("{groups:#}\n") }
@@ -213,7 +214,7 @@ pub fn alertmanagers_file(all: &[Alertmanager]) -> File {
     File { path: ALERTMANAGERS.to_owned(), text: alertmanager::to_json(all) }
 }
 
-/// Returns the addresses that the Prometheus in `dir` sends alerts to.
+/// Returns the Alertmanager addresses that the Prometheus in `dir` sends alerts to.
 pub fn alertmanagers(dir: &Path) -> Vec<String> {
     alertmanager::addresses_in(&fs::read_to_string(dir.join(ALERTMANAGERS)).unwrap_or_default())
 }
@@ -248,8 +249,8 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the command lines of a monitor's components. Prometheus comes first; the others are
-/// optional.
+/// Returns the command lines for a monitor's components. Prometheus comes first; Grafana and
+/// Alertmanager are optional.
 pub fn commands(dir: &Path, settings: &MonitorSettings) -> [CommandLine; 3] {
     let config = settings.alertmanager_config.as_deref();
     [

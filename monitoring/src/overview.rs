@@ -23,8 +23,7 @@ pub struct Overview {
     pub verdict: Health,
     /// What the verdict means for clients.
     pub meaning: &'static str,
-    /// The parts of the first line of `paxosctl status`, except for the cluster name and the
-    /// verdict.
+    /// The segments of `paxosctl status`'s first line, except for the cluster name and the verdict.
     pub facts: Vec<String>,
     /// What to do, most urgent first.
     pub hints: Vec<String>,
@@ -140,7 +139,7 @@ const MEASURES: [Measure; 6] = [
 ];
 
 /// Evaluates the cluster as `paxosctl status` does. `own_id` is the id of the node that collected
-/// the samples. `histories` holds the points that each node has recorded.
+/// the samples. `histories` holds each node's recorded graph points.
 pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Overview {
     let statuses: Vec<&NodeStatus> = samples.iter().filter_map(status_of).collect();
     let configuration = newest_configuration(statuses.iter().copied()).cloned().unwrap_or_default();
@@ -164,7 +163,8 @@ pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Ov
     Overview {
         seen_from: configuration.name_of(own_id),
         meaning,
-        // The first two facts are the cluster and the verdict, which have their own fields.
+        // Skip the first two headline segments (cluster name and verdict), which have their own
+        // fields.
         facts: cluster_status.facts().split_off(2),
         nodes: nodes(samples, &cluster_status.rows),
         graphs: graphs_of(&cluster_status, &graphs::merge(histories)),
@@ -239,7 +239,8 @@ fn nodes(samples: &[Sample], rows: &[Row]) -> Vec<Node> {
 }
 
 impl Measure {
-    /// Formats the value of the node at `index`, and compares it with the values of the other nodes.
+    /// Formats the value for the node at `index`, and flags it if it is an outlier compared with
+    /// the other nodes' values.
     fn stat(&self, values: &[Option<u64>], index: usize) -> Stat {
         let value = values[index];
         let others = values.iter().enumerate().filter(|(other, _)| *other != index);

@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 pub struct Target {
     pub node: String,
     pub id: u32,
-    /// The ssh address of the host, shown to users.
+    /// The host's ssh address, for display.
     pub host: String,
     /// Address of the HTTP endpoints, as host:port.
     pub http: String,
 }
 
-/// How the status of a node was read.
+/// How a node's status was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Via {
@@ -63,7 +63,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Combines the failures of both attempts: first over HTTP, then over ssh.
+    /// Combines this HTTP failure with the failure of the ssh fallback that followed it.
     pub(crate) fn combine_with_ssh(self, ssh: Failure) -> Failure {
         let text = format!("{self}; ssh: {ssh}");
         match (self, ssh) {

@@ -97,8 +97,8 @@ pub struct PastEvent {
     pub event: Event,
 }
 
-/// Combines the events of all nodes whose status was read, newest first. `own_id` is the id of the
-/// calling node.
+/// Combines all readable nodes' events into one timeline, newest first. `own_id` is the calling
+/// node's id.
 pub fn merge(statuses: &[&NodeStatus], own_id: u32) -> Vec<PastEvent> {
     // Every node records connection events from its own point of view. Show only the leader's,
     // because a node counts toward the quorum only while it is connected to the leader.

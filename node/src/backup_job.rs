@@ -3,8 +3,8 @@
 //!
 //! The job runs as a separate process alongside the node. It waits for its turn ([`rotation`]),
 //! requests a fresh snapshot from the node, verifies the file, and feeds it to the [`command`]. It
-//! then writes its report and exits. The host agent kills any leftover processes and starts the
-//! next job.
+//! then writes a status report and exits. The host agent kills any leftover processes and starts
+//! the next job.
 
 mod command;
 mod rotation;
@@ -90,9 +90,9 @@ fn prepare_process() -> Result<()> {
 }
 
 impl Job<'_> {
-    /// Waits until this host must send a backup. While waiting, copies the latest successful backup
-    /// of any voter into the local report, so that the cluster still knows of that backup if the
-    /// voter fails.
+    /// Waits until it is this host's turn to send a backup. Meanwhile, records the voters' latest
+    /// successful backup in the local status report, so that the cluster still knows of it if the
+    /// voter that sent it fails.
     async fn await_turn(&mut self) -> Result<()> {
         loop {
             if let Some(own) = self.fetch_local_status().await {
@@ -153,7 +153,7 @@ impl Job<'_> {
         written.with_context(|| format!("the backup job cannot write {}", path.display()))
     }
 
-    /// Feeds a fresh snapshot to the operator's command. Returns the backup's file name.
+    /// Feeds a fresh snapshot to the operator's backup command. Returns the backup's file name.
     fn send(&self) -> Result<String, Failure> {
         let failure = |kind: FailureKind| move |error| kind.because(format!("{error:#}"));
         let NodeConfig { cluster, cluster_uuid, name, .. } = self.config;

@@ -30,8 +30,8 @@ impl ClientTls {
         let chain = Chain::parse(&settings.certificate)?;
         let own = chain.with_key(&Key::parse(&settings.key)?)?;
         let mut provider = default_provider();
-        // Omit P-384: it is the most expensive group, so an attacker would choose it to waste CPU
-        // time.
+        // Omit P-384: it is the most expensive key exchange group, so an attacker would choose it
+        // to waste CPU time.
         provider.kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
         let mut server = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()?

@@ -1,11 +1,6 @@
-//! The consensus side of a node: pure logic, with no sockets, files or clocks. [`Consensus`] owns
-//! the Paxos replica. It gets the data side's batches into the log, and delivers chosen slots back
-//! to the data side. `exchange.rs` defines the messages between the two sides.
-//!
-//! In each iteration, the consensus thread first feeds in new events ([`Consensus::received`],
-//! [`Consensus::synced`], [`Consensus::take_from_data`], [`Consensus::tick`]). It then calls
-//! [`Consensus::run_iteration`] once, posts [`Consensus::to_data`], and performs the I/O described
-//! by the resulting [`Effects`].
+//! The node's consensus logic, with no sockets, files or clocks. [`Consensus`] owns the Paxos
+//! replica. It gets the data thread's batches into the log, and delivers chosen slots back to that
+//! thread. `exchange.rs` defines the messages between the two threads.
 
 mod chosen;
 mod data_limit;
@@ -53,7 +48,7 @@ pub struct Effects {
     /// `position`.
     pub records: Vec<Record>,
     pub position: Position,
-    /// A state hash that a majority has confirmed. It is written to the journal after `records`.
+    /// A majority-confirmed state hash. It is written to the journal after `records`.
     pub confirmed: Option<State>,
     /// The records that make up a marker, which summarizes all earlier records (`marker.rs`). They
     /// are written to the journal last. Usually empty.
@@ -105,7 +100,7 @@ pub struct Counters {
     pub batches_resent: u64,
     /// Local batches whose clients were disconnected without a reply.
     pub batches_unknown: u64,
-    /// Log entries and batches that were void, that is, had no effect (`log/order.rs`).
+    /// Log entries and batches that had no effect, such as duplicates (`log/order.rs`).
     pub entries_void: u64,
     pub batches_void: u64,
 }
@@ -125,14 +120,14 @@ pub struct Consensus {
     pub to_data: ToData,
     /// See [`Effects::wakes_data`].
     wakes_data: bool,
-    /// The data side's latest report on its progress and memory usage.
+    /// The data thread's latest report on its progress and memory usage.
     pub report: Report,
     log: ChosenLog,
     own: OwnBatches,
     rounds: ReadRounds,
     leading: Leading,
     throttle: Option<WriteThrottle>,
-    /// The contents of the snapshot being prepared, and whether the data side has delivered its
+    /// The contents of the snapshot being prepared, and whether the data thread has delivered its
     /// copy of the store for it.
     copy: Option<(RestoredState, bool)>,
     /// Whether memory is so full that further writes must wait until this node finishes its
@@ -142,7 +137,7 @@ pub struct Consensus {
     /// When this node was last in contact with a leader that could commit this node's writes.
     contact_us: u64,
     is_stopping: bool,
-    /// Outcomes of this node's proposals that the caller has not collected yet.
+    /// Outcomes of this node's configuration proposals, not yet collected by the caller.
     outcomes: Vec<(BatchId, ProposalOutcome)>,
     log_time: LogTimeTracker,
     data_limit: DataLimit,
@@ -156,7 +151,7 @@ pub struct Consensus {
 
 impl Consensus {
     /// `loaded` is the state restored from a snapshot, and `output` holds the chosen slots that
-    /// follow it. Those slots become the first events for the data side.
+    /// follow it. Those slots become the first events for the data thread.
     pub fn new(
         replica: Replica,
         loaded: &RestoredState,
@@ -256,13 +251,12 @@ impl Consensus {
         self.replica.change(now, change, &mut self.output)
     }
 
-    /// Returns the proposal outcomes since the last call.
+    /// Returns the outcomes of configuration proposals that finished since the last call.
     pub fn take_outcomes(&mut self) -> Vec<(BatchId, ProposalOutcome)> {
         std::mem::take(&mut self.outcomes)
     }
 
-    /// Requests the log entries that this node is missing from `peer`, which need not be the
-    /// leader.
+    /// Asks `peer`, which need not be the leader, for this node's missing log entries.
     pub fn request_entries(&mut self, peer: NodeId) {
         self.replica.catch_up_from(peer, &mut self.output);
     }
@@ -365,7 +359,7 @@ impl Consensus {
         (&mut self.replica, &mut self.output)
     }
 
-    /// Queues an event for the data side and wakes it immediately.
+    /// Queues an event for the data thread and wakes it immediately.
     fn notify_data(&mut self, event: Event) {
         self.to_data.events.push(event);
         self.wakes_data = true;

@@ -97,8 +97,8 @@ const PUBLISH_US: u64 = 100_000;
 const TICK_US_MAX: u64 = 1_000_000;
 
 impl ConsensusThread {
-    /// Creates the thread's state and publishes the initial node status, which the data thread
-    /// needs.
+    /// Creates the consensus thread's state and publishes the initial node status, which the data
+    /// thread needs.
     pub fn new(
         setup: Setup,
         consensus: Consensus,
@@ -281,7 +281,7 @@ impl ConsensusThread {
         ControlFlow::Continue(more)
     }
 
-    /// Runs the consensus side once, then performs the I/O it requested. Returns true if the next
+    /// Runs the consensus logic once, then performs the I/O it requested. Returns true if the next
     /// iteration must run immediately. `effects` is empty before and after; it is passed in only to
     /// reuse its allocations.
     fn run_consensus(&mut self, effects: &mut Effects) -> bool {

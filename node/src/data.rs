@@ -11,9 +11,9 @@
 //! - A read is confirmed by the leader and served from the store (`reads.rs`). If an earlier write
 //!   on the same connection has not been applied yet, the read joins a batch instead, so that it
 //!   sees that write.
-//! - While there is no leader, new requests are held, by default for up to five seconds. After that
-//!   the client gets an error, which guarantees that the request was not executed
-//!   (`held_requests.rs`).
+//! - While there is no leader, new requests are *held* (queued until they can run), by default for
+//!   up to five seconds. After that the client gets an error, which guarantees that the request was
+//!   not executed (`held_requests.rs`).
 //! - A blocking command such as `BLPOP` sleeps until a log entry changes its key (`blocking.rs`).
 //! - Subscribers receive the Pub/Sub messages published by each log entry (`pubsub.rs`).
 //! - Clients that cache replies are notified when their keys change (`tracking.rs`).
@@ -118,8 +118,8 @@ pub struct Counters {
     pub reads_leased: u64,
     /// Reads that this node served as a follower.
     pub reads_followed: u64,
-    /// Number of requests held, per [`Hold`] reason. A request is counted again if its reason
-    /// changes.
+    /// Number of requests that had to wait, per [`Hold`] reason. A request is counted again if its
+    /// reason changes.
     pub held: [u64; Hold::ALL.len()],
     pub held_rejected: u64,
     pub failed_auths: u64,
@@ -167,8 +167,8 @@ pub struct Data {
     /// Connections that have lost their socket but still have requests to execute
     /// ([`Client::outlives_socket`]).
     lingering: BTreeSet<ClientId>,
-    /// The users, as stored in the store. This copy remains available while the store is dropped to
-    /// install a snapshot.
+    /// A copy of the store's user accounts. This copy remains available while the store is dropped
+    /// to install a snapshot.
     users: Arc<Users>,
     deferred: Vec<Deferred>,
     /// When this node was last able to serve clients.
@@ -256,8 +256,8 @@ impl Data {
         self.first_unapplied
     }
 
-    /// Returns an upper bound on the slot of this client's last write. A gateway's client may have
-    /// sent that write over a shared upstream connection.
+    /// Returns the slot of this client's last write, or an upper bound for a gateway's client,
+    /// which may have sent the write over a shared upstream connection.
     pub fn last_write_slot(&self, client: &Client) -> u64 {
         if client.connection.is_upstream() {
             self.last_upstream_write_slot
@@ -388,7 +388,7 @@ impl Data {
 
     /// Starts confirming the new reads. Returns false if there are none.
     fn confirm_reads(&mut self, now: Now, lease: Option<Lease>) -> bool {
-        // A barrier (the wait for an up-to-date copy of the users) can be triggered by
+        // A barrier (a request that waits for up-to-date user accounts) can be triggered by
         // unauthenticated clients. If only barriers are waiting, start at most one quorum round per
         // tick.
         let waits = self.reads.are_only_barriers() && lease.is_none() && !self.is_tick_due(now);
@@ -403,8 +403,8 @@ impl Data {
         true
     }
 
-    /// Panics if the components of the data side are inconsistent with each other. Tests call this
-    /// between steps. A real node does not, because the check visits every request.
+    /// Panics if the components of the data side are inconsistent with each other. Only tests call
+    /// this, because the check visits every request.
     pub fn check_invariants(&self) {
         self.clients.check_invariants();
         self.batches.check_invariants(self.behaviour.window_batches);
@@ -458,7 +458,8 @@ impl Data {
         self.blocking.recheck_all_keys();
     }
 
-    /// Closes subscribers and tracking clients. Call this if the node may miss writes.
+    /// Closes the connections of subscribers and tracking clients. Call this whenever the node may
+    /// miss writes.
     fn close_listeners(&mut self, reason: &str) {
         self.pubsub.close_subscribers(&mut self.clients.table, reason);
         rule!(

@@ -25,8 +25,8 @@ use crate::startup;
 /// Prefixes of the files that a starting node opens in the journal and snapshot directories.
 const OPENED_PREFIXES: [&str; 5] = ["filling", "lock", "segment-", "snapshot-", "spare"];
 
-/// Returns the error that would prevent the next startup or, if there is none, the error that the
-/// node last exited with. Read-only, so it can run alongside the node.
+/// Returns the error that would prevent the next startup or, if there is none, the node's last exit
+/// error. Read-only, so it can run alongside the node.
 pub fn diagnose(config: &NodeConfig, config_path: &Path) -> Option<StartError> {
     match check_data_dir(config, config_path) {
         Err(error) => Some(classify(&error)),
@@ -34,9 +34,8 @@ pub fn diagnose(config: &NodeConfig, config_path: &Path) -> Option<StartError> {
     }
 }
 
-/// Saves the error that this process is exiting with, unless the checks in [`diagnose`] already
-/// detect a problem. Not saving such a problem ensures that it disappears from the diagnosis as
-/// soon as it is fixed.
+/// Saves this process's exit error, unless the checks in [`diagnose`] already detect a problem.
+/// Such a problem is not saved, so that it disappears from the diagnosis as soon as it is fixed.
 pub fn record(config: &NodeConfig, config_path: &Path, error: &anyhow::Error) {
     let is_second_process =
         error.chain().any(|it| matches!(it.downcast_ref(), Some(journal::Error::Locked { .. })));

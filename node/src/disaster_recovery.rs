@@ -44,7 +44,7 @@ use evidence::{AcceptedIn, Evidence};
 /// Chosen entries are sent or applied in pieces of this size.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// The value of each slot, with the evidence for it.
+/// Each slot's value, with the evidence that it was accepted or chosen.
 #[derive(Default)]
 struct Log {
     entries: BTreeMap<Slot, (Evidence, Value)>,
@@ -237,8 +237,8 @@ fn open_journal(config: &NodeConfig) -> Result<StoppedJournal> {
     Ok(StoppedJournal { disk, skipped: skipped::read(&config.data_dir, identity.cluster)? })
 }
 
-/// Returns the state in the newest readable snapshot. If snapshots exist but none is readable,
-/// returns an empty state and the reason.
+/// Returns the newest readable snapshot's state. If snapshots exist but none is readable, returns
+/// an empty state and the reason.
 fn load_snapshot(config: &NodeConfig, path: &Path) -> Result<(RestoredState, Option<String>)> {
     let owner = identity::load(config)?.owner();
     let snapshots = RealDisk::open(config.data_dir.join(SNAPSHOT_DIR))?.owned_by(owner);
@@ -290,8 +290,8 @@ fn read_journal(
     })
 }
 
-/// Weakens a record to what it still proves, given that it may come after a corrupt part of the
-/// journal.
+/// Converts a record that may follow a corrupt journal region into a weaker one that states only
+/// what is still certain.
 fn salvaged(record: Record) -> Option<Record> {
     match record {
         // This record says that the last accepted values of some slots are chosen. If those values

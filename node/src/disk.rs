@@ -28,8 +28,8 @@ pub const MEMBERS_COPY: &str = "members.toml";
 pub const SNAPSHOT_DIR: &str = "snapshots";
 /// Prefix of backup files. A new node turns such a file into its first snapshot.
 pub const BACKUP_PREFIX: &str = "backup-";
-/// Prefix of the directories that hold the data of previous nodes after
-/// `paxosctl restore --set-aside`. The operator can delete them.
+/// Prefix of the directories that hold previous nodes' data after `paxosctl restore --set-aside`.
+/// The operator can delete them.
 pub const SET_ASIDE_PREFIX: &str = "replaced-";
 
 /// The node must not start from its data directory, and restarting will not help.
@@ -60,8 +60,8 @@ fn read_error(path: &Path, error: std::io::Error) -> anyhow::Error {
     anyhow::Error::new(DataDirError::corrupt(format!("{path} is corrupt: {error}")))
 }
 
-/// Whether the identity or the journal was deleted. A running node keeps writing to its open files,
-/// but cannot be restarted.
+/// Whether the identity file or the journal was deleted. A running node keeps writing to its open
+/// files, but cannot be restarted.
 pub fn is_lost(data_dir: &Path) -> bool {
     let is_missing = |name| matches!(data_dir.join(name).try_exists(), Ok(false));
     is_missing(identity::IDENTITY) || is_missing(JOURNAL_DIR)

@@ -56,7 +56,8 @@ impl Engine {
         engine
     }
 
-    /// Returns `state` with `tail` applied to it. The running node is not affected.
+    /// Returns `state` with the accepted log entries in `tail` applied to it. The running node is
+    /// not affected.
     pub(crate) fn apply_tail(state: RestoredState, tail: AcceptedTail, now: Now) -> RestoredState {
         let AcceptedTail { records, node, behaviour } = tail;
         if records.is_empty() {
@@ -88,7 +89,8 @@ impl Engine {
         }
     }
 
-    /// Alternates between both sides until the data side has nothing new for the consensus side.
+    /// Alternates consensus and data iterations until the data side has nothing new for the
+    /// consensus side.
     pub fn run_iteration_without_tasks(&mut self, now: Now, effects: &mut Effects) {
         let mut data_effects = data::Effects::default();
         self.consensus.run_iteration(now, effects);

@@ -98,7 +98,7 @@ pub struct ConsensusStatus {
     pub redirect_to: Option<String>,
     /// Whether the disk is full on the leader or on too many followers.
     pub disks_are_full: bool,
-    /// Maximum size of the data in this node's memory.
+    /// Maximum size of this node's in-memory data set.
     pub own_bytes_max: Option<u64>,
     /// The lowest data size limit among the other connected nodes.
     pub others_bytes_max: Option<u64>,
@@ -115,8 +115,8 @@ pub struct Service {
     /// Set once shutdown has been requested. The node still executes incoming requests, so that
     /// none fail.
     pub is_stopping: bool,
-    /// Whether the data thread has sent no [`Report`] for several seconds. It executes its pending
-    /// requests when it resumes.
+    /// Whether the data thread has sent no status [`Report`] for several seconds. It executes its
+    /// pending requests when it resumes.
     pub is_stalled: bool,
 }
 
@@ -151,7 +151,7 @@ pub struct ToConsensus {
     /// had seen when it sent the batch. If there has been another such event since, the batch is
     /// dropped, because that event already rejected its requests.
     pub batches: Vec<(u64, BatchBuilder)>,
-    /// The number of a new round of read confirmation. It supersedes any earlier rounds that the
+    /// The number of a new read-confirmation round. It supersedes any earlier rounds that the
     /// consensus side has not picked up yet.
     pub round: Option<u64>,
     /// Whether a read needs a newer timestamp in the log.
@@ -162,7 +162,7 @@ pub struct ToConsensus {
     pub report: Report,
 }
 
-/// The state of the data side after its latest iteration.
+/// The data thread's status after its latest iteration.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Report {
     /// When that iteration ran.
@@ -186,7 +186,7 @@ pub struct Report {
 /// A callback that receives the reply to an operator's [`store::UsersRequest`].
 pub struct UsersReply(Box<dyn FnOnce(UsersOutcome<'_>) + Send>);
 
-/// The users after the request, and the number of connections to this node per password.
+/// The user accounts after the request, and the number of connections to this node per password.
 pub type UsersOutcome<'a> = Result<(&'a Users, BTreeMap<UserId, u32>), UsersError>;
 
 impl UsersReply {
@@ -251,7 +251,7 @@ impl ToData {
 }
 
 impl ToConsensus {
-    /// Appends the requests to `other` and overwrites its report.
+    /// Appends the pending batches and requests to `other`, and overwrites its status report.
     pub fn merge_into(&mut self, other: &mut ToConsensus) {
         other.batches.append(&mut self.batches);
         other.round = self.round.take().or(other.round);

@@ -58,7 +58,7 @@ pub struct LoadedNode {
     pub snapshots: Vec<(Slot, u64)>,
     /// Bytes of journal records that no snapshot covers.
     pub uncovered_bytes: u64,
-    /// For each peer: the durable promise and last slot, as recorded in this node's journal.
+    /// Each peer's durable promise and last slot, as recorded in this node's journal.
     pub peer_disks: Vec<PeerDisk>,
     /// The names of the corrupt files. The caller replaces them with
     /// [`snapshot::Snapshots::renew`].

@@ -31,7 +31,7 @@ pub enum ControlRequest {
     /// Sets whether clients may skip authentication. The callback receives the number of
     /// connections closed.
     SetOpen(bool, Box<dyn FnOnce(usize) + Send>),
-    /// Lists or changes the users.
+    /// Lists or changes the user accounts.
     Users(UsersRequest, UsersReply),
     /// Replaces the client port's TLS settings. `None` disables TLS.
     ReplaceTls(Option<ClientTls>),

@@ -120,13 +120,13 @@ enum BackupAction {
     },
 }
 
-/// Exit code if the node rejected the request and would also reject a retry. Other failures may be
-/// transient.
+/// Exit code if the node rejected the admin request and would also reject a retry. Other failures
+/// may be transient.
 const EXIT_REJECTED: u8 = 3;
 /// Exit code if the data directory contains no node, or a removed member. A restart would not help.
 const EXIT_NO_NODE: u8 = 4;
 /// Exit code if the data on disk is corrupt, is a stale or cloned copy, or has diverged from other
-/// nodes or from its recorded hashes. A restart would not help.
+/// nodes or from its recorded state hashes. A restart would not help.
 const EXIT_DATA: u8 = 74;
 /// Exit code if a settings file is missing or invalid.
 const EXIT_SETTINGS: u8 = 78;

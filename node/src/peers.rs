@@ -146,8 +146,8 @@ fn cannot_listen(address: SocketAddr) -> String {
     format!("cannot listen for peers on {address} (listen.peer in node.toml)")
 }
 
-/// Maximum delay before a peer's report of its durable state is written to this node's journal. It
-/// is written sooner if there are other records to write.
+/// Maximum delay before a peer's reported promise and last slot is written to this node's journal.
+/// It is written sooner if there are other records to write.
 const DISK_REPORT_DELAY_US: u64 = 250_000;
 
 struct Shared {
@@ -329,8 +329,8 @@ impl PeerConnections {
         }
     }
 
-    /// Returns the peers' reports of their durable state that must be written to the journal now.
-    /// `with_records` is true if this iteration writes other records anyway, in which case the
+    /// Returns the peers' reported promises and last slots, if they must be written to the journal
+    /// now. `with_records` is true if this iteration writes other records anyway, in which case the
     /// reports cost no extra fsync.
     pub fn disks_for_journal(&self, now_us: u64, with_records: bool) -> PeerDisks {
         let peers = self.shared.peers.borrow();

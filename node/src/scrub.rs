@@ -36,7 +36,7 @@ pub struct Scrubber {
     recheck_us: u64,
     /// When the last scrub finished, or when the node started if none has.
     finished_us: u64,
-    /// The value of `finished_count` that an operator's scrub request is waiting for.
+    /// The `finished_count` at which an operator's scrub request is complete.
     awaited_count: u64,
     corrupt_files: BTreeSet<String>,
     repaired_us: Option<u64>,

@@ -58,8 +58,8 @@ pub use self::worker::{Done, Files, NewSnapshot, SnapshotTask, WorkerQueues};
 const FREED_BYTES_MIN: u64 = 1 << 20;
 /// Delay before a failed snapshot is retried.
 const RETRY_US: u64 = 5_000_000;
-/// Maximum size of one part of a snapshot transfer. The sender's event loop reads each part in a
-/// single call.
+/// Maximum number of file bytes in one snapshot transfer message. The sender's event loop reads
+/// them in a single call.
 const PART_BYTES_MAX: u64 = 2 << 20;
 
 pub trait PartSender {
@@ -89,7 +89,7 @@ pub struct Snapshots {
     kept: BTreeMap<Slot, CompleteFile>,
     /// Unreadable snapshot files. They stay on disk until a new snapshot is complete.
     unreadable: Vec<Slot>,
-    /// The store version at the first slot of the log.
+    /// The store version at the log's first slot.
     first_store_version: Option<u32>,
     /// See [`Snapshots::renew`].
     renewed_below: Option<Slot>,
@@ -132,14 +132,15 @@ enum Check {
 struct Writing {
     below: Slot,
     store_version: u32,
-    /// Statistics for the copy of the store that the snapshot thread is writing.
+    /// Statistics for the store copy that the snapshot thread is writing.
     copy: StoreStats,
     /// See [`NewSnapshot::written_bytes`].
     written_bytes: Arc<AtomicUsize>,
 }
 
 impl Writing {
-    /// Returns the progress, from 0 to 1. At 1, the copy of the store has been dropped.
+    /// Returns the fraction of the snapshot written so far, from 0 to 1. At 1, the store copy has
+    /// been dropped.
     fn part_written(&self) -> f64 {
         (self.written_bytes.load(Ordering::Relaxed) as f64 / self.copy.memory_bytes as f64).min(1.0)
     }
@@ -193,7 +194,7 @@ impl Snapshots {
         let _ = self.tasks.send(task);
     }
 
-    /// Sets the size of the journal that no snapshot covered at startup. These bytes count as
+    /// Sets how many journal bytes were not covered by a snapshot at startup. These bytes count as
     /// journal growth, so the next snapshot is due earlier. Otherwise a node that restarts often
     /// would never write one.
     pub fn with_uncovered_bytes(mut self, found_bytes: u64) -> Snapshots {
@@ -207,7 +208,7 @@ impl Snapshots {
         self
     }
 
-    /// Sets the store version at the first slot of the log.
+    /// Sets the store version at the log's first slot.
     pub fn with_first_store_version(mut self, store_version: u32) -> Snapshots {
         self.first_store_version = Some(store_version);
         self
@@ -252,7 +253,7 @@ impl Snapshots {
         self.tick_last_copy(now, consensus, connections);
         self.follow_data_thread(now, consensus);
         // Do not start a snapshot while receiving one from a peer. The received file covers more
-        // slots, and the snapshot thread must be free to write its parts.
+        // slots, and the snapshot thread must be free to write it.
         if !self.is_receiving(now) && !self.last_copy.awaits_store() {
             self.begin_if_due(now, consensus);
         }
@@ -299,9 +300,9 @@ impl Snapshots {
             copy.map_or(0, |writing| consensus.report.store.retained_by_copy_bytes(&writing.copy));
         let written = self.writing.as_ref().map(Writing::part_written);
         let pace = self.log_share.pace(now.mono_us, log_bytes + copy_bytes, written, peers_room);
-        // A single short command, such as `FLUSHALL`, can make the store copies held for snapshots
-        // use much more memory on all nodes at once. If all nodes then ignored new entries, the
-        // leader would step down, so they ask the leader to pause instead.
+        // A single short command, such as `FLUSHALL`, can make the store copies retained for
+        // snapshots use much more memory on all nodes at once. If all nodes then ignored new
+        // entries, the leader would step down, so they ask the leader to pause instead.
         consensus.waits_for_memory = self.frees_memory_soon(consensus)
             && (self.log_share.is_exceeded(0) || log_bytes > self.log_share.share_bytes());
         let is_needed = !consensus.replica.other_stores_keep_up(now);

@@ -167,7 +167,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         }
     };
     // Do not load on an async runtime thread: it may stay alive afterwards, and the allocator would
-    // then hold on to the memory that the thread freed.
+    // then hold on to the thread's freed memory.
     threads::start("loading", work).context("cannot start the loading thread")?;
     let start = while_loading(loaded, &mut admin, &latest_status).await;
     let LoadedNode {
@@ -289,7 +289,7 @@ async fn while_loading<T>(
 
 pub struct InitialMembers {
     pub members: Members,
-    /// Why the copy of `members.toml` in the data directory was not used.
+    /// Why the data directory's copy of `members.toml` was not used.
     copy_error: Option<anyhow::Error>,
 }
 

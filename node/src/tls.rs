@@ -84,7 +84,8 @@ pub struct PeerTls {
 }
 
 impl PeerTls {
-    /// No key is accepted until [`PeerTls::replace_members`] is called.
+    /// Creates the TLS configuration. No peer key is accepted until [`PeerTls::replace_members`] is
+    /// called.
     pub fn new(key: &NodeKey) -> Result<PeerTls> {
         let mut provider = rustls::crypto::ring::default_provider();
         // Offer only one key exchange group, because an attacker would choose the most expensive

@@ -97,7 +97,8 @@ pub enum Fault {
 pub enum ParseError {
     #[error("unknown verb `{0}`: `paxos-node admin --help` lists all requests")]
     UnknownVerb(String),
-    /// The arguments do not fit the verb. Holds the [`USAGE`] lines that show its valid forms.
+    /// The arguments are invalid for this verb. Contains the [`USAGE`] lines that show the verb's
+    /// valid forms.
     #[error("invalid arguments: expected `{}`", .0.join("` or `"))]
     Arguments(Vec<&'static str>),
     #[error("{name} = `{text}` is not a number from {} to {}", .range.start(), .range.end())]
@@ -135,7 +136,7 @@ impl Request {
         words
     }
 
-    /// Returns the positional arguments, which precede the options.
+    /// Returns the request's positional arguments, which precede its options.
     pub fn operands(&self) -> Vec<String> {
         match self {
             Request::Status => words!["status"],

@@ -1,4 +1,4 @@
-//! The JSON reports that `paxos-node backup …` prints about backups and the disks of stopped nodes.
+//! The JSON reports that `paxos-node backup …` prints about backups and about stopped nodes' disks.
 //!
 //! The node may be older than `paxosctl`, so every new field needs `#[serde(default)]`.
 
@@ -33,11 +33,11 @@ pub struct CheckedBackup {
     pub facts: BackupFacts,
     /// The newest store version supported by the binary that ran the check.
     pub store_version_newest: u32,
-    /// The members of the cluster at the time of the backup.
+    /// The cluster's members at the time of the backup.
     pub members: Vec<SurveyedMember>,
 }
 
-/// Describes which part of the log is on the disk of a stopped node.
+/// Describes which range of the log a stopped node has on its disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survey {
     /// The first log slot that the newest snapshot does not cover.
@@ -57,7 +57,7 @@ pub struct Survey {
     pub corruption: Option<String>,
 }
 
-/// A member of the newest configuration on a disk.
+/// A cluster member, as listed in the newest configuration on a stopped node's disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SurveyedMember {
     pub id: u32,

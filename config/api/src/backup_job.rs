@@ -10,7 +10,7 @@ const CLOCK_ERROR_MS_MAX: u64 = 60_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     pub every_ms: u64,
-    /// The command and its arguments. The command reads the backup from stdin.
+    /// The user's upload command and its arguments. The command reads the backup from stdin.
     pub send: Vec<String>,
     /// A random id that is set while `paxosctl up` tests these settings. A new id makes the job
     /// send a backup immediately.
@@ -46,7 +46,7 @@ pub struct Success {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     pub kind: FailureKind,
-    /// The cause, including the end of the command's output.
+    /// Why the backup failed, including the last lines of the upload command's output.
     pub reason: String,
 }
 
@@ -78,7 +78,7 @@ impl FailureKind {
 
 impl Report {
     /// Returns the newest backup, unless its timestamp is in the future. Without this check, one
-    /// wrong clock could make backups look fresh for years.
+    /// host with a wrong clock could make backups look fresh for years.
     pub fn newest_at(&self, now_ms: u64) -> Option<&Success> {
         self.newest.as_ref().filter(|it| it.time_ms <= now_ms.saturating_add(CLOCK_ERROR_MS_MAX))
     }

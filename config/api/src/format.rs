@@ -39,9 +39,9 @@ pub fn mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 
-/// Replaces shell metacharacters. Hints contain commands built from values that hosts report, and
-/// users paste these commands into a shell, so a compromised host must not be able to inject
-/// anything.
+/// Replaces shell metacharacters with `_`. Users paste suggested commands into a shell, and those
+/// commands include values reported by hosts, so a compromised host could otherwise inject shell
+/// code.
 pub fn sanitize_word(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@%+,".contains(c);
     // A leading `-` would turn the word into an option.
@@ -73,8 +73,8 @@ pub fn sanitize_text(text: &str) -> String {
 }
 
 /// Deserializes a host's response and passes every string through [`sanitize_text`]. Also truncates
-/// long strings and lists, to bound the size of our output, which repeats some strings for each
-/// list item.
+/// long strings and lists, so that a host cannot flood `paxosctl`'s output, which repeats some
+/// strings for every list item.
 pub(crate) fn read_sanitized_json<'a, D: Deserializer<'a>>(from: D) -> Result<Value, D::Error> {
     const LENGTH_MAX: usize = 1_000;
     fn clean(value: &mut Value) {
@@ -99,7 +99,8 @@ pub fn parse_sanitized<T: DeserializeOwned>(json: &str) -> serde_json::Result<T>
     T::deserialize(read_sanitized_json(serde_json::from_str::<Value>(json)?)?)
 }
 
-/// Returns the first few of `count` names, such as `a, b, c and 7 more`.
+/// Formats the first three names and says how many of the `count` are left out, such as
+/// `a, b, c and 7 more`.
 pub fn summarize_names(names: impl IntoIterator<Item = impl ToString>, count: usize) -> String {
     let shown = Vec::from_iter(names.into_iter().take(3).map(|name| name.to_string()));
     match count.saturating_sub(shown.len()) {

@@ -72,7 +72,7 @@ pub struct Command {
     pub verb: Verb,
     /// The hosts that `-n` selects.
     pub hosts: Vec<String>,
-    /// Additional arguments, as they would be typed in a shell.
+    /// Additional command-line arguments, as they would be typed in a shell.
     pub arguments: Vec<String>,
 }
 
@@ -110,8 +110,8 @@ impl fmt::Display for Command {
 /// A problem, hint or note. Serialized to JSON as a single string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
-    /// The name of the host that the message is about. Defaults to the host that its first command
-    /// selects.
+    /// The host that the message is about. Defaults to the host selected by the message's first
+    /// suggested command.
     pub subject: Option<String>,
     pub parts: Vec<Part>,
 }

@@ -27,7 +27,7 @@ pub fn reason_in(output: &str) -> Reason {
     found.map_or(Reason::Other, |(_, reason)| *reason)
 }
 
-/// Converts the error that `paxos-node crashes` reports.
+/// Converts a data rejection reported by `paxos-node crashes` into a start error.
 pub fn from_rejection(rejection: &DataRejection) -> StartError {
     let reason = match reason_in(&rejection.reason) {
         Reason::Other if rejection.is_corruption => Reason::Corrupt,

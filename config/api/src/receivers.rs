@@ -1,4 +1,4 @@
-//! The receivers of a monitor's alerts, and the Alertmanager configuration generated from them.
+//! A monitor's alert receivers, and the Alertmanager configuration generated from them.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ const TEXT: &str = "{{ range $index, $_ := .Alerts.Firing }}{{ if lt $index 5 }}
                     {{ else if eq $index 5 }}{{ len $.Alerts.Firing }} alerts fire in all.\n{{ end }}\
                     {{ else }}This alert has ended. `paxosctl status` shows the present state.{{ end }}";
 
-/// The values of the variables that [`Receivers`] refers to, keyed by variable name.
+/// The values of the secret variables referenced by [`Receivers`], keyed by variable name.
 pub type Secrets = BTreeMap<String, String>;
 
 /// The inventory's `[monitoring.alerts]` table. Contains no secrets.
@@ -135,9 +135,9 @@ impl Receivers {
                 "group_wait": "2m", "group_interval": "5m", "repeat_interval": "24h",
                 "routes": [
                     { "matchers": [is_test], "group_by": ["..."], "group_wait": "0s", "group_interval": "30s" },
-                    // Prometheus resends resolved alerts. Group by alert name, because a resent
-                    // alert that was grouped with the next outage would trigger a second
-                    // notification.
+                    // Group by alert name. Prometheus resends resolved alerts, and one of those
+                    // would trigger a second notification if it were grouped with the next outage's
+                    // alerts.
                     { "matchers": ["severity=critical"], "group_by": ["cluster", "alertname"],
                       "group_wait": "10s", "group_interval": "30s", "repeat_interval": "1h" },
                     { "matchers": ["severity=info"], "receiver": "nobody" },

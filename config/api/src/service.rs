@@ -13,11 +13,11 @@ use crate::alertmanager::Alertmanager;
 use crate::format::parse_sanitized;
 use crate::receivers::Receivers;
 
-/// The only component that a monitor cannot work without.
+/// The name of the Prometheus component, which is a monitor's only required component.
 pub const PROMETHEUS: &str = "prometheus";
 
-/// The settings file of a gateway or monitor. It is read only at startup, so a change needs a
-/// restart and is rolled out as an unconfirmed deployment.
+/// A gateway's or monitor's settings file. It is read only at startup, so a change requires a
+/// restart, and is rolled back unless `paxosctl` confirms it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Settings {
     pub cluster: String,
@@ -80,7 +80,7 @@ pub struct ScrapeTarget {
 pub struct Access {
     /// A digest of the other fields.
     pub revision: String,
-    /// For a gateway: the client addresses of the members.
+    /// For a gateway: the cluster members' client addresses.
     pub seeds: Vec<String>,
     pub has_tls: bool,
     /// The CA certificates in PEM format. If unset, a gateway uses the system trust store.
@@ -149,7 +149,8 @@ pub enum SiblingState {
     /// Accepts no new clients, and exits when its last client disconnects.
     #[serde(rename = "retired")]
     Draining,
-    /// Accepts new clients alongside this process, because a deployment is still unconfirmed.
+    /// Accepts new clients alongside this process, until the new deployment is confirmed or rolled
+    /// back.
     Accepting,
     /// Not responding, so the other fields are stale or empty.
     #[default]

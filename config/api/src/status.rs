@@ -21,7 +21,7 @@ pub const SCHEMA_VERSION: u32 = 1;
 /// PaxosCertificateExpiresSoon alert.
 pub const CERTIFICATE_WARNING_DAYS: u64 = 30;
 
-/// The results of scrubbing (rereading and verifying the node's files) since the process started.
+/// Results of scrubbing (rereading and verifying the node's files) since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScrubStatus {
@@ -98,7 +98,7 @@ pub struct NodeStatus {
     /// that has one.
     #[serde(with = "string")]
     pub log_holes: u64,
-    /// Number of batches that this node has proposed and that are not chosen yet.
+    /// Number of batches proposed by this node but not yet chosen.
     #[serde(with = "string")]
     pub proposals_pending: u64,
     /// Time since a slot was last chosen, if this node has pending proposals. Otherwise 0.
@@ -164,8 +164,8 @@ pub struct NodeStatus {
     pub disk_free_inodes: u64,
     #[serde(with = "string")]
     pub disk_total_inodes: u64,
-    /// Memory used by the data, and its limit. The limit is `store_bytes_max`, or less if the host
-    /// is low on memory; 0 means unlimited.
+    /// Memory used by the stored data, and the limit on it. The limit is `store_bytes_max`, or less
+    /// if the host is low on memory; 0 means unlimited.
     #[serde(with = "string")]
     pub store_bytes: u64,
     #[serde(with = "string")]
@@ -186,8 +186,8 @@ pub struct NodeStatus {
     pub memory_total_bytes: u64,
     /// 99th percentile of journal fsync latency over the last minute. `None` if there was no fsync.
     pub sync_p99_us: Option<u64>,
-    /// The most recent hashes of the replicated state, in slot order. Several are kept so that two
-    /// nodes have a slot in common at which their hashes can be compared.
+    /// The most recent hashes of the replicated state, in slot order. Several are kept so that any
+    /// two nodes are likely to have a hash for the same slot, which can then be compared.
     pub state_hashes: Vec<StateHash>,
     pub uptime_ms: u64,
     /// Number of times the node has been started on this data directory.
@@ -261,7 +261,7 @@ pub struct Resignation {
     /// When the node stepped down, according to its wall clock, in milliseconds since the Unix
     /// epoch.
     pub time_ms: u64,
-    /// The quorum round-trip times (`quorum_rtt_us`) of this node and of the fastest other voter.
+    /// The quorum round-trip time (`quorum_rtt_us`) for this node and for the fastest other voter.
     pub own_us: u64,
     pub successor_us: u64,
     /// The value of [`LoopLoad::waiting`] when the node stepped down.
@@ -383,7 +383,7 @@ pub struct StateHash {
     pub hash: String,
 }
 
-/// An event observed by a node. `monitoring::timeline` collects these.
+/// An event observed by a node. `monitoring::timeline` collects the events from all nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// The observing node's wall clock, in milliseconds since the Unix epoch.
@@ -468,7 +468,7 @@ const STALLED_MS_MAX: u64 = 2_000;
 /// The maximum lag of a ready node, unless the inventory overrides it.
 pub const LAG_SLOTS_MAX: u64 = 1_000;
 
-/// A node's status lists only the restarts within this many milliseconds.
+/// How far back a node's status lists restarts, in milliseconds.
 pub const RESTART_WINDOW_MS: u64 = 300_000;
 /// Memory counts as full if a write of this size does not fit. The leader rejects any write that
 /// would exceed the limit, so usage never reaches the limit exactly.
@@ -536,7 +536,7 @@ impl NodeStatus {
         self.readiness_for(lag_slots_max, self.can_accept)
     }
 
-    /// Returns whether this node is ready for at least reads and deletions, which work even with a
+    /// Returns whether this node can serve at least reads and deletions, which work even with a
     /// full disk or a missing data directory.
     pub fn serves(&self, lag_slots_max: u64) -> bool {
         let can_accept = self.can_accept || self.disk_is_full || self.has_lost_data;
@@ -603,8 +603,8 @@ pub fn newest_configuration<'a>(
     configurations.filter(|c| !c.members.is_empty()).max_by_key(|c| c.number)
 }
 
-/// Returns the ids of the members that another member rejects as stale. These nodes have lost
-/// votes, so they do not count toward a quorum even if they are running and look healthy.
+/// Returns the ids of the members that another member rejects as stale. Their disks have lost votes
+/// that they cast, so they do not count toward a quorum even if they are running and look healthy.
 pub fn stale_members<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> BTreeSet<u32> {
     let statuses = Vec::from_iter(statuses);
     let newest = newest_configuration(statuses.iter().copied());
@@ -612,8 +612,8 @@ pub fn stale_members<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> BTre
     let mut copies = BTreeSet::new();
     for witness in statuses.iter().filter(|status| is_member(status.id)) {
         for name in witness.rejected.iter().filter_map(|rejected| rejected.stale_disk.as_ref()) {
-            // During a rebuild, the old node and its replacement have the same name. The stale one
-            // is the old node, which has the lower id.
+            // During a rebuild, the old node and its replacement have the same name. Pick the lower
+            // id, because the old node is the stale one.
             let named = witness.configuration.members.iter().filter(|member| member.name == *name);
             copies.extend(named.map(|member| member.id).min().filter(|id| is_member(*id)));
         }

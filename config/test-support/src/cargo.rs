@@ -1,4 +1,4 @@
-//! Builds the binaries of other packages for a test.
+//! Builds other packages' binaries for a test.
 //!
 //! Cargo builds only the binaries of the package under test. Any other binary in `target/debug` may
 //! be stale, so tests must get its path from [`build`], which rebuilds it first.
@@ -7,15 +7,15 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Returns the root directory of the repository.
+/// Returns the repository's root directory.
 pub fn checkout() -> PathBuf {
     let ancestor = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
     ancestor.expect("this crate is two levels below the root").to_owned()
 }
 
-/// Returns a command for a build tool such as `cargo` or `make`, without the variables that cargo
-/// sets for tests. Some build scripts track those variables, so inheriting them would trigger a
-/// rebuild.
+/// Returns a command for a build tool such as `cargo` or `make`, without the environment variables
+/// that cargo sets for tests. Some build scripts track those variables, so inheriting them would
+/// trigger a rebuild.
 pub fn build_tool(program: &str) -> Command {
     let mut command = Command::new(program);
     for (name, _) in env::vars_os() {
@@ -28,8 +28,8 @@ pub fn build_tool(program: &str) -> Command {
     command
 }
 
-/// Builds these binaries with the dev profile, unless they are up to date, and returns their directory.
-/// Panics if the build fails.
+/// Builds the named binaries with the dev profile, unless they are up to date, and returns their
+/// directory. Panics if the build fails.
 pub fn build(binaries: &[&str]) -> PathBuf {
     let mut cargo = build_tool(env!("CARGO"));
     cargo.args(["build", "--locked", "--message-format=json-render-diagnostics"]);

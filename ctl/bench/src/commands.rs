@@ -1,5 +1,5 @@
-//! Measures a server's execution time for each command on large collections. The cases are in
-//! `commands.txt`.
+//! Measures a server's execution time for each command on large collections. The benchmark cases
+//! are listed in `commands.txt`.
 //!
 //! Times are read from `INFO commandstats`, so they exclude network and replication latency.
 
@@ -13,8 +13,8 @@ use crate::greedy::{Client, command, complete};
 const CASES: &str = include_str!("commands.txt");
 /// Only the fastest round is reported, because other load on the machine can only add time.
 const ROUNDS: usize = 3;
-/// The step between the element numbers that a case accesses. It is prime, so its multiples modulo
-/// the collection size are scattered and do not repeat.
+/// The stride between the element indexes that a benchmark case accesses. It is prime, so its
+/// multiples modulo the collection size are scattered and do not repeat.
 const STRIDE: usize = 1_061_807;
 
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +24,8 @@ pub struct Measured {
     pub took_us: f64,
 }
 
-/// Runs all cases with `size` elements in each collection. Deletes all data on the server.
+/// Runs all benchmark cases with `size` elements in each collection. Deletes all data on the
+/// server.
 pub fn measure(server: &Server, size: usize) -> Result<Vec<Measured>> {
     block_on(async {
         let mut fastest = round(server, size).await?;

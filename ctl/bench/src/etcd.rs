@@ -33,7 +33,7 @@ pub fn measure(address: &str, workload: Workload, length: Length) -> Result<Meas
     })
 }
 
-/// Queries the members in order and returns the index of the leader. Fails if a queried member does
+/// Queries the etcd members in order and returns the leader's index. Fails if a queried member does
 /// not respond.
 pub async fn leader(members: &[String]) -> Result<usize> {
     for (index, member) in members.iter().enumerate() {

@@ -18,7 +18,7 @@ use workload::latencies::Latencies;
 pub struct Greedy {
     pub name: &'static str,
     connections: usize,
-    /// Memory limit of each node in MiB. `None` means all the memory of this machine.
+    /// Per-node memory limit in MiB. `None` means all of this machine's memory.
     pub node_mib: Option<u64>,
     behavior: Behavior,
     /// Whether the greedy clients connect to a follower instead of the leader.
@@ -200,7 +200,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// How long a reconnecting client keeps each connection open.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(2);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
-/// The final reply to every request, produced by the `ECHO` that [`complete`] appends.
+/// The final reply to every request, which comes from the `ECHO` that [`complete`] appends.
 const END: &str = "end-of-greed\r\n";
 
 /// Runs the greedy clients while measuring a normal client that is connected to the leader.
@@ -257,7 +257,7 @@ async fn let_keys_expire(client: &mut Client, count: usize) -> Result<()> {
     Ok(())
 }
 
-/// Returns the request that populates the keys the clients read.
+/// Returns the `SET` commands that populate the keys read during the benchmark.
 fn preparation() -> Vec<u8> {
     let text = |step: usize| -> String {
         (0..4_000).map(|n| char::from(b'a' + (n * step % 7) as u8)).collect()
@@ -271,7 +271,7 @@ fn preparation() -> Vec<u8> {
     complete(requests.concat())
 }
 
-/// Appends an `ECHO` to a request. Its reply marks the end of the request's replies.
+/// Appends an `ECHO` to a pipelined request, so that the echoed text marks the end of its replies.
 pub(crate) fn complete(request: Vec<u8>) -> Vec<u8> {
     [request, command(&["ECHO", END.trim_end()])].concat()
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A control group that is removed on drop. Its processes must have exited by then.
+/// A memory cgroup that is removed on drop. Its processes must have exited by then.
 pub struct Group {
     directory: PathBuf,
     version: Version,
@@ -27,9 +27,9 @@ done
 [ -e "$group" ] && echo $$ > "$(cat "$group")"
 exec "#;
 
-/// Creates a group with a limit of `mib` MiB for each node of the local cluster in `dir`, and
-/// points `binary` at a wrapper that starts each node in its group. Fails with the reason if this
-/// machine does not support that.
+/// Creates a cgroup limited to `mib` MiB for each node of the local cluster in `dir`, and points
+/// `binary` at a wrapper script that starts each node in its cgroup. Fails with an explanation if
+/// memory cgroups are unavailable.
 pub fn confine(
     dir: &Path,
     binary: &mut PathBuf,
@@ -54,8 +54,8 @@ pub fn confine(
 }
 
 impl Group {
-    /// Creates a group as a sibling or child of this process's group, so that the limits of its
-    /// ancestors still apply. Fails with the reason if this machine does not support that.
+    /// Creates a cgroup as a sibling or child of this process's cgroup, so that ancestor limits
+    /// still apply. Fails with an explanation if memory cgroups are unavailable.
     pub fn new(name: &str, limit_bytes: u64) -> Result<Group, String> {
         let (parent, version) = parent()?;
         let directory = parent.join(format!("paxos-test-{}-{name}", std::process::id()));
@@ -82,7 +82,7 @@ impl Group {
         self.directory.join("cgroup.procs")
     }
 
-    /// Number of processes in this group that the kernel killed because of the memory limit.
+    /// Number of OOM kills in this cgroup.
     pub fn kill_count(&self) -> u64 {
         let name = match self.version {
             Version::One => "memory.oom_control",
@@ -106,7 +106,7 @@ impl Drop for Group {
     }
 }
 
-/// Returns the directory in which this process can create memory-limited groups, and the cgroup
+/// Returns the directory in which this process can create memory-limited cgroups, and the cgroup
 /// version.
 fn parent() -> Result<(PathBuf, Version), String> {
     let groups = fs::read_to_string("/proc/self/cgroup").map_err(|error| error.to_string())?;

@@ -53,7 +53,7 @@ pub enum Kind {
 }
 
 /// Measures one job queue workload, running all clients on this thread. For BullMQ, it first loads
-/// the scripts in the `scripts` directory through `owner`.
+/// the Lua scripts from the `scripts` directory, using `owner`'s credentials.
 pub fn measure(
     kind: Kind,
     server: &Server,

@@ -53,7 +53,7 @@ pub struct Measured {
     /// `SET` latencies on the worker's node.
     pub set_latencies: Option<Latencies>,
     pub jobs_per_second: Option<f64>,
-    /// The fraction of the jobs that each of the [`Nodes`] received, from 0 to 1.
+    /// Each node's share of the jobs, from 0 to 1, in [`Nodes`] order.
     pub shares: Option<[f64; 3]>,
     /// Log growth in entries: the total for idle workers, or the median per message.
     pub log_entries: Option<u64>,
@@ -86,7 +86,7 @@ pub fn measure(nodes: &Nodes, scenario: Scenario, duration: Duration) -> Result<
     })
 }
 
-/// Alternates between timing a `SET` and a job, so that both see the same machine load.
+/// Times a `SET` and a job delivery alternately, so that both see the same machine load.
 async fn wake_up(
     nodes: &Nodes,
     key: &str,
@@ -160,7 +160,7 @@ async fn shares(
 
 async fn idle_workers(nodes: &Nodes, key: &str, duration: Duration) -> Result<Measured> {
     let mut leader = Connection::open(&nodes[0], TIMEOUT).await?;
-    // The last pops of an earlier measurement may still be in flight.
+    // Let any in-flight pops from the previous measurement finish.
     sleep(Duration::from_millis(500)).await;
     let before = log_length(&mut leader).await?;
     let mut workers = Receivers::new();

@@ -27,8 +27,8 @@ pub struct Applied<'a> {
     pub(super) has_changed_services: bool,
     /// One error for each service that did not complete.
     pub(super) failed_services: Vec<Error>,
-    /// The names of the services whose start or restart was postponed because the user did not
-    /// accept a risk, grouped by that risk.
+    /// Names of the services whose start or restart was postponed, grouped by the risk that the
+    /// user declined.
     pub(super) postponed: BTreeMap<RiskKind, Vec<String>>,
 }
 
@@ -57,8 +57,8 @@ impl<'a> Applied<'a> {
         }
     }
 
-    /// Records the plan that was executed on the nodes. Does nothing for a service, which is always
-    /// reported with the plan that was shown to the user.
+    /// Records the executed node plan and its audit log ID. Does nothing for a service, because the
+    /// output always uses the service plan that the user was shown.
     pub(super) fn record_executed(&mut self, planned: &Planned<'_>, audit_id: String) {
         if let Group::Nodes = planned.group {
             self.record_node_plan(planned);
@@ -72,8 +72,8 @@ impl<'a> Applied<'a> {
             cluster::errors_of_selected(&self.selected_nodes, planned.host_errors.clone());
     }
 
-    /// Handles a failure of `group`. A node failure aborts the operation; a service failure is only
-    /// recorded.
+    /// Handles a failure in the host group `group`. A node failure aborts the operation; a service
+    /// failure is only recorded.
     pub(super) fn fail(&mut self, group: Group<'_>, error: Error) -> Result<()> {
         let Group::Service(host) = group else { return Err(error) };
         self.failed_services.push(error.on(&*host.name));

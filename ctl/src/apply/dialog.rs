@@ -11,7 +11,7 @@ use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 use crate::ui::{Style, Ui};
 
-/// Prints the plan for the nodes, or the plans for services with identical plans merged.
+/// Prints the node plan or the service plans. Services with identical plans are listed together.
 /// `failed_count` is the number of services that could not be planned.
 pub(super) fn show(context: &Context, plans: &[Planned<'_>], failed_count: usize) {
     let print = |text: String| {

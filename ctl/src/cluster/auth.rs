@@ -26,8 +26,8 @@ pub struct AuthOptions {
 }
 
 impl AuthOptions {
-    /// Returns the settings with which a client on this machine connects to the `selected` nodes.
-    /// It follows redirects only to hosts in the inventory.
+    /// Returns the Redis client settings for connecting from this machine to the `selected` nodes.
+    /// The client follows redirects only to hosts in the inventory.
     pub async fn target(
         &self,
         inventory: &Inventory,
@@ -111,8 +111,8 @@ pub fn explain(lost: &ConnectionError) -> String {
     })
 }
 
-/// Converts the node's error reply `reply` into an error. Such a reply means that the command was
-/// not executed.
+/// Converts a node's Redis error `reply` into an [`Error`] with a hint. An error reply means that
+/// `command` was not executed.
 pub fn command_rejected(command: &str, reply: &str) -> Error {
     let doing = format!("cannot execute {}", command.to_uppercase());
     let error_code = reply.split(' ').next().unwrap_or_default();

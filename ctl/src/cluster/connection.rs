@@ -49,7 +49,7 @@ pub async fn connect_to_change(context: &Context, inventory: &Inventory) -> Flee
     fleet
 }
 
-/// Keeps only the errors of the `selected` hosts.
+/// Returns only the errors that concern the `selected` hosts.
 pub fn errors_of_selected(
     selected: &[&Host],
     errors: impl IntoIterator<Item = Error>,

@@ -115,7 +115,7 @@ pub fn load(
 }
 
 impl RunCluster {
-    /// Derives the size and the ports of the cluster in `dir` from its `members.toml`.
+    /// Reads the cluster's size and ports from `members.toml` in `dir`.
     fn read(dir: &Path) -> Result<RunCluster> {
         let path = dir.join("members.toml");
         let members = Members::load(&path).map_err(file_error("read", &path))?.members;

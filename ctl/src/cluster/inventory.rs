@@ -59,7 +59,7 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
             ));
     }
     // Check the path rather than `global.source`, because the default inventory can also be passed
-    // with -i. The commands that hints suggest do so when PAXOS_INVENTORY is set.
+    // with -i. The commands suggested in hints do that when PAXOS_INVENTORY is set.
     if path == Path::new(DEFAULT_INVENTORY) && loopback::state() == State::Copied {
         return Err(Error::usage("cannot use this directory's cluster")
             .because("its inventory was copied from another checkout, which owns that cluster")

@@ -81,7 +81,8 @@ impl Args {
         self.keys.unwrap_or(Workload::ONE_CLIENT.keys.min(fitting))
     }
 
-    /// Returns the named workloads to run: the one that the options describe, or the standard set.
+    /// Returns the workloads to run, each with its name: either one custom workload built from the
+    /// options, or the standard set.
     fn workloads(&self) -> Vec<(String, Workload)> {
         let Args { clients, pipeline, reads, rate, .. } = *self;
         let (keys, value_bytes) = (self.key_count(), self.value_bytes as usize);
@@ -177,8 +178,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
 }
 
-/// Returns the leader's client address. Only addresses in `known` are accepted, because the clients
-/// will send the password to that address.
+/// Returns the leader's client address. It must be one of the inventory addresses in `known`,
+/// because the clients will send the password to that address.
 async fn leader(cluster: &Cluster, known: &[String]) -> Result<String> {
     let reply = cluster.execute(&["CLUSTER".to_owned(), "SLOTS".to_owned()]).await?;
     let leader = first_node(&reply).and_then(|address| find_redirect(known, &address));
@@ -267,7 +268,7 @@ fn cleanup_error(count: u32) -> Error {
         ))
 }
 
-/// Returns the result of one workload, as JSON and as a table row.
+/// Formats one workload's measurements as JSON and as a table row.
 fn row(name: &str, measured: &Measured) -> (Value, Vec<Cell>) {
     let latencies = &measured.latencies;
     let percentile = |percent| (latencies.count() > 0).then(|| latencies.percentile(percent));

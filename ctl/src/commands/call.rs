@@ -76,8 +76,8 @@ impl Cluster {
         Ok(Cluster { inventory, target })
     }
 
-    /// Sends a command to the first selected node that can execute it. An error reply is returned
-    /// as `Err`.
+    /// Sends a Redis command to the first selected node that can execute it. An error reply is
+    /// returned as `Err`.
     pub(super) async fn execute(&self, command: &[String]) -> Result<Reply> {
         let Cluster { inventory, target } = self;
         // The addresses still to try, in reverse order.
@@ -156,7 +156,7 @@ async fn diagnose_blocked_ports(error: Error, target: &Target) -> Error {
              directly, never through ssh or a jump host")
 }
 
-/// Returns an error if the command authenticates, because its password would be a command-line
+/// Rejects `AUTH` and `HELLO … AUTH`, because their password would be exposed as a command-line
 /// argument.
 fn reject_password(command: &[String]) -> Result<()> {
     let is_keyword = |word: &String, name: &str| word.eq_ignore_ascii_case(name);
@@ -190,8 +190,8 @@ fn json(reply: &Reply) -> serde_json::Value {
     }
 }
 
-/// Sends a command to one node. An error of kind `Unavailable` means that the node did not execute
-/// the command.
+/// Sends a Redis command to one node, authenticating first if credentials are given. An error of
+/// kind `Unavailable` means that the node did not execute the command.
 async fn send_command(
     mut connection: Connection,
     address: &str,

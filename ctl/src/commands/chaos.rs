@@ -71,7 +71,7 @@ const CLIENTS_MIN: usize = 8;
 /// Time after which a client that connects directly, without the gateway, tries another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// After a fault, a node counts as recovered once it lags by at most this many slots. It never
+/// After a fault, a node counts as recovered once it lags by at most this many log slots. It never
 /// catches up completely while clients are writing.
 const LAG_MAX: u64 = 2_000;
 /// Timeout for reading back all data at the end. `READ_TIMEOUT_AFTER_CRASH` applies instead if a
@@ -120,8 +120,8 @@ pub async fn run(
     context.ui.say(format!("`{command}` replays this fault schedule"));
 
     let target = Target { timeout: REQUEST_TIMEOUT, ..cluster.target() };
-    // The full-speed clients record no history. `mixed_clients` record it instead, so that it
-    // covers the whole run.
+    // The full-speed clients record no operation history. Only `mixed_clients` do, so that the
+    // history can cover the whole run.
     let spec = Spec { history_max: 0, ..load::spec("chaos", target.clone(), clients) };
     let load = Load::start(spec);
     let stats = load.stats().clone();

@@ -93,8 +93,8 @@ fn misplaced_node_flag<'a>(command: &'a [String], inventory: &hosts::Inventory) 
     })
 }
 
-/// Prints the output of one host. A host can send millions of lines, so this yields between lines
-/// to let Ctrl-C and `--timeout` interrupt it.
+/// Prints one host's output. A host can send millions of lines, so this yields between lines to let
+/// Ctrl-C and `--timeout` interrupt it.
 async fn show(context: &Context, name: &str, output: &Output) {
     if context.json() {
         context.ui.json(&serde_json::json!({

@@ -50,7 +50,7 @@ impl Args {
         }
     }
 
-    /// Returns a warning that explains why some of the log lines of `node` are missing.
+    /// Returns a warning that explains why some of `node`'s log lines are missing.
     fn warning(&self, node: &str, gap: LogGap) -> String {
         match gap {
             LogGap::OverLimit => format!(
@@ -92,7 +92,7 @@ const GAPS_MAX: usize = 3;
 /// Longer lines are truncated, because `logs -f` buffers many lines when the terminal is slow.
 const LINE_CHARS_MAX: usize = 10_000;
 
-/// One line of a node's log. A line without a timestamp inherits that of the previous line.
+/// One line of a node's log. A line without a timestamp inherits the previous line's timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Line {
     time: String,
@@ -122,7 +122,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         .iter()
         .flat_map(|(member, text)| lines_with_times(&member.host.name, text, args.lines()))
         .collect();
-    // The sort is stable, so the lines of one node stay in their order.
+    // The sort is stable, so each node's lines keep their order.
     lines.sort_by(|one, other| one.time.cmp(&other.time));
     for line in &lines {
         show(context, line);
@@ -141,8 +141,7 @@ enum LogEvent {
     Gap(String, LogGap),
 }
 
-/// Parses the JSON line with which a host reports missing lines. Returns `None` for a normal log
-/// line.
+/// Parses a host's JSON notice about missing log lines. Returns `None` for a normal log line.
 fn gap_in(line: &str) -> Option<LogGap> {
     serde_json::from_str(line).ok()
 }
@@ -205,8 +204,7 @@ fn lines_with_times(node: &str, text: &str, count: usize) -> Vec<Line> {
     lines.take(count.saturating_mul(2)).map(|line| line_with_time(node, line, &mut time)).collect()
 }
 
-/// Returns true if `word` has the length and the separators of a timestamp like
-/// `2026-01-02T03:04:05.678Z`.
+/// Returns true if `word` looks like a timestamp such as `2026-01-02T03:04:05.678Z`.
 fn looks_like_time(word: &str) -> bool {
     (20..=40).contains(&word.len()) && word.as_bytes()[4] == b'-' && word.as_bytes()[10] == b'T'
 }

@@ -169,7 +169,7 @@ async fn wait_until_monitored(context: &Context) -> Result<Option<Value>> {
     }
 }
 
-/// Returns the addresses of the cluster, and commands to try.
+/// Returns the text shown after `make ssh_up`: the cluster's addresses, and commands to try.
 fn instructions(inventory: &Inventory, status: &Value, context: &Context) -> String {
     let node = &inventory.hosts[0];
     let mut lines = vec![
@@ -255,7 +255,7 @@ async fn clean(loopback: &Loopback, context: &Context) -> Result<()> {
 }
 
 /// Returns a command that runs this binary against the loopback cluster, even if `PAXOS_INVENTORY`
-/// points elsewhere. The variable stays set, so that the command's hints include `-i`.
+/// points elsewhere. That environment variable stays set, so that hints in the output include `-i`.
 fn paxosctl(arguments: &[&str]) -> Result<Command> {
     let mut command = Command::new(std::env::current_exe().map_err(internal("find paxosctl"))?);
     if std::env::var_os("PAXOS_INVENTORY").is_some() {
@@ -265,7 +265,8 @@ fn paxosctl(arguments: &[&str]) -> Result<Command> {
     Ok(command)
 }
 
-/// Runs a command with its output on the terminal, and returns its exit code.
+/// Runs a `paxosctl` subcommand, passing its output through to the terminal, and returns its exit
+/// code.
 async fn run_paxosctl(arguments: &[&str]) -> Result<ExitCode> {
     let status = paxosctl(arguments)?.status().await.map_err(internal("run paxosctl"))?;
     Ok(status.code().map_or(ExitCode::FAILURE, |code| ExitCode::from(code as u8)))

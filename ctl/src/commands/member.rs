@@ -216,8 +216,8 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         && !context.global.dry_run
     {
         // Verify the removal, because a compromised host could falsely claim that it was removed,
-        // possibly under a made-up id. Query only the other hosts, and also check that the id that
-        // the inventory lists for this name is gone. The exception is `member replace n1 n1`, where
+        // possibly under a made-up id. Query only the other hosts, and check that the host's
+        // inventory id has also left the membership. The exception is `member replace n1 n1`, where
         // the listed id belongs to the new member.
         let is_name_reused = matches!(action, Change::Replace { .. }) && typed_name == node;
         let listed_host = inventory.host(typed_name).filter(|_| !is_name_reused);

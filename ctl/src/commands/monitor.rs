@@ -253,8 +253,8 @@ async fn write_files(
     Ok(())
 }
 
-/// Returns the cluster's name, uuid and hosts, which are used to check whether an existing
-/// Prometheus target list belongs to this cluster.
+/// Returns the cluster's name, uuid and hosts, for checking whether it owns an existing Prometheus
+/// target list.
 fn owner<'a>(inventory: &Inventory, statuses: impl Iterator<Item = &'a NodeStatus>) -> Owner<'_> {
     let uuid = cluster_state::cluster_uuid(statuses);
     Owner {
@@ -274,7 +274,8 @@ fn mark_private(dir: &Path, is_private: bool) -> Result<()> {
     }
 }
 
-/// Returns the routes by which the Prometheus configured in `dir` reaches the nodes.
+/// Returns the node addresses for the Prometheus configured in `dir`: the advertised ones after
+/// `--private`, otherwise those reachable from this machine.
 async fn routes_for(dir: &Path, inventory: &Inventory) -> Routes {
     match dir.join(PRIVATE_MARKER).exists() {
         true => Routes::advertised(Port::Http),
@@ -282,9 +283,9 @@ async fn routes_for(dir: &Path, inventory: &Inventory) -> Routes {
     }
 }
 
-/// Returns the inventory hosts that are members, or all of them if `members` is `None`. Members
-/// that are not in the inventory are omitted, because a host must not control which addresses this
-/// machine connects to.
+/// Returns a Prometheus scrape target for each inventory host that is a cluster member, or for
+/// every host if `members` is `None`. Members that are not in the inventory are omitted, because a
+/// host must not control which addresses this machine connects to.
 fn targets(
     inventory: &Inventory,
     members: Option<&Configuration>,
@@ -295,7 +296,7 @@ fn targets(
     inventory.hosts.iter().filter(is_member).map(of_host).collect()
 }
 
-/// Returns the file that lists the gateways for the Prometheus in `dir`.
+/// Returns the gateway target list for the Prometheus configured in `dir`.
 fn gateways_file(dir: &Path, inventory: &Inventory) -> monitor::File {
     let is_private = dir.join(PRIVATE_MARKER).exists();
     let target = |host: &hosts::Host| {

@@ -206,7 +206,7 @@ fn series(inventory: &Inventory) -> String {
 }
 
 /// Returns the backup path of an earlier `recover` that was interrupted after it set the old data
-/// aside. The file is chosen on this machine and only checked against what the hosts report,
+/// aside. The file is chosen locally, and the hosts' state is used only to confirm that choice,
 /// because a compromised host could name a much older backup.
 fn interrupted_backup(
     series: &str,
@@ -282,8 +282,8 @@ impl Recover<'_> {
         }
     }
 
-    /// Reads the disks of the nodes that the executed plan `done` stopped, or only of those listed
-    /// in `--from`. Returns an error if the old cluster can still make progress.
+    /// Reads the disks of the stopped nodes (the hosts in `done`), or only those listed in
+    /// `--from`. Fails if the old cluster can still make progress.
     async fn survey(
         &self,
         fleet: &Fleet,
@@ -345,8 +345,8 @@ fn has_diverged(facts: &Facts) -> bool {
     matches!(facts.start_error_reason(), Some(Reason::Diverged | Reason::ReplayMismatch))
 }
 
-/// Restarts the nodes that the executed plan `done` stopped. Returns `error` with a hint that says
-/// whether they are running again.
+/// Restarts the nodes that `done` stopped, and returns `error` with a hint that says whether the
+/// restart succeeded.
 async fn restart_stopped_nodes(
     inventory: &Inventory,
     fleet: &Fleet,

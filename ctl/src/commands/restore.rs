@@ -53,7 +53,7 @@ pub struct Args {
 #[derive(Debug, clap::Args)]
 pub struct Start {
     /// Members of the old cluster that you know are stopped. Needed only if an unknown process is
-    /// using the address of such a member.
+    /// using such a member's address.
     #[arg(long, value_name = "MEMBER", value_delimiter = ',')]
     pub stopped: Vec<String>,
     /// Maximum time to wait for the nodes to load the data and elect a leader.
@@ -135,7 +135,7 @@ fn describe(backup: &CheckedBackup) -> String {
     format!("{}, from {}", backup_file::describe(&backup.facts), members.join(", "))
 }
 
-/// Whether the cluster that the backup was taken from may still be running during the restore.
+/// Whether the backed-up cluster may still be running during the restore.
 pub enum Source {
     /// No member of that cluster may be running. The restore verifies this if it can read the
     /// backup, which lists the members.

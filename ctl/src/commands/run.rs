@@ -246,14 +246,14 @@ struct Observer<'a> {
     led_by: Option<(u32, Ballot)>,
     /// Number of elections after the first, including those that the same node won again.
     elections: u64,
-    /// The leader change counter as reported by the first leader of this run. `leader_changes`
-    /// counts the changes since then.
+    /// The `leader_changes` counter when this run's first leader was seen. It is the baseline for
+    /// counting later changes.
     earlier_changes: Option<u64>,
     leader_changes: u64,
     leader: Option<String>,
     last_line: Instant,
-    /// The counters of the interval that ended at `last_line`. `recent_seconds` is the length of
-    /// this interval, about one second.
+    /// The client counters for the last output interval, which ended at `last_line` and lasted
+    /// `recent_seconds` (about one second).
     recent: Counts,
     recent_seconds: f64,
 }
@@ -281,8 +281,8 @@ impl<'a> Observer<'a> {
         statuses
     }
 
-    /// If `OUTPUT_INTERVAL` has elapsed, saves the client counters of that interval in `recent`,
-    /// starts a new interval, and returns true.
+    /// If `OUTPUT_INTERVAL` has elapsed, saves that interval's client counters in `recent`, starts
+    /// a new interval, and returns true.
     fn begin_interval(&mut self) -> bool {
         let is_due = self.last_line.elapsed() >= OUTPUT_INTERVAL;
         if is_due {

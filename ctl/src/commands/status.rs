@@ -176,7 +176,7 @@ struct Details {
     hints: Vec<Message>,
 }
 
-/// Reads the additional tables of the wide output: the members, and the hosts if ssh is allowed.
+/// Reads the extra tables for `-o wide`: the member table and, if ssh is allowed, the host table.
 async fn read_details(
     args: &Args,
     context: &Context,
@@ -253,8 +253,8 @@ async fn wait(
         let time_left = deadline.saturating_duration_since(began);
         let mut status = reader.read_once(time_left.min(READ_TIMEOUT)).await;
         let mut services = Services::default();
-        // Read the gateways and the monitor only once the nodes are healthy, because their only
-        // effect on the verdict is to turn healthy into degraded.
+        // Read the gateways and the monitor only once the nodes are healthy, because they can only
+        // change the verdict from healthy to degraded.
         if wanted == Wanted::Healthy && wanted.is_met_by(&status) {
             let within = deadline.saturating_duration_since(Instant::now()).min(READ_TIMEOUT);
             services = Services::read(&reader.logins.inventory, !args.no_ssh, within).await;
@@ -292,8 +292,8 @@ fn pause(every: Duration, left: Duration, took: Duration) -> Option<Duration> {
     Some(every.min(longest_pause))
 }
 
-/// Lays out the status: the verdict, the table of nodes, the services, and the hints. `details`
-/// holds the tables of the wide output, or is empty.
+/// Lays out the status: the verdict, the node table, the services and the hints. `details` holds
+/// the extra tables for `-o wide`, or is empty.
 fn view(context: &Context, status: &ClusterStatus, services: &Services, details: &str) -> View {
     let mut view = View::default();
     let style = match status.verdict {
@@ -326,7 +326,7 @@ fn view(context: &Context, status: &ClusterStatus, services: &Services, details:
     view
 }
 
-/// Returns the legend of Paxos terms that is shown under a table of nodes, using `ballot` as the
+/// Returns the legend that explains the Paxos terms below the node table, using `ballot` as the
 /// example.
 pub fn legend(ballot: Option<Ballot>) -> Vec<String> {
     let mut legend = Vec::new();
@@ -342,7 +342,7 @@ pub fn legend(ballot: Option<Ballot>) -> Vec<String> {
     legend
 }
 
-/// Returns the explanation of an entry in [`ClusterStatus::insecure`].
+/// Explains the security risk of a setting listed in [`ClusterStatus::insecure`].
 fn risk(setting: &str) -> Option<&'static str> {
     match setting {
         api::status::NodeStatus::OPEN_CLIENTS => Some("clients need no password"),
@@ -393,7 +393,7 @@ impl StatusReader {
         }
     }
 
-    /// Polls all nodes once, with the timeout `within`, and returns the health of the cluster.
+    /// Polls all nodes once, with the timeout `within`, and returns the cluster's health.
     pub async fn read_once(&self, within: Duration) -> ClusterStatus {
         let within = within.saturating_sub(OUTPUT_MARGIN);
         let (scrape_limits, deadline) = (Deadlines::within(within), Instant::now() + within);
@@ -442,13 +442,13 @@ impl StatusReader {
         status
     }
 
-    /// Inspects hosts over ssh, and returns hints about their problems along with their facts. A
-    /// host is inspected if its node requests a check, or if the node is down or frozen. A running
-    /// node reports a modified binary itself. If the cluster is unavailable, hosts with running
-    /// nodes are inspected too, because those nodes may be between two crashes.
+    /// Inspects hosts over ssh, and returns hints about their problems along with their observed
+    /// state. A host is inspected if its node requests a check, or if the node is down or frozen. A
+    /// running node reports a modified binary itself. If the cluster is unavailable, hosts with
+    /// running nodes are inspected too, because those nodes may be between two crashes.
     ///
-    /// Hosts are chosen by their own sample rather than by their row in the status table, because
-    /// the row also depends on other hosts, which may be compromised.
+    /// Hosts are chosen by their own poll result rather than by their status table row, because the
+    /// row also depends on other hosts, which may be compromised.
     async fn diagnose(
         &self,
         samples: &[Sample],

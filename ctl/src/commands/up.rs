@@ -79,7 +79,7 @@ struct Up<'a> {
     options: &'a start::Options,
 }
 
-/// Runs the mode that the options select.
+/// Runs `paxosctl up` in the mode that its options select.
 pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     if !context.global.dry_run && (args.out.is_some() || args.detailed_exitcode) {
         return Err(Error::usage("--out and --detailed-exitcode only work in a dry run")

@@ -79,7 +79,7 @@ pub enum Action {
     List,
 }
 
-/// Timeout for a change to the users. It is long enough for several leader elections.
+/// Timeout for a user change. It is long enough for several leader elections.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 const OPEN_CLUSTER_WARNING: &str =
     "this cluster is open, so unauthenticated clients have all permissions";
@@ -172,7 +172,7 @@ async fn unless_interrupted<T>(reading: impl Future<Output = T>, context: &Conte
     }
 }
 
-/// Counts the connections per password, and warns about each node that cannot count them.
+/// Counts client connections per password, and warns about each node that cannot count them.
 async fn count_connections(
     found: &CurrentState<'_, impl Node>,
     context: &Context,
@@ -187,8 +187,8 @@ async fn count_connections(
     Ok(connections)
 }
 
-/// Prepares the change that `action` requests, and prompts for its risks. For `user list` or a dry
-/// run, prints the result and returns `None`.
+/// Prepares the requested change to a Redis user, and asks the operator to accept its risks. For
+/// `user list` or a dry run, prints the result and returns `None`.
 async fn prepare(
     action: Action,
     found: &CurrentState<'_, impl Node>,

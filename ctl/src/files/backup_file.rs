@@ -71,8 +71,8 @@ fn is_in_series(file_name: &str, series: &str) -> bool {
     stamp.len() == STAMP_LEN && stamp.bytes().all(|b| b.is_ascii_digit() || b"T.Z".contains(&b))
 }
 
-/// Deletes the oldest backups of `series` in the directory of the backup `new` until `keep` remain.
-/// Returns the number of files deleted.
+/// Deletes the oldest backups named with the `series` prefix from `new`'s directory, until `keep`
+/// remain. Returns the number of files deleted.
 pub fn prune(new: &Path, series: &str, keep: usize) -> Result<usize> {
     // Without the lock, two commands could delete each other's new backup. Errors are ignored,
     // because some network file systems cannot lock a directory.
@@ -154,8 +154,8 @@ fn reject_rdb(path: &Path) -> Result<()> {
         .hint(RDB_HINT))
 }
 
-/// Reads a backup and returns facts such as its state hash. Returns `None` if `releases` has no
-/// node binary for this machine's architecture.
+/// Verifies a backup and returns its metadata, such as the state hash. Returns `None` if `releases`
+/// has no node binary for this machine's architecture.
 async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Option<CheckedBackup>> {
     let Some(release) = releases.get(std::env::consts::ARCH) else { return Ok(None) };
     let mut command = tokio::process::Command::new(&release.path);

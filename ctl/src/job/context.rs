@@ -120,7 +120,8 @@ pub fn progress(context: &Context) -> Progress {
     until_interrupted(context, progress)
 }
 
-/// Makes Ctrl-C and `--timeout` stop the plan that reports to `progress` before its next step.
+/// Makes Ctrl-C and `--timeout` request a stop through `progress`, so that the running plan ends
+/// before its next step.
 pub fn until_interrupted(context: &Context, progress: Progress) -> Progress {
     let (interrupt, stopper) = (context.interrupt.clone(), progress.clone());
     tokio::spawn(async move {

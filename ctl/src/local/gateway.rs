@@ -26,15 +26,15 @@ impl LocalGateway {
         self.running.address()
     }
 
-    /// Returns the connection settings for this gateway's clients. Their timeout is longer than the
-    /// time that the gateway may hold a command while no node is available, and they do not follow
-    /// redirects.
+    /// Returns the connection settings for this gateway's clients. They do not follow redirects,
+    /// and their timeout exceeds the time that the gateway may keep a command waiting for an
+    /// available node.
     pub fn target(&self) -> Target {
         let open = Target::open(vec![self.address().to_string()]);
         Target { timeout: 2 * self.hold, redirects: Some(Vec::new()), ..open }
     }
 
-    /// Returns the number of reroutes, that is, how often a client lost its upstream connection.
+    /// Returns how many times a client was rerouted after losing its upstream connection.
     pub fn reroute_count(&self) -> usize {
         self.count("paxos_gateway_moves_total")
     }

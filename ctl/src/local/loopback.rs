@@ -142,8 +142,8 @@ impl Loopback {
         let hosts = self.hosts_dir();
         create_dir(&hosts, 0o700).map_err(file_error("create", &hosts))?;
         if user.is_root() {
-            // Give the host directories to `nobody`. `paxosctl` then runs the nodes as the
-            // directories' owner, instead of creating a new system account.
+            // Make `nobody` the owner of the host directories. `paxosctl` then runs the nodes as
+            // the directories' owner, instead of creating a new system account.
             std::os::unix::fs::chown(&hosts, Some(NOBODY), Some(NOBODY))
                 .map_err(file_error("change the owner of", &hosts))?;
         }
@@ -203,9 +203,8 @@ pub fn state() -> State {
     }
 }
 
-/// Returns the path of a checkout's cluster directory. `index` selects an alternative name, which
-/// is needed if the names with lower indexes still belong to checkouts that have moved away from
-/// this path.
+/// Returns the path of a checkout's cluster directory. A higher `index` gives an alternative name,
+/// for when a checkout that used to be at this path still owns the earlier one.
 fn derived_dir(parent: &Path, checkout: &Path, uid: u32, index: usize) -> PathBuf {
     let text = [checkout.as_os_str().as_bytes(), "\n".repeat(index + 1).as_bytes()].concat();
     parent.join(format!("{NAME_PREFIX}{uid}-{:.8}", deploy::digest::of_bytes(&text)))

@@ -62,8 +62,8 @@ impl LocalNode {
         self.dir.join("stderr.log")
     }
 
-    /// Returns the path of the file that another process creates to ask `paxosctl run` to restart
-    /// the node.
+    /// Returns the path of the restart request file. Another process creates it to ask
+    /// `paxosctl run` to restart the node.
     pub fn start_request_path(&self) -> PathBuf {
         self.dir.join("start-requested")
     }

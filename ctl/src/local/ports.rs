@@ -28,7 +28,7 @@ pub fn holder(address: SocketAddr) -> Option<(String, u32)> {
     // pid.
     pids.sort_unstable();
     let pid = pids.into_iter().find(|pid| {
-        // The open files of other users' processes cannot be read, so these processes are skipped.
+        // Other users' processes are skipped, because their open files cannot be read.
         let mut files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
         files.any(|file| fs::read_link(file.path()).is_ok_and(|link| link == socket))
     })?;

@@ -96,8 +96,8 @@ pub fn per_account_dir(dir: &Path) -> PathBuf {
     name.push(format!("-{user}"));
     let separate = dir.with_file_name(name);
     let is_taken = dir.metadata().is_ok_and(|directory| directory.uid() != user);
-    // Keep using the separate directory even after the other user removes `dir`, so that `--keep`
-    // finds the data.
+    // Keep using `dir-UID` even after the other user removes `dir`, so that `--keep` finds the
+    // data.
     if is_taken || separate.exists() { separate } else { dir.to_owned() }
 }
 

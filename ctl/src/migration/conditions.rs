@@ -31,7 +31,8 @@ impl Conditions {
         })
     }
 
-    /// Fails with [`Error::Unsuitable`] if an assumption does not hold.
+    /// Fails with [`Error::Unsuitable`] if the source or the target is unfit for the migration, for
+    /// example after a restart or with clock skew.
     pub(crate) async fn check(&self, sides: &mut Worker<'_>) -> Result<()> {
         self.check_source(&mut sides.source).await?;
         self.check_target(&mut sides.target).await?;
@@ -102,7 +103,7 @@ async fn check_same_servers(server: &mut Server<'_>, at_start: &Info, now: &Info
     Ok(())
 }
 
-/// Returns the hash slots of the node that replied to `CLUSTER NODES`, or `None` while it is
+/// Parses `CLUSTER NODES` output and returns the replying node's hash slots, or `None` while it is
 /// migrating or importing one.
 fn own_slots(nodes: &str) -> Option<Vec<u16>> {
     const FLAGS_COLUMN: usize = 2;

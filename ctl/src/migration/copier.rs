@@ -1,4 +1,5 @@
-//! Finds the keys that need to be copied or compared, and runs rounds on several parallel workers.
+//! Finds the keys that need to be copied or compared, and processes them in rounds on several
+//! parallel workers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashSet};
@@ -35,7 +36,7 @@ pub(crate) struct Copier<'a> {
     target_feed: Option<Feed>,
     /// The keys found on the target that the migration leaves unchanged.
     pub(crate) kept: HashSet<Key>,
-    /// The marker key that an unfinished migration into the source left there, if any.
+    /// The marker key found on the source, if an earlier migration into it was left unfinished.
     pub(crate) source_marker: Option<Key>,
 }
 
@@ -139,8 +140,8 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Opens the target's change feed, which every later round checks. Returns false if the target
-    /// cannot report changes.
+    /// Opens the target's change feed, which is checked after every later round of copying. Returns
+    /// false if the target cannot report changes.
     pub(crate) async fn follow_target(&mut self) -> Result<bool> {
         self.target_feed = match Feed::open(&mut self.sides().target).await {
             Ok(feed) => Some(feed),
@@ -154,9 +155,9 @@ impl<'a> Copier<'a> {
         self.target_feed.is_some()
     }
 
-    /// Passes the target's changes since the last call to the ledger. `done` lists the tasks
-    /// completed since then. It is needed to tell application writes apart from the migration's own
-    /// writes, which the target reports too.
+    /// Updates the per-key ledger with the target's changes since the last call. `done` lists the
+    /// tasks completed since then, and is used to tell application writes apart from the
+    /// migration's own writes, which the target reports too.
     pub(crate) async fn record_target_changes(&mut self, done: &[(Task, Key)]) -> Result<()> {
         let Some(feed) = &mut self.target_feed else { return Ok(()) };
         let changes = match feed.take(&mut self.workers[0].target).await {
@@ -239,8 +240,8 @@ impl<'a> Copier<'a> {
         Ok(keys.into_iter().find(|key| was_queue_used && !self.ledger.contains(key)))
     }
 
-    /// Runs all tasks that are due, and returns how many there were. If `doing` is set, reports
-    /// progress under that label.
+    /// Runs one round: all copy and compare tasks that are due. Returns how many there were. If
+    /// `doing` is set, reports progress under that label.
     pub(crate) async fn round(&mut self, doing: Option<&'static str>) -> Result<usize> {
         // Some keys changed on the source again before their last copy was compared. Read them on
         // the target before this round overwrites them, because an application may have popped from

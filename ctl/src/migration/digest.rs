@@ -13,12 +13,12 @@ const TOLERANCE_MS: i64 = 1_000;
 /// The default is the digest of a key that does not exist.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Digest {
-    /// The hash of all parts of the value that have no timestamp (see `timed`). `None` if there are
-    /// no such parts.
+    /// The hash of the value without its timestamped parts (see `timed`). `None` if nothing else
+    /// remains.
     untimed_hash: Option<u64>,
     deadline: Deadline,
-    /// The parts of the value that carry a timestamp: hash or set elements with an expiry time, or
-    /// a stream's pending entries. Sorted by hash.
+    /// The value's timestamped parts: hash or set elements with an expiry time, or a stream's
+    /// pending entries. Sorted by hash.
     timed: Box<[Timed]>,
     pub(crate) is_stream: bool,
 }
@@ -85,8 +85,8 @@ impl Digest {
         self.deadline.is_some() || self.has_expiring_fields()
     }
 
-    /// Whether clients see the same data in both values. Keys and fields that have expired by
-    /// `now_ms` are ignored, because the two values were read at different times.
+    /// Whether both digests describe the same client-visible data. Keys and fields that have
+    /// expired by `now_ms` are ignored, because the two values were read at different times.
     pub(crate) fn matches(&self, other: &Digest, now_ms: i64) -> bool {
         if self.is_gone(now_ms) && other.is_gone(now_ms) {
             return true;

@@ -12,11 +12,11 @@ use crate::migration::replies::{self, Parsed, field};
 use crate::migration::server::Server;
 use crate::migration::worker::Worker;
 
-/// Each library's code, by name.
+/// Each Redis function library's code, by name.
 type Libraries = BTreeMap<String, Bytes>;
 
-/// Reads the function libraries of one master. The inner error is the reason why listing them
-/// failed, such as the server's error reply.
+/// Reads one master's function libraries. The inner error says why listing them failed, such as the
+/// server's error reply.
 async fn read(server: &mut Server<'_>, master: usize) -> Result<Parsed<Libraries>> {
     let library = |reply| {
         let pairs = replies::array(reply)?;
@@ -30,7 +30,8 @@ async fn read(server: &mut Server<'_>, master: usize) -> Result<Parsed<Libraries
     })
 }
 
-/// The libraries on all masters of one side. Redis Cluster does not propagate them between masters.
+/// The function libraries on all masters of the source or the target. Redis Cluster does not
+/// propagate them between masters.
 #[derive(Default)]
 pub(crate) struct LibraryListing {
     pub(crate) libraries: Libraries,
@@ -71,7 +72,7 @@ impl LibraryListing {
     }
 }
 
-/// The libraries that exist only on the target.
+/// The function libraries that exist only on the target.
 #[derive(Default)]
 pub(crate) struct ExtraLibraries {
     names: Vec<String>,
@@ -189,8 +190,8 @@ impl Functions {
         Ok(())
     }
 
-    /// Deletes the target's versions of the libraries that could not be copied. Returns how many
-    /// were deleted.
+    /// Deletes the target's versions of the function libraries that could not be copied. Returns
+    /// how many were deleted.
     pub(crate) async fn delete_skipped(&self, target: &mut Server<'_>) -> Result<usize> {
         self.delete_all_but(&self.copied, target).await
     }

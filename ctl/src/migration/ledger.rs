@@ -51,7 +51,7 @@ pub(crate) enum Task {
     Inspect,
 }
 
-/// What was observed when a key was last read on the source.
+/// A key's size and content digest, as last read from the source.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observation {
     pub(crate) weight_bytes: usize,
@@ -110,7 +110,7 @@ impl Entry {
 #[derive(Default)]
 pub(crate) struct Ledger {
     entries: HashMap<Key, Entry>,
-    /// The keys that have a task, without duplicates.
+    /// The keys that have a pending task, without duplicates.
     queue: Vec<Key>,
     /// The large keys waiting to be copied, with the time of their last change.
     postponed: HashMap<Key, Instant>,
@@ -128,7 +128,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Assigns a task to a key, replacing any previous one.
+    /// Schedules a task, such as a copy or a comparison, for a key, replacing any previous one.
     pub(crate) fn assign(&mut self, key: Key, task: Task) {
         self.postponed.remove(&key);
         self.failed.remove(&key);
@@ -199,8 +199,9 @@ impl Ledger {
         self.changed_at_target.as_ref()
     }
 
-    /// Makes all postponed tasks due, and retries failed keys. Also schedules a comparison of every
-    /// stream, because the source does not report consumer group changes.
+    /// Prepares for the cutover: makes all postponed copies due, and retries failed keys. Also
+    /// schedules a comparison of every stream, because the source does not report consumer group
+    /// changes.
     pub(crate) fn begin_final_rounds(&mut self) {
         self.postponed.clear();
         for key in Vec::from_iter(self.streams.keys().chain(self.failed.keys()).cloned()) {
@@ -220,7 +221,8 @@ impl Ledger {
         due.map(with_task).collect()
     }
 
-    /// Records the outcomes of a batch, and apportions its duration `took` among its keys by size.
+    /// Records each key's outcome, and splits the batch's duration `took` among its keys in
+    /// proportion to their size.
     pub(crate) fn record_batch(
         &mut self,
         batch: &[(Task, Key)],
@@ -292,7 +294,7 @@ impl Ledger {
         self.queue.len()
     }
 
-    /// Estimates the duration of the tasks postponed to the final rounds.
+    /// Estimates how long the postponed copies and the stream comparisons will take at cutover.
     pub(crate) fn postponed_time(&self) -> Duration {
         let copy_us = self.postponed.keys().map(|key| u64::from(self.entries[key].copy_us)).sum();
         let other_streams =

@@ -42,12 +42,13 @@ impl Marker {
         Ok(replies::text(server.query_key(&[b"GET", self.key.as_bytes()]).await?).ok())
     }
 
-    /// Whether an earlier run with the same plan left its marker behind.
+    /// Whether the target still has the marker key from an interrupted run with the same plan.
     pub(crate) async fn was_left(&self, target: &mut Server<'_>) -> Result<bool> {
         Ok(self.read(target).await?.is_some_and(|value| value.starts_with(&self.description)))
     }
 
-    /// Writes the marker. Returns false if the user is not permitted to.
+    /// Writes the marker key, which flags the migration as unfinished. Returns false if the Redis
+    /// user lacks permission.
     pub(crate) async fn write(&mut self, target: &mut Server<'_>) -> Result<bool> {
         let value = format!("{}run {:x}", self.description, RandomState::new().hash_one(()));
         target.select(0).await?;
@@ -59,12 +60,12 @@ impl Marker {
         Ok(self.written.is_some())
     }
 
-    /// Whether this server has this run's marker.
+    /// Whether this server has this run's marker key.
     pub(crate) async fn exists_on(&self, server: &mut Server<'_>) -> Result<bool> {
         Ok(self.written.is_some() && self.read(server).await? == self.written)
     }
 
-    /// Fails if the target no longer has this run's marker.
+    /// Fails if the target no longer has this run's marker key.
     pub(crate) async fn check(&self, target: &mut Server<'_>) -> Result<()> {
         if self.written.is_some() && !self.exists_on(target).await? {
             return Err(Error::MarkerChanged);

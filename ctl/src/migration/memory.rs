@@ -46,7 +46,7 @@ pub(crate) fn in_cluster(key: &[u8], value: &Value) -> usize {
 const ENTRY_BYTES: usize = 24;
 const DEADLINE_BYTES: usize = 8;
 
-/// The size of a collection in the store, both packed and as a tree.
+/// A collection's size in the cluster's store, in both its packed and its tree representation.
 #[derive(Default)]
 struct Collection {
     count: usize,
@@ -68,7 +68,8 @@ impl Collection {
         self.tree_bytes += allocated(HEADER_BYTES + name_bytes + value_bytes) + ENTRY_BYTES;
     }
 
-    /// Adds a list. Each element of the collection is a list chunk, which holds adjacent items.
+    /// Adds a list's memory usage. The store groups adjacent items into chunks, and each chunk is
+    /// one element of the collection.
     fn add_list(&mut self, items: &[Bytes]) {
         const LABEL_BYTES: usize = 8;
         let (mut count, mut bytes) = (0, 0);
@@ -105,7 +106,8 @@ impl Collection {
         }
     }
 
-    /// Adds a stream, using the section sizes from `node/store/src/commands/stream/layout.rs`.
+    /// Adds a stream's memory usage, using the section sizes from
+    /// `node/store/src/commands/stream/layout.rs`.
     fn add_stream(&mut self, stream: &Stream) {
         self.add(1, 72);
         self.add_entries(stream);
@@ -123,8 +125,8 @@ impl Collection {
         }
     }
 
-    /// Adds a stream's entries. Each element of the collection is a block of entries. An entry
-    /// omits its field names if they match those of the first entry in its block.
+    /// Adds the memory usage of a stream's entries. Each element of the collection is a block of
+    /// entries. An entry omits its field names if they match those of the first entry in its block.
     fn add_entries(&mut self, stream: &Stream) {
         const NAME_BYTES: usize = 17;
         let number_bytes = |number: u64| 1 + number.max(1).ilog2() as usize / 7;

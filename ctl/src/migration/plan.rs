@@ -25,8 +25,8 @@ impl Plan {
         self.pattern.is_none() && self.existing != Existing::Keep
     }
 
-    /// A single-database migration never deletes libraries, because applications that use other
-    /// databases may call them.
+    /// Whether to delete function libraries that exist only on the target. A single-database
+    /// migration never does, because applications that use other databases may call them.
     pub(crate) fn deletes_functions(&self) -> bool {
         self.copies_functions()
             && self.existing == Existing::Delete
@@ -36,7 +36,7 @@ impl Plan {
 
 /// A Redis server, a node of a Redis Cluster, or a gateway.
 pub struct Endpoint {
-    /// Identifies this server in the migration's marker, so it must be the same in every run.
+    /// Identifies this server in the migration's marker key, so it must be the same in every run.
     pub name: String,
     /// `host:port`, or the absolute path of a Unix socket.
     pub address: String,
@@ -137,7 +137,7 @@ pub struct Summary {
     pub first_copy_keys: usize,
     /// The time spent listing all keys and making the initial copy.
     pub first_copy: Duration,
-    /// The duration of the final rounds.
+    /// The duration of the final copy and comparison at cutover.
     pub pause: Duration,
     /// A key that an application wrote on the source after the final round. The target is missing
     /// this write.

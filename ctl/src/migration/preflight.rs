@@ -63,7 +63,8 @@ pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Vec<Finding>> {
     Ok(findings.0)
 }
 
-/// Returns a command's flags, or `None` if the server does not know the command.
+/// Returns a Redis command's `COMMAND INFO` flags, or `None` if the server does not know the
+/// command.
 async fn flags_of(server: &mut Server<'_>, command: &str) -> Result<Option<Vec<String>>> {
     let parse = |reply| match replies::first(replies::array(reply)?)? {
         [Reply::Nil] => Ok(None),
@@ -151,7 +152,8 @@ impl Findings {
         Ok(())
     }
 
-    /// Checks the keys, and returns an estimate of the memory they need.
+    /// Reports whether the source's keys can be copied, and returns an estimate of the memory they
+    /// need on the target.
     async fn check_keys(&mut self, plan: &Plan, copier: &mut Copier<'_>) -> Result<u64> {
         let Listing { source, target } = copier.list().await?;
         for key in source {

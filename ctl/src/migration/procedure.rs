@@ -141,7 +141,8 @@ impl Migration<'_> {
         self.finish().await
     }
 
-    /// Warns about all remaining differences between the two sides, and removes the marker.
+    /// Warns about all remaining differences between source and target, and removes the marker key
+    /// that flags the migration as unfinished.
     async fn finish(&mut self) -> Result<()> {
         self.report_omissions().await?;
         if let Some(text) = ExtraLibraries::find(self.plan, self.copier.sides()).await?.warning() {
@@ -201,8 +202,8 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Assigns a task to each key on the source. Returns the target's keys that are not part of the
-    /// migration.
+    /// Schedules a copy or a comparison for each source key. Returns the target's keys that are not
+    /// part of the migration.
     fn assign_all(&mut self, Listing { source, mut target }: Listing) -> HashSet<Key> {
         let ledger = &mut self.copier.ledger;
         ledger.compare_all();
@@ -225,9 +226,9 @@ impl Migration<'_> {
         }
     }
 
-    /// Checks that the migration may change the target's keys, and writes the marker. `common` is
-    /// the number of keys that exist on both sides, and `own` is the number that exist only on the
-    /// target.
+    /// Checks that the migration may change the target's keys, and writes the marker key. `common`
+    /// is the number of keys that exist on both sides, and `own` is the number that exist only on
+    /// the target.
     async fn claim_target(&mut self, common: usize, own: usize) -> Result<()> {
         let is_resumed = self.marker.was_left(&mut self.copier.sides().target).await?;
         let surplus = ExtraLibraries::find(self.plan, self.copier.sides()).await?;
@@ -303,7 +304,8 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Runs one round while the applications are running, and returns its duration.
+    /// Runs one round of copying and comparing changed keys while the applications are running.
+    /// Returns its duration.
     async fn follow_round(&mut self) -> Result<Duration> {
         let began = Instant::now();
         self.collect_changes().await?;
@@ -312,8 +314,8 @@ impl Migration<'_> {
         Ok(began.elapsed())
     }
 
-    /// Runs rounds until one takes less than `SHORT_ROUND`, or is no faster than the previous one.
-    /// Returns the duration of the last round.
+    /// Copies changed keys in rounds until one takes less than `SHORT_ROUND`, or is no faster than
+    /// the previous one. Returns the duration of the last round.
     async fn catch_up(&mut self) -> Result<Duration> {
         let mut previous = Duration::MAX;
         loop {
@@ -325,7 +327,7 @@ impl Migration<'_> {
         }
     }
 
-    /// Runs the tasks of the final rounds once in advance, to estimate the applications' downtime
+    /// Runs the final copy and comparison once in advance, to estimate the applications' downtime
     /// at cutover. The timings measured during the initial copy are too inaccurate for that,
     /// because other keys were being copied in parallel.
     async fn rehearse(&mut self) -> Result<()> {
@@ -411,8 +413,8 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Runs the final rounds, which make both sides equal. Fails with [`Error::SourceIsBusy`] if an
-    /// application writes in the meantime.
+    /// Copies and compares the remaining keys until the target equals the source. Fails with
+    /// [`Error::SourceIsBusy`] if an application writes in the meantime.
     async fn final_rounds(&mut self) -> Result<()> {
         let began = Instant::now();
         if self.feed.is_none() {

@@ -105,7 +105,8 @@ fn empty_value(kind: Reply, deadline: Reply, deadline_base_ms: i64) -> Parsed<Va
     Ok(Value { content, deadline })
 }
 
-/// Reads all pages. Returns the values in the order of the readers.
+/// Reads the remaining pages of each reader's key, and returns the values in the same order as
+/// `readers`.
 pub(crate) async fn finish(
     server: &mut Server<'_>,
     mut readers: Vec<Reader<'_>>,

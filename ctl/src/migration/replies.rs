@@ -86,7 +86,7 @@ pub(crate) fn page(reply: Reply) -> Parsed<(Option<Bytes>, Vec<Bytes>)> {
     Ok(((cursor != "0").then_some(cursor), strings(items)?))
 }
 
-/// The concatenated `INFO` replies of all servers on one side.
+/// The concatenated `INFO` replies from all masters of the source or the target.
 pub(crate) struct Info(pub(crate) String);
 
 impl Info {

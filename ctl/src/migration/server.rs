@@ -15,8 +15,8 @@ use crate::migration::plan::Endpoint;
 use crate::migration::replies::{self, Info, Parsed};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The reply timeout. It is longer than the time that a gateway may hold a command while no node is
-/// available.
+/// The reply timeout. It exceeds the time that a gateway may keep a command waiting for an
+/// available node.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum reply size: twice the maximum string length in Redis.
 const REPLY_BYTES_MAX: usize = 1 << 30;
@@ -29,7 +29,7 @@ const ARG_BYTES_MAX: usize = 512 << 20;
 /// being read. Any other error aborts the migration.
 const PER_KEY_ERRORS: [&str; 4] = ["ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP"];
 
-/// The masters and capabilities of one side, discovered over the first connection.
+/// The source's or target's masters and capabilities, discovered over the first connection.
 #[derive(Default)]
 pub(crate) struct Facts {
     /// The `host:port` of each master.

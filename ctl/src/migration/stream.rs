@@ -96,7 +96,8 @@ impl Default for Step {
 }
 
 impl Stream {
-    /// Appends the commands that read the next part. `count` is the number of entries per page.
+    /// Appends the commands that read the stream's next part, such as its entries or consumer
+    /// groups. `count` is the number of entries per page.
     pub(crate) fn request_next(&self, key: &[u8], count: usize, out: &mut Pipeline) {
         match self.next {
             Step::Entries { from } => {

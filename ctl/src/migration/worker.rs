@@ -31,7 +31,7 @@ pub(crate) struct Worker<'a> {
 type Checked = Result<(Value, Option<Observation>), Outcome>;
 
 impl Worker<'_> {
-    /// Returns the outcome for each key.
+    /// Runs `task` on `keys` in database `db`, and returns the outcome for each key.
     pub(crate) async fn work(
         &mut self,
         task: Task,

@@ -7,8 +7,8 @@ mod host_tokens;
 use api::messages::{Message, Part};
 use hosts::Host;
 
-/// Replaces the host name in a message's commands while messages are compared. No real host can
-/// have this name.
+/// Placeholder for the host name in a message's suggested commands, used while comparing messages.
+/// No real host can have this name.
 const ANY_HOST: &str = "*";
 
 /// One message about one or more hosts.
@@ -105,7 +105,8 @@ fn mentions(message: &Message, name: &str) -> bool {
     })
 }
 
-/// Rewrites commands that select only `subject` to select `names` instead.
+/// Rewrites the message's suggested commands that select only the host `subject` to select `names`
+/// instead.
 fn retarget_commands(mut message: Message, subject: &str, names: &[&str]) -> Message {
     for part in &mut message.parts {
         if let Part::Command(command) = part

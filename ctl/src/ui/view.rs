@@ -68,7 +68,7 @@ enum Part {
 }
 
 impl View {
-    /// Adds a line of short facts. The line wraps only between facts.
+    /// Adds a line of short status items, such as `leader n1`. The line wraps only between items.
     pub fn facts(&mut self, facts: impl IntoIterator<Item = impl Into<Cell>>) {
         self.parts.push((Rank::Essential, Part::facts(facts)));
     }
@@ -86,7 +86,7 @@ impl View {
         self.parts.push((Rank::Essential, part));
     }
 
-    /// Adds a line of facts that may be omitted if the terminal has too few rows.
+    /// Adds a line of short status items that may be omitted if the terminal has too few rows.
     pub fn note(&mut self, facts: impl IntoIterator<Item = impl Into<Cell>>) {
         self.parts.push((Rank::Note, Part::facts(facts)));
     }
@@ -95,7 +95,7 @@ impl View {
         self.note([""]);
     }
 
-    /// Adds a sentence that applies only while the view is live.
+    /// Adds a tip that is shown only while the view is being redrawn live.
     pub fn tip(&mut self, label: &str, text: impl Into<Cell>) {
         self.parts.push((Rank::Tip, Part::text(label, &text.into())));
     }

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 
-/// The offset of the first records in a journal segment. [`Fault::DamagedDisk`] corrupts the byte
-/// at this offset.
+/// The offset of the first record group in a journal segment. [`Fault::DamagedDisk`] corrupts the
+/// byte at this offset.
 pub const FIRST_GROUP_OFFSET: u64 = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -127,7 +127,7 @@ fn prepare(args: &Args, context: &Context) -> Result<()> {
     workspace::reexec_optimized(&["--binary".as_ref(), node.as_os_str()])
 }
 
-/// Returns the sessions that `--only` and `--servers` select.
+/// Returns the benchmark sessions selected by `--only` and `--servers`.
 fn choose(args: &Args) -> Result<Vec<Session>> {
     let mut sessions = tables::sessions(args.duration, args.rounds);
     for curve in &CURVES {

@@ -124,7 +124,7 @@ fn write_nodes(inventory: &Inventory, out: &Path, binary: &Path) -> Result<()> {
     for host in &inventory.hosts {
         let directory = out.join(&host.name);
         let data = directory.join("data");
-        // Only the owner may read this directory, because it will contain the node's private key.
+        // Make the directory private to its owner, because it will contain the node's private key.
         let create = fs::DirBuilder::new().recursive(true).mode(0o700).create(&data);
         create.map_err(file_error("create", &data))?;
         let text = render::node_toml(inventory, host, &uuid)?;

@@ -59,7 +59,7 @@ pub struct Args {
 }
 
 impl Args {
-    /// Removes the previous cluster's data and returns the spec of a new cluster.
+    /// Removes the previous cluster's data and returns a spec for a new one.
     fn prepare_cluster(&self) -> Result<Spec> {
         let dir = setup::per_account_dir(&self.dir);
         let spec =
@@ -92,7 +92,7 @@ const TICK: Duration = Duration::from_millis(5);
 
 struct Outcome {
     measured: Measurement,
-    /// The longest timer delay in the consensus thread of any node.
+    /// The longest timer delay in any node's consensus thread.
     late_ms: f64,
     /// The longest timer delay in control threads that only sleep, for comparison with `late_ms`.
     idle_late_ms: f64,

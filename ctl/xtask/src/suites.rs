@@ -206,8 +206,7 @@ impl Suite {
     }
 }
 
-/// Builds the release binaries, and returns a command that runs the script `name` with its
-/// end-to-end tests pointed at them.
+/// Builds the release binaries, and returns a command that runs the script `name` against them.
 fn with_release_binaries(name: &str) -> Result<Command> {
     let mut script = script(name);
     script.env("PAXOS_PROGRAMS", compile_release()?);

@@ -10,17 +10,18 @@ use ctl::error::{Error, Kind, Result, file_error};
 
 /// Returns the root directory of the repository.
 pub fn root() -> PathBuf {
-    // `cargo xtask` sets this variable at run time, so a copied checkout uses its own files.
+    // `cargo xtask` sets this environment variable at run time, so a copied checkout uses its own
+    // files.
     let package = env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
     Path::new(&package).ancestors().nth(2).expect("xtask is two levels below the root").to_owned()
 }
 
-/// Returns a command that runs in the root directory.
+/// Returns a `Command` that runs `program` in the repository root.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    // Remove the variables that Cargo set for this process, because some build scripts watch them
-    // and would rerun. Also remove `MAKEFLAGS`, through which a parent `make` would override the
-    // variables of the `make` we run.
+    // Remove the environment variables that Cargo set for this process, because some build scripts
+    // watch them and would rerun. Also remove `MAKEFLAGS`, or a parent `make` could override the
+    // child `make`'s variables.
     for (name, _) in env::vars_os() {
         let name = name.to_string_lossy();
         if ["CARGO_PKG_", "CARGO_MANIFEST_", "MAKEFLAGS"].iter().any(|it| name.starts_with(it)) {
@@ -36,7 +37,8 @@ pub fn script(name: &str) -> Command {
     command(root().join("ctl/xtask/scripts").join(name))
 }
 
-/// Runs a command that prints its own errors.
+/// Runs a subprocess and fails if it exits unsuccessfully. The subprocess is expected to print its
+/// own error details.
 pub fn run(command: &mut Command) -> Result<()> {
     let program = PathBuf::from(command.get_program());
     let status = command.status().map_err(file_error("run", &program))?;
@@ -68,8 +70,8 @@ pub fn compile_release() -> Result<PathBuf> {
     compile_for(env::consts::ARCH, "release", "xtask")
 }
 
-/// Re-executes this command in the release build of xtask, with `more_arguments` appended. Returns
-/// `Ok` if this process already is that build.
+/// Re-executes the current command line with xtask's release build, appending `more_arguments`.
+/// Returns `Ok` if this process is already the release build.
 pub fn reexec_optimized(more_arguments: &[&OsStr]) -> Result<()> {
     let optimized = compile_release()?.join("xtask");
     if env::current_exe().ok() == optimized.canonicalize().ok() {

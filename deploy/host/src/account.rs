@@ -27,7 +27,7 @@ pub(crate) fn current_uid() -> u32 {
 }
 
 impl Account {
-    /// Returns the account of this process.
+    /// Returns the account that this process runs as.
     pub(crate) fn current() -> Account {
         let uid = current_uid();
         let mut current = Account::find(&uid.to_string()).unwrap_or_else(|| Account {
@@ -136,8 +136,9 @@ impl Account {
     /// switch back to is `saved`.
     fn set_credentials(&self, saved: Uid) -> Result<()> {
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
-        // The account must not inherit the login session's keyring or capabilities. If the kernel
-        // or container does not support the next two calls, there is nothing to inherit.
+        // The account must not inherit the login session's keyring or capabilities. Errors from the
+        // next two calls are ignored: if the kernel or container does not support them, there is
+        // nothing to inherit.
         let _ = clear_ambient_capability_set();
         // SAFETY: a null pointer requests a new anonymous keyring.
         unsafe { libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, 0_usize) };

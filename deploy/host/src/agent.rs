@@ -51,15 +51,15 @@ const RESTART_DELAY_MAX: Duration = Duration::from_secs(10);
 /// before the disk is mounted.
 const DISK_TIMEOUT: Duration = Duration::from_secs(600);
 const DISK_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long an agent that is itself part of an unconfirmed deployment waits for its first request.
-/// If none arrives, it starts the confirmed deployment.
+/// How long a newly deployed, still unconfirmed agent waits for its first request. If none arrives,
+/// it starts the last confirmed deployment.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Agent {
     deploy: Dir,
-    /// The most recent contents of `state.json` that named a deployment. Still used if the file is
+    /// The last version of `state.json` that contained a deployment. Still used if the file is
     /// lost.
     state: State,
     /// The data directory that the node was last started with.
@@ -265,10 +265,11 @@ impl Agent {
         }
     }
 
-    /// Returns whether node startup must be delayed. That is the case while the data directory's
-    /// volume is not mounted, because the directory underneath may hold a stale copy of the data.
-    /// It is also the case, for up to [`DISK_TIMEOUT`], while the directory has no identity file,
-    /// because the node would exit as unformatted and never be restarted.
+    /// Returns whether node startup must wait for the data disk.
+    ///
+    /// Startup waits as long as the data volume is unmounted, because the directory underneath the
+    /// mount point may hold stale data. It also waits, for up to [`DISK_TIMEOUT`], while the
+    /// identity file is missing, because the node would exit as unformatted and never be restarted.
     fn must_wait_for_disk(&mut self) -> bool {
         let Some(data) = &self.data else { return false };
         let is_unmounted = volume::is_missing(&data.path, &self.state);
@@ -292,7 +293,7 @@ impl Agent {
         let mut command = tokio::process::Command::new(binary);
         command.arg("--config").arg(self.deploy.join(&layout::settings(&deployment.settings)));
         command.stdin(Stdio::null());
-        // Do not rotate the output while old processes are still writing to it.
+        // Do not rotate the output file while old gateway processes are still writing to it.
         if let Some(data) = &self.data
             && self.old_processes.is_empty()
         {
@@ -395,8 +396,8 @@ impl Agent {
         }
     }
 
-    /// Rolls back the running unconfirmed deployment, and calls `dismiss` to drain or terminate its
-    /// process. The confirmed deployment runs next.
+    /// Rolls back the running unconfirmed deployment, so that the last confirmed deployment runs
+    /// next. Calls `dismiss` to drain or terminate the unconfirmed process.
     fn undo(&mut self, why: &str, dismiss: fn(&mut Node)) {
         if let Some(node) = &mut self.node
             && let Some(timed) = node.unconfirmed.take()
@@ -460,7 +461,8 @@ impl Agent {
         let report = serde_json::to_string(&self.report())? + "\n";
         timeout(REQUEST_TIMEOUT, writer.write_all(report.as_bytes())).await??;
         if let AgentRequest::AwaitConfirmation = request {
-            // The client writes its confirmation to the state file, and then closes the connection.
+            // The client records the deployment as confirmed in `state.json`, and then closes the
+            // connection.
             let _ = timeout(CONFIRMATION_TIMEOUT, reader.read_line(&mut line)).await;
             self.read_state();
             let confirmed = self.state.current.as_ref();

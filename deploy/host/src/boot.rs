@@ -93,7 +93,7 @@ pub(crate) fn wants_symlink(site: &Site, setup: &Setup, boot: Boot) -> Option<Pa
     Some(units_dir(site, boot).join(directory).join(&setup.unit))
 }
 
-/// Returns whether the unit or crontab line is still as [`enable`] wrote it.
+/// Returns whether the systemd unit or crontab line is unchanged since [`enable`] wrote it.
 pub(crate) fn is_intact(site: &Site, installation: &Installation, boot: Boot) -> bool {
     match wants_symlink(site, &installation.setup, boot) {
         Some(symlink) => symlink.is_file() && read_system_file(symlink) == installation.unit,
@@ -136,12 +136,12 @@ pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether a unit or crontab line starts the agent of this deploy directory.
+/// Returns whether a systemd unit or crontab line starts this deploy directory's agent.
 pub(crate) fn has_entry(site: &Site) -> bool {
     !own_units(site).is_empty() || crontab(site).lines().any(|line| line == cron_line(site))
 }
 
-/// Returns the names of the units that start this agent.
+/// Returns the names of the systemd units that start this agent.
 fn own_units(site: &Site) -> Vec<String> {
     let units = units_dir(site, systemd_instance(site));
     let own_line = format!("ExecStart={}", watch_command(site));
@@ -153,7 +153,7 @@ fn own_units(site: &Site) -> Vec<String> {
     names
 }
 
-/// Starts the agent of the confirmed deployment. Succeeds if one is already running.
+/// Starts the confirmed deployment's agent. Succeeds if an agent is already running.
 pub(crate) fn launch(site: &Site, setup: &Setup, boot: Boot) -> Result<()> {
     match boot {
         Boot::System | Boot::User => systemctl(site, boot, &["start", "--", &setup.unit]).map(drop),
@@ -170,8 +170,8 @@ pub(crate) fn stop_unit(site: &Site, unit: &str, boot: Boot) {
     }
 }
 
-/// Starts the agent of an unconfirmed deployment once, using a temporary unit. The files used at
-/// the next boot are not changed.
+/// Starts an unconfirmed deployment's agent once, using a temporary systemd unit if systemd is in
+/// use. Leaves the boot configuration unchanged.
 pub(crate) fn launch_unconfirmed(
     site: &Site,
     unconfirmed: &Installation,
@@ -194,8 +194,8 @@ pub(crate) fn launch_unconfirmed(
     launch(site, &unconfirmed.setup, boot)
 }
 
-/// Removes the temporary unit of an unconfirmed deployment, if there is one. Runs `before_reload`
-/// in either case, and only then makes systemd reload its units. An earlier reload would apply the
+/// Removes an unconfirmed deployment's temporary systemd unit, if there is one. Always runs
+/// `before_reload`, and does so before systemd reloads its units: reloading earlier would apply the
 /// old unit's resource limits to the running node.
 pub(crate) fn remove_temporary_unit(
     site: &Site,
@@ -253,7 +253,8 @@ fn cron_line(site: &Site) -> String {
     format!("@reboot {} >/dev/null 2>&1", watch_command(site))
 }
 
-/// Returns the crontab of the node's account. `crontab -l` fails if there is none.
+/// Returns the node account's crontab, or an empty string if it has none (in which case
+/// `crontab -l` fails).
 fn crontab(site: &Site) -> String {
     site.account().and_then(|node| node.tool(&["crontab", "-l"], "")).unwrap_or_default()
 }

@@ -14,7 +14,8 @@ use crate::state::State;
 use crate::{logs, node, process};
 use Source::{Data, Deploy, Logs, Node, Process, Settings, System, Tool};
 
-/// Timeout for each command, so that a failing disk does not hold up the other items for long.
+/// Timeout for each diagnostic command, so that a failing disk does not delay the rest of the
+/// bundle for long.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 const ITEM_BYTES_MAX: u64 = 4 << 20;
 
@@ -90,8 +91,9 @@ pub const ITEMS: [(&str, &[Source]); 21] = [
     ),
 ];
 
-/// Concatenates the parts of the bundle item `name`, keeping only the end of a long item. The item
-/// fails only if all its parts fail, because the installed tools vary between hosts.
+/// Builds the debug bundle file `name` by concatenating the output of its sources, and keeps only
+/// the end if it is too long. Fails only if every source fails, because the installed tools vary
+/// between hosts.
 pub(crate) fn read(site: &Site, name: &str) -> Result<Output> {
     let Some((_, sources)) = ITEMS.iter().find(|(known, _)| *known == name) else {
         return fail(format!("unknown bundle item {name}"));

@@ -21,7 +21,7 @@ const UNFORMATTED: i32 = 4;
 /// Exit statuses from this value up mean that a signal killed the process.
 const KILLED_MIN: i32 = 128;
 
-/// The binaries and settings available for reading a data directory's identity.
+/// The node binaries and settings that can be used to read a data directory's identity.
 #[derive(Debug, Default)]
 pub(crate) struct IdentityReaders<'a> {
     /// The intact releases, in order of preference.
@@ -65,8 +65,8 @@ pub(crate) fn inspect(site: &Site, readers: &IdentityReaders<'_>) -> Result<Data
     })
 }
 
-/// Fills in `directory` from the data directory's entries (`names`): backups, old data and the
-/// identity.
+/// Fills in `directory` with the backups, old data and node identity found among the data
+/// directory's entries (`names`).
 fn describe(
     site: &Site,
     readers: &IdentityReaders<'_>,
@@ -75,8 +75,8 @@ fn describe(
 ) {
     let data = &site.data;
     let first_line = |name: &str| Some(data.read(name).ok()??.lines().next()?.to_owned());
-    // Prefer files written by `restore` over files that the operator put there. Among the former,
-    // `UNFINISHED_BACKUP` wins because it sorts last.
+    // Prefer backup files written by `restore` to any that the operator put there. If `restore`
+    // wrote several, `UNFINISHED_BACKUP` wins because it sorts last.
     let backups = names.iter().filter(|name| name.starts_with(layout::BACKUP_PREFIX));
     directory.backup = backups.max_by_key(|name| layout::is_restore_file(name)).cloned();
     directory.missing_backup = first_line(UNFINISHED_BACKUP);
@@ -109,9 +109,9 @@ fn describe(
     });
 }
 
-/// Returns the directories that hold data of previous nodes. A `replaced-XXXXXX` directory counts
-/// only if it contains a node identity, because a hint from `up` tells operators to move unrelated
-/// files into directories with such names.
+/// Returns the subdirectories that hold previous nodes' data. A `replaced-XXXXXX` directory counts
+/// only if it contains a node identity, because `paxosctl up` also suggests such names to operators
+/// for moving unrelated files out of the way.
 fn old_data<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
     let is_old = |name: &&String| {
         let Some(suffix) = name.strip_prefix(SET_ASIDE_PREFIX) else { return false };
@@ -149,7 +149,7 @@ fn query_identity(site: &Site, readers: &IdentityReaders<'_>) -> Option<Data> {
             Ok(Output { status: ..KILLED_MIN, stdout, stderr }) => {
                 Data::Broken { output: format!("{stdout}{stderr}").trim().to_owned() }
             }
-            // This failure says nothing about the state of the data.
+            // The binary was killed or did not start, so the data may still be intact.
             _ => Data::Unavailable {
                 why: "the process that reads the data directory was killed or failed to start"
                     .to_owned(),
@@ -194,8 +194,8 @@ pub(crate) fn skip_request(site: &Site, position: &str) -> Result<()> {
     node::run_binary_checked(site, &["skip", position], CHANGE_TIMEOUT).map(drop)
 }
 
-/// Writes a tombstone and uninstalls the node. Returns false if the data does not belong to node
-/// `id`.
+/// Writes a tombstone file, which prevents the node from ever starting again, and uninstalls the
+/// node. Returns false if the data does not belong to node `id`.
 pub(crate) fn retire(site: &Site, &Retire { id, configuration }: &Retire) -> Result<bool> {
     supervisor::keep_stopped(site)?;
     let is_retired = site.as_node(|| {
@@ -291,7 +291,7 @@ pub(crate) fn put_backup(
     site.as_node(|| data.remove(UNFINISHED_BACKUP).and_then(|()| data.sync("")))
 }
 
-/// Stores the log of node `id` in the working directory of `recover`.
+/// Stores node `id`'s log in the working directory for `paxosctl recover`.
 pub(crate) fn put_log(
     site: &Site,
     id: u32,
@@ -310,7 +310,7 @@ pub(crate) fn clear_recovery(site: &Site, keeps_dir: bool) -> Result<()> {
     })
 }
 
-/// Deletes the data and the settings of a stopped node, and uninstalls it.
+/// Deletes a stopped node's data and settings, and uninstalls it.
 pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result<()> {
     supervisor::keep_stopped(site)?;
     let data = &site.data;
@@ -334,7 +334,7 @@ pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result
     Ok(())
 }
 
-/// Removes the node's data, its backups and the data of previous nodes. Fails if the directory's
+/// Removes the node's data and backups, and any previous nodes' data. Fails if the directory's
 /// incarnation (the random id assigned when it was formatted) is not `expected`.
 fn remove_data(data: &Dir, expected: Option<&str>) -> Result<()> {
     if let Some(found) = read_identity(data).filter(|it| Some(&*it.incarnation) != expected) {

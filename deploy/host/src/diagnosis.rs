@@ -36,7 +36,7 @@ fn mount_problem(site: &Site, directory: Directory) -> Option<DirectoryProblem> 
     check_mounts(directory, &real_path(site.path_of(directory)), &mounts, &fstab)
 }
 
-/// Returns a problem if the file system of `path` is not mounted, is read-only, or is mounted
+/// Returns a problem if the file system holding `path` is not mounted, is read-only, or is mounted
 /// `noexec` (deploy directory only). `mounts` and `fstab` are the contents of `/proc/self/mounts`
 /// and `/etc/fstab`.
 fn check_mounts(
@@ -139,7 +139,7 @@ pub(crate) fn is_new_disk(site: &Site) -> bool {
         && site.data.list("").is_ok_and(is_empty)
 }
 
-/// Writes an anonymous temporary file to the file system of `directory` and passes it to `work`.
+/// Writes an anonymous temporary file on `directory`'s file system, and passes the file to `work`.
 /// Only an actual write reveals quotas, a full disk, or restrictions imposed by a security module.
 pub(crate) fn try_to_write<T: Send>(
     site: &Site,

@@ -24,15 +24,15 @@ pub fn of_file(path: &Path) -> std::io::Result<String> {
     copy(&mut File::open(path)?, &mut std::io::sink())
 }
 
-/// Returns the digest of a binary for a host with architecture `arch`. All builds of a release have
-/// the same digest (see [`config::label`]).
+/// Returns a binary's digest as computed on a host with architecture `arch`. A release's builds for
+/// all architectures share one digest (see [`config::label`]).
 pub fn of_binary_for(arch: &str, file: &File) -> std::io::Result<String> {
     config::label::binary_digest(file, arch, |bytes| copy(bytes, &mut std::io::sink()))
 }
 
 /// Returns the digest of a binary on this host. Digests of unchanged files are cached briefly,
-/// because one command needs them several times and hashing the node binary takes 60 ms on CPUs
-/// without SHA instructions.
+/// because one `paxosctl` command needs them several times and hashing the node binary takes 60 ms
+/// on CPUs without SHA instructions.
 pub(crate) fn of_binary(file: &File) -> std::io::Result<String> {
     static CACHE: Mutex<Vec<CacheEntry>> = Mutex::new(Vec::new());
     let (now, metadata) = (SystemTime::now(), file.metadata()?);
@@ -79,7 +79,7 @@ pub fn finish(context: Context) -> String {
     hex(context.finish().as_ref())
 }
 
-/// Returns the name of a release, settings file or backup: a prefix of its digest.
+/// Shortens a digest to the prefix that is used to name a release, settings file or backup.
 pub fn name(digest: &str) -> &str {
     &digest[..digest.len().min(NAME_DIGITS)]
 }

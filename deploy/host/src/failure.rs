@@ -12,7 +12,7 @@ pub(crate) fn fail<T>(text: impl Into<String>) -> Result<T> {
 }
 
 pub(crate) trait Context<T> {
-    /// Converts the error into a [`Failure`] with the message "cannot {doing}: {error}".
+    /// Converts the error into a [`Failure`] with the message "cannot {action}: {error}".
     fn cannot(self, doing: impl Display) -> Result<T>;
 }
 

@@ -71,14 +71,14 @@ impl Dir {
         matches!(self.base, Base::Missing)
     }
 
-    /// Returns the current canonical path of a directory opened with [`Dir::pin`], or `None` for
-    /// any other.
+    /// Returns the directory's current canonical path, or `None` unless it is held open by
+    /// [`Dir::pin`].
     pub(crate) fn opened_path(&self) -> Option<PathBuf> {
         let Base::Pinned(file) = &self.base else { return None };
         Some(fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).unwrap_or_default())
     }
 
-    /// Returns the path that this process should pass to system calls.
+    /// Returns the path to pass to system calls in order to access the entry `name`.
     pub(crate) fn join(&self, name: &str) -> PathBuf {
         match &self.base {
             Base::ByPath => self.path.join(name),
@@ -88,7 +88,8 @@ impl Dir {
         }
     }
 
-    /// Describes an operation on a file, for [`Context::cannot`].
+    /// Formats an action on a file, such as "read /path/to/file", for use in [`Context::cannot`]
+    /// error messages.
     pub(crate) fn doing(&self, verb: &str, name: &str) -> String {
         format!("{verb} {}", self.path.join(name).display())
     }
@@ -116,7 +117,7 @@ impl Dir {
         self.open_with(name, OpenOptions::new().read(true))
     }
 
-    /// Returns `None` if the file does not exist.
+    /// Reads a text file. Returns `None` if it does not exist.
     pub(crate) fn read(&self, name: &str) -> Result<Option<String>> {
         let mut bytes = Vec::new();
         match self.open(name).and_then(|file| file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes)) {
@@ -137,12 +138,13 @@ impl Dir {
         Ok(String::from_utf8_lossy(&end).into_owned())
     }
 
-    /// Returns `None` if the file cannot be read.
+    /// Returns the file's SHA-256 digest, or `None` if the file cannot be read.
     pub(crate) fn digest(&self, name: &str) -> Option<String> {
         digest::copy(&mut self.open(name).ok()?, &mut io::sink()).ok()
     }
 
-    /// Returns `None` if the binary cannot be read.
+    /// Returns the binary's architecture-independent digest, or `None` if the binary cannot be
+    /// read.
     pub(crate) fn binary_digest(&self, name: &str) -> Option<String> {
         digest::of_binary(&self.open(name).ok()?).ok()
     }
@@ -202,8 +204,8 @@ impl Dir {
         self.sync(directory)
     }
 
-    /// Removes partially written files. Only the holder of the operator lock writes files, so no
-    /// write is in progress and any partial file is left over from a power failure.
+    /// Removes partially written files left over from a power failure. None of them can still be in
+    /// use, because only the operator lock's holder writes files.
     fn remove_partial_files(&self, directory: &str) -> Result<()> {
         for partial in self.list(directory)?.iter().filter(|it| it.starts_with(PARTIAL_PREFIX)) {
             let _ = fs::remove_file(self.join(directory).join(partial));
@@ -250,8 +252,8 @@ fn copy_and_digest(source: &mut dyn Read, file: &mut File, readers: Readers) -> 
     digest::copy(source, file)
 }
 
-/// Sets the permissions of a complete file, fsyncs it and renames it. Closes the file so that it
-/// can be executed.
+/// Sets a fully written file's permissions, fsyncs it and renames it to `path`. Closes the file so
+/// that it can be executed.
 fn move_into_place(file: File, readers: Readers, partial: &Path, path: &Path) -> io::Result<()> {
     let mode = match readers {
         Readers::All => 0o644,

@@ -50,7 +50,7 @@ struct PendingDeployment {
     /// found by its command line.
     id: String,
     timed: TimedDeployment,
-    /// The unit's file name.
+    /// The systemd unit's file name.
     unit: String,
 }
 
@@ -119,8 +119,8 @@ impl DeploymentLock<'_> {
         }
     }
 
-    /// Overwrites the record. On a full disk the file ends up empty, which also makes the guard
-    /// exit.
+    /// Overwrites the deployment record. On a full disk the file ends up empty, which also makes
+    /// the guard process exit.
     fn write(&mut self, record: Record) -> Result<()> {
         let json = serde_json::to_vec(&record).expect("all keys are strings");
         self.record = record;
@@ -209,8 +209,8 @@ impl DeploymentLock<'_> {
         Ok(was_running)
     }
 
-    /// Installs the agent of the pending deployment, if any, for the next boot. The agent keeps
-    /// running.
+    /// Installs the pending deployment's agent, if any, so that it starts at the next boot. The
+    /// running agent is not restarted.
     pub(crate) fn commit(&mut self) -> Result<()> {
         let Some(pending) = self.pending() else { return Ok(()) };
         let new_agent = installation::stored(self.site, &pending.timed.unconfirmed.deployment)?;
@@ -238,7 +238,8 @@ fn stop_unconfirmed_agent(site: &Site, pending: &PendingDeployment) -> Result<bo
     Ok(was_running)
 }
 
-/// Finds the unconfirmed agent by its command line.
+/// Returns the pids of the unconfirmed agent's processes, found by the deployment id on their
+/// command line.
 fn processes_of(site: &Site, deployment_id: &str) -> Vec<Pid> {
     let arguments = format!("\0watch\0{}\0{deployment_id}\0", site.deploy.path.display());
     let has_arguments =

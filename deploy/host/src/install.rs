@@ -113,8 +113,8 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
     Ok(())
 }
 
-/// Fails unless the directory is already owned by `uid`, or is unused and can be replaced only by
-/// root.
+/// Fails unless the directory is safe to give to `uid`: either `uid` already owns it, or it is
+/// unused and only root can replace it.
 fn check_can_chown(site: &Site, directory: Directory, name: &str, uid: Option<u32>) -> Result<()> {
     let path = site.path_of(directory);
     let reject_foreign = |place: &Path| {
@@ -134,8 +134,8 @@ fn check_can_chown(site: &Site, directory: Directory, name: &str, uid: Option<u3
         Some((place, _)) => return reject_foreign(&place),
         None => {}
     }
-    // The lock file and the audit log do not count as use: any `paxosctl` command run with a root
-    // login leaves them on every host in its inventory.
+    // A directory with only the lock file and the audit log still counts as unused, because any
+    // `paxosctl` command run with a root login leaves those files on every inventory host.
     let is_restricted = path.metadata().is_ok_and(|found| !is_writable_by_others(&found));
     let is_unused = |name: &String| {
         config::is_file_system_entry(name)
@@ -176,8 +176,8 @@ fn prepare(site: &mut Site) -> Result<()> {
     Ok(())
 }
 
-/// Stores this binary as an agent, and arranges for an agent to start at boot. Returns the boot
-/// mechanism.
+/// Stores a copy of this binary as a host agent, and configures an agent to start at boot. Returns
+/// the boot mechanism that was chosen.
 pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     prepare(site)?;
     if !site.is_root() && setup.allows_systemd && process::has_systemd() && !boot::lingers(site) {
@@ -201,8 +201,9 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     let directory = |name: &str| format!("{}/{name}", layout::AGENTS);
     remove_old(site, names.collect(), directory, |deployment| &deployment.agent)?;
     let own_agent = installation::store_own(site, setup)?;
-    // Keep the confirmed agent installed, because this binary must first pass an unconfirmed
-    // deployment. Install this binary directly only if the host has no agent to roll back to.
+    // Keep the confirmed agent installed, because this binary must first be tested as part of an
+    // unconfirmed deployment. Install this binary directly only if the host has no agent to roll
+    // back to.
     let current = State::read(&site.deploy)?.current;
     let confirmed = current.and_then(|current| installation::stored(site, &current).ok());
     installation::install(site, &confirmed.unwrap_or(own_agent))?;
@@ -215,7 +216,8 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     Ok(boot)
 }
 
-/// Removes everything that would start a stopped node, along with its backup and alert settings.
+/// Removes a stopped node's agent and boot entry, so that nothing restarts it. Also removes its
+/// backup and alert settings.
 pub(crate) fn uninstall(site: &Site) -> Result<()> {
     supervisor::keep_stopped(site)?;
     boot::disable(site, None)?;
@@ -326,8 +328,8 @@ fn node_only_readers(site: &Site) -> Result<Readers> {
     Ok(if site.is_root() { Readers::Group(site.account()?.gid) } else { Readers::OwnerOnly })
 }
 
-/// Replaces or removes the backup job's settings and secret variables. Writes the variables first,
-/// because the agent starts a job as soon as the settings change.
+/// Replaces or removes the backup job's settings and secret environment variables. Writes the
+/// environment file first, because the agent starts a job as soon as the settings change.
 pub(crate) fn write_backup_job(site: &Site, request: WriteBackupJob) -> Result<()> {
     let (deploy, readers) = (&site.deploy, node_only_readers(site)?);
     match request.environment {

@@ -1,4 +1,4 @@
-//! Stores the agent of each deployment, and installs the confirmed one for the next boot. Also
+//! Stores each deployment's agent binary, and installs the confirmed agent to run at boot. Also
 //! starts and stops that agent.
 
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ pub(crate) fn store_own(site: &Site, setup: Setup) -> Result<Installation> {
     Ok(own)
 }
 
-/// Returns the stored agent of a deployment. Fails if it is missing or corrupt.
+/// Returns a deployment's stored agent. Fails if it is missing or corrupt.
 pub(crate) fn stored(site: &Site, deployment: &Deployment) -> Result<Installation> {
     let file = layout::agent(&deployment.agent);
     match Installation::read(&site.deploy, deployment) {

@@ -41,13 +41,14 @@ pub const LOCK: &str = "lock";
 /// Marks the directory as belonging to a gateway or monitor. Contains `gateway CLUSTER` or
 /// `monitor CLUSTER`.
 pub const COMPANION: &str = "companion";
-/// Exists on all hosts while `destroy` removes their data. `up` refuses to run while it exists.
+/// A marker file that exists on all hosts while `paxosctl destroy` removes their data.
+/// `paxosctl up` refuses to run while it exists.
 pub const WIPING: &str = "wiping";
 
 // The following files are in the data directory.
 
 pub const IDENTITY: &str = "identity";
-/// Changes every time the node starts.
+/// A file whose contents change every time the node starts.
 pub const STARTS: &str = "starts";
 /// Marks the data directory of a removed node. A node with this file never starts again.
 pub const TOMBSTONE: &str = "tombstone";
@@ -67,7 +68,7 @@ pub const UNFINISHED_BACKUP: &str = "backup-unfinished";
 pub const SET_ASIDE_PREFIX: &str = "replaced-";
 /// A file in a `replaced-TIME` directory. Contains the name of the backup that replaced the data.
 pub const REPLACED_BY: &str = "replaced-by";
-/// The directory for the temporary files of `recover`.
+/// The directory for `paxosctl recover`'s temporary files.
 pub const RECOVERY: &str = "replaced-recovery";
 
 pub fn release(name: &str) -> String {
@@ -96,7 +97,7 @@ pub fn backup(digest: &str) -> String {
     format!("{BACKUP_PREFIX}{}", digest::name(digest))
 }
 
-/// Returns the file in which `recover` collects the log of node `id`.
+/// Returns the path at which `paxosctl recover` stores node `id`'s log.
 pub fn recovered_log(id: u32) -> String {
     format!("{RECOVERY}/{id}.log")
 }

@@ -1,4 +1,5 @@
-//! The operator lock of one host: an `flock` held by the `serve` process.
+//! A host's operator lock, which stops two `paxosctl` commands from changing the host at once. It
+//! is an `flock` held by the `serve` process.
 //!
 //! The kernel releases the lock when the process exits. The process exits when `paxosctl` closes
 //! the connection or goes silent, but only after finishing the current request, so requests from
@@ -13,8 +14,8 @@ use crate::files::{Dir, is_missing};
 use crate::layout::LOCK;
 use crate::protocol::{Failure, Held, Holder};
 
-/// Acquiring the lock is retried, because a command that only checks who holds the lock also takes
-/// it briefly.
+/// Acquiring the lock is retried, because even a read-only check of the lock's holder takes it
+/// briefly.
 const ATTEMPTS: usize = 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -31,8 +32,8 @@ pub(crate) fn open(deploy: &Dir, creates: bool) -> std::io::Result<File> {
 }
 
 impl Lock {
-    /// Acquires the operator lock for `holder`. If another command holds it, the error identifies
-    /// that command.
+    /// Acquires the operator lock for `holder`. If another `paxosctl` command holds it, the error
+    /// identifies that command.
     pub(crate) fn take(deploy: &Dir, holder: Holder) -> Result<Lock> {
         let creates = true;
         let file = open(deploy, creates).cannot(deploy.doing("write", LOCK))?;
@@ -62,7 +63,8 @@ impl Lock {
         let _ = self.file.set_len(line.len() as u64);
     }
 
-    /// Returns false if another operator has broken the lock or removed its directory.
+    /// Returns whether this lock is still in effect, which it is unless another operator has
+    /// forcibly released it or removed its directory.
     pub(crate) fn is_valid(&self, deploy: &Dir) -> bool {
         let id = |file: std::fs::Metadata| (file.dev(), file.ino());
         let own = self.file.metadata().map(id).ok();

@@ -34,8 +34,8 @@ pub(crate) fn send(
     let grep = request.grep.as_deref().unwrap_or_default();
     let mut reader = Reader { data, tails: BTreeMap::new() };
     let mut selection = Selection { count: request.lines, grep, since: request.since };
-    // Without `since`, the user asked only for the last lines, so omitting earlier lines is
-    // expected and is not reported as a gap.
+    // Report dropped lines as a gap only if `since` is set. Otherwise the user asked for just the
+    // last lines, so dropping earlier ones is expected.
     let mut gap_if_truncated = request.since.map(|_| LogGap::OverLimit);
     if let Some(gap) = initial_gap(data, request) {
         send_lines([line_of(gap)].into(), send)?;
@@ -85,7 +85,7 @@ pub(crate) fn log_files(data: &Dir) -> Vec<String> {
 }
 
 impl Reader<'_> {
-    /// Applies `selection` to the lines added to these files since the last call.
+    /// Returns the lines added to these files since the last call, filtered by `selection`.
     fn new_lines(&mut self, names: &[String], selection: Selection<'_>) -> VecDeque<String> {
         let mut lines = VecDeque::new();
         // Start with the newest file, so that older ones can often be skipped.

@@ -74,10 +74,11 @@ pub(crate) fn running(site: &Site) -> Result<Option<Running>> {
     Ok(request(site, &AgentRequest::Report)?.and_then(|response| response.report.node))
 }
 
-/// Returns a command that runs the installed node binary of the running deployment, or of the
-/// confirmed deployment if no node is running. Falls back to `/proc/PID/exe` only if the confirmed
-/// release's file is missing, because the pid comes from the agent's report, which the node can
-/// forge.
+/// Builds a command that runs the running deployment's node binary, or the confirmed deployment's
+/// if no node is running.
+///
+/// Falls back to `/proc/PID/exe` only if the confirmed release's file is missing. That path is a
+/// last resort, because the pid comes from the agent's status report, which the node can forge.
 fn command(site: &Site, running: Option<&Running>) -> Result<Command> {
     let state = State::read(&site.deploy)?;
     let deployment = running.map_or_else(|| state.deployment(), |node| Ok(&node.deployment))?;

@@ -87,7 +87,7 @@ fn measure_syncs(file: &File, count: usize) -> io::Result<Vec<u64>> {
     Ok(syncs_us)
 }
 
-/// Returns which process is listening on an address that conflicts with `wanted`.
+/// Returns which process, if any, is listening on an address that conflicts with `wanted`.
 fn port_use(wanted: SocketAddr, node_pid: Option<u32>) -> PortUse {
     let clashes = |other: &SocketAddr| {
         let [own, theirs] = [wanted.ip(), other.ip().to_canonical()];

@@ -164,7 +164,7 @@ pub(crate) fn in_memory(text: &str) -> std::io::Result<File> {
     Ok(file)
 }
 
-/// Returns the exit code, or 128 plus the signal, as a shell does.
+/// Returns the exit code, or 128 plus the signal number if the process was killed, as a shell does.
 pub(crate) fn code_of(status: ExitStatus) -> i32 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
 }

@@ -26,7 +26,7 @@ pub const NODE_ACCOUNT: &str = "paxos";
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// A host releases the operator lock if its holder sends no request for this long.
 pub const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The minimum assumed transfer rate, from which timeouts are computed.
+/// The slowest file transfer rate that timeouts allow for.
 pub const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 /// Maximum payload length of one [`Frame::Data`].
 pub const PIECE_BYTES: usize = 256 << 10;

@@ -77,7 +77,8 @@ fn set_kill_timer(limit: Duration) {
 }
 
 /// Waits for the connection to close, even while a request is running. Then records in the lock
-/// file that the holder is about to exit, so that the next command waits for the lock.
+/// file that the holder is about to exit, so that the next `paxosctl` command waits for the lock
+/// instead of failing.
 fn watch_for_disconnect() {
     let mut stdin = libc::pollfd { fd: 0, events: libc::POLLRDHUP, revents: 0 };
     // SAFETY: the pointer is valid for one element.
@@ -96,7 +97,7 @@ fn held_lock() -> MutexGuard<'static, Option<Lock>> {
 /// The bytes that follow a request. A stalled transfer is subject to the idle timeout.
 struct Payload<'a> {
     input: &'a mut BufReader<Stdin>,
-    /// The timeout for the work that remains after the last byte.
+    /// The timeout for processing the request after the payload's last byte has arrived.
     timeout: Duration,
 }
 
@@ -203,8 +204,8 @@ fn reply(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) 
     }
 }
 
-/// Runs a request's handler. The compiler checks that the response has the type that `paxosctl`
-/// expects.
+/// Runs a request's handler and encodes its result as the final response frame. The signature
+/// ensures that the result has the type that `paxosctl` expects.
 fn done<R: Request>(request: R, work: impl FnOnce(R) -> Result<R::Response>) -> Result<String> {
     Ok(to_line(&Frame::Done(work(request)?)))
 }

@@ -32,7 +32,7 @@ pub enum Privileges {
 #[derive(Debug)]
 pub(crate) struct Site {
     pub(crate) deploy: Dir,
-    /// Access this directory only inside [`Site::as_node`].
+    /// The data directory. Access it only inside [`Site::as_node`].
     pub(crate) data: Dir,
     /// The account that this process runs as.
     pub(crate) owner: Account,
@@ -130,7 +130,7 @@ impl Site {
         }
     }
 
-    /// Runs `work` with the privileges of the node's account.
+    /// Runs `work` with the node account's privileges.
     pub(crate) fn as_node<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         self.account()?.run(|| {
             assert_ne!(current_uid(), 0, "root must not access the node's directories");
@@ -140,7 +140,8 @@ impl Site {
 }
 
 /// Returns the name of the account that runs this directory's node, gateway or monitor. Each kind
-/// of service has its own account, so that it cannot read the files of a node on the same machine.
+/// of service has its own account, so that a gateway or monitor cannot read a co-located node's
+/// files.
 fn account_name(deploy: &Dir) -> &'static str {
     let companion_text = deploy.read(layout::COMPANION).ok().flatten().unwrap_or_default();
     match companion_text.split(' ').next() {
@@ -154,9 +155,9 @@ fn find_non_root(name: &str) -> Option<Account> {
     Account::find(name).filter(|account| account.uid != 0)
 }
 
-/// Returns whether only root controls the directory's path, and that path still resolves to the
-/// open (pinned) directory. The second check is needed because another account may have controlled
-/// the path when the directory was opened.
+/// Returns whether only root controls the directory's path, and whether that path still resolves to
+/// the directory that is held open. The second check is needed because another account may have
+/// controlled the path when the directory was opened.
 fn is_path_controlled_by_root(pinned: &Dir) -> bool {
     is_controlled_by_root(&pinned.path) && is_same_file(&pinned.path, &pinned.join(""))
 }

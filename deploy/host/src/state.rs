@@ -34,8 +34,8 @@ pub(crate) struct State {
     /// The agent that starts at boot.
     pub(crate) installation: Option<Installation>,
     pub(crate) boot: Boot,
-    /// The files of `installation`, each with a prefix of its digest. The node verifies them, so
-    /// that `paxosctl status` can detect corruption without an ssh login.
+    /// The files that belong to `installation`, each with a prefix of its digest. The node verifies
+    /// them, so that `paxosctl status` can detect corruption without an ssh login.
     pub(crate) boot_files: BTreeMap<PathBuf, String>,
     /// The volume that holds the data directory. Release 0.3 drops this field when it rewrites the
     /// file, so a change made by that release never leaves a stale record behind.
@@ -69,7 +69,7 @@ pub(crate) struct Installation {
 }
 
 impl Installation {
-    /// Returns `None` if the file is missing or corrupt.
+    /// Reads the deployment's stored agent setup. Returns `None` if the file is missing or corrupt.
     pub(crate) fn read(deploy: &Dir, deployment: &Deployment) -> Option<Installation> {
         let text = deploy.read(&layout::setup(&deployment.agent, &deployment.setup)).ok()??;
         serde_json::from_str(&text).ok()

@@ -43,7 +43,7 @@ pub(crate) fn containing_mount<'a>(path: &Path, mounts: &'a [Mount<'a>]) -> Opti
 pub(crate) fn volatile(directory: &Path) -> Option<Volatile> {
     let table = read_system_file("/proc/self/mounts");
     let mounts = mounts(&table);
-    // Also check the directories that contain symlinks on the path, because a symlink to persistent
+    // Also check the parent directory of each symlink in the path, because a symlink to persistent
     // storage can itself be on volatile storage.
     let symlink_parents =
         directory.ancestors().filter(|target| target.is_symlink()).filter_map(Path::parent);
@@ -73,7 +73,8 @@ fn is_in_memory(mount: &Mount<'_>) -> bool {
     TYPES_IN_MEMORY.contains(&mount.kind) || DEVICES_IN_MEMORY.contains(&device)
 }
 
-/// Returns whether the file system of `directory` needs free space to overwrite a file.
+/// Returns whether `directory` is on a copy-on-write file system, which needs free space even to
+/// overwrite a file.
 pub(crate) fn is_copy_on_write(directory: &Path) -> bool {
     let table = read_system_file("/proc/self/mounts");
     let mounts = mounts(&table);

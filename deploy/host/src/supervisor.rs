@@ -39,8 +39,8 @@ pub(crate) fn start(
             state.allowed_unconfirmed.clone_from(&unconfirmed);
         }
     })?;
-    // Record the data directory's current volume. If it has changed, the operator has already
-    // confirmed that. Ignore errors, because a node must start even on a full disk.
+    // Record the data directory's current volume. If the volume has changed, the operator has
+    // already approved the change. Ignore errors, because a node must start even on a full disk.
     let _ = volume::record(site);
     if restarts || unconfirmed.is_some() || old_pid.is_none() {
         // A new node process is about to start, which ends any earlier unconfirmed agent
@@ -199,8 +199,8 @@ pub(crate) fn stop(site: &Site) -> Result<Stopped> {
     let began = Instant::now();
     let was_unconfirmed_running = lock.abandon()?;
     let was_running = installation::stop_agent(site)? || was_unconfirmed_running;
-    // Ignore errors. If this record is missing, the operator merely has to confirm a later move of
-    // the data to another volume.
+    // Ignore errors. Without this record, the only consequence is that the operator is asked for
+    // confirmation if the data later moves to another volume.
     let _ = volume::record_stop(site);
     Ok(Stopped { was_running, was_killed: began.elapsed() >= STOP_TIMEOUT, is_recorded })
 }

@@ -18,7 +18,8 @@ use crate::site::Site;
 use crate::state::{State, data_dir_in};
 use crate::{boot, diagnosis, digest, installation, layout, node, storage, volume};
 
-/// Placeholder release name for a running binary that cannot be read. No real release has it.
+/// Placeholder release name for a running binary that cannot be read. No real release has this
+/// name.
 const NO_RELEASE: &str = "000000000000";
 /// The exit code of `paxos-node` when it cannot load its settings.
 const BAD_SETTINGS: i32 = 78;
@@ -27,8 +28,8 @@ const BAD_SETTINGS: i32 = 78;
 pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     let deploy = &site.deploy;
     let mut report = node::report(site, &AgentRequest::Report)?;
-    // Read `state.json` after querying the agent. A confirmation writes the file before the agent
-    // stops reporting the deployment as unconfirmed, so this order cannot miss it.
+    // Read `state.json` after querying the agent, so that a concurrent confirmation is not missed:
+    // confirming writes the file before the agent stops reporting the deployment as unconfirmed.
     let state = State::read(deploy)?;
     if let Some(node) = report.as_mut().and_then(|report| report.node.as_mut()) {
         // Ignore an unconfirmed deployment that no operator started, or that has been confirmed

@@ -42,9 +42,10 @@ impl Tail {
         &self.file
     }
 
-    /// Applies `selection` to the complete lines added since the last call. A line without a
-    /// timestamp, such as a panic message, counts as older than `since` only if a later line, or
-    /// the file's mtime, is older than `since`.
+    /// Returns the complete lines added since the last call, filtered by `selection`.
+    ///
+    /// A line without a timestamp, such as a panic message, is dropped as too old only if a later
+    /// line, or the file's mtime, is older than `since`.
     pub fn read(&mut self, selection: Selection<'_>) -> io::Result<VecDeque<String>> {
         let Selection { count, grep, mut since } = selection;
         let (metadata, mut lines) = (self.file.metadata()?, VecDeque::new());

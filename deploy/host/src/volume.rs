@@ -15,13 +15,13 @@ use crate::site::Site;
 use crate::state::{DataVolume, State};
 use crate::{layout, storage};
 
-/// Compares the current volume of the data directory with the recorded one.
+/// Compares the data directory's current volume with the recorded one.
 pub(crate) fn compare(site: &Site, state: &State) -> Volume {
     let Some(record) = record_for(&site.data.path, state) else { return Volume::Unrecorded };
     let Some(present) = mount_point_of(&site.data.path) else { return Volume::Unrecorded };
     let recorded = record.mount_point.display().to_string();
-    // If the `starts` file is the same as when the operator stopped the node, the data is not
-    // stale: it was deliberately moved after the stop.
+    // If the `starts` file (which changes at every node start) is unchanged since the operator
+    // stopped the node, the data is not stale: it was deliberately moved after the stop.
     let is_moved = || record.starts_digest.is_some() && record.starts_digest == starts_digest(site);
     if !is_mounted(record) && !is_moved() {
         Volume::NotMounted { mount_point: recorded }
@@ -32,12 +32,12 @@ pub(crate) fn compare(site: &Site, state: &State) -> Volume {
     }
 }
 
-/// Returns whether the recorded volume of `data_dir` is not mounted.
+/// Returns whether the volume recorded for `data_dir` is unmounted.
 pub(crate) fn is_missing(data_dir: &Path, state: &State) -> bool {
     record_for(data_dir, state).is_some_and(|record| !is_mounted(record))
 }
 
-/// Records the current volume, if the data directory holds a node.
+/// Records which volume the data directory is on, provided that it contains a node's data.
 pub(crate) fn record(site: &Site) -> Result<()> {
     let is_service = site.deploy.has(layout::COMPANION);
     if is_service || !site.as_node(|| Ok(site.data.has(layout::IDENTITY)))? {
@@ -52,8 +52,9 @@ pub(crate) fn record(site: &Site) -> Result<()> {
     State::change(&site.deploy, |state| state.data_volume = data_volume)
 }
 
-/// Records the digest of a stopped node's `starts` file. If the operator later moves the data to
-/// another volume, this digest shows that the copy is up to date.
+/// Records the digest of a stopped node's `starts` file, which changes at every start. If the
+/// operator later moves the data to another volume, a matching digest shows that the copy is up to
+/// date.
 pub(crate) fn record_stop(site: &Site) -> Result<()> {
     let state = State::read(&site.deploy)?;
     if record_for(&site.data.path, &state).is_none_or(|record| !is_mounted(record)) {

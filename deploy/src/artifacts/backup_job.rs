@@ -13,8 +13,8 @@ pub fn settings(backup: &Backup, test_id: Option<String>) -> String {
     serde_json::to_string(&settings).expect("all keys are strings")
 }
 
-/// Reads the variables file that `backup.environment` names. If the file is not available on this
-/// machine, the hosts keep their current variables.
+/// Reads the environment file that `backup.environment` names. If the file is not available on this
+/// machine, the hosts keep their current environment variables.
 pub fn environment(backup: &Backup) -> Result<BackupEnvironment> {
     let Some(path) = &backup.environment else { return Ok(BackupEnvironment::Remove) };
     let Some(variables) = crate::artifacts::environment::read(path)? else {

@@ -36,8 +36,8 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// warning.
 const RENEW_DAYS: u64 = 90;
 
-/// The current time, read once per command so that all certificates issued by its plans have the
-/// same expiry.
+/// The current time, read once per `paxosctl` command so that all certificates issued by that
+/// command's plans have the same expiry.
 static NOW: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
 
 /// A certificate chain with its private key.
@@ -67,8 +67,8 @@ pub fn installed(node_toml: &str) -> Option<ClientTls> {
     toml::from_str(node_toml).ok().map(|file: File| file.tls)
 }
 
-/// Returns the last part of a host's `node.toml`: the `[tls]` table, or an empty string if TLS is
-/// disabled.
+/// Returns the last section of a host's `node.toml`: the `[tls]` table, or an empty string if TLS
+/// is disabled.
 pub fn table(inventory: &Inventory, host: &Host, installed: Option<&ClientTls>) -> Result<String> {
     let Some(tls) = &inventory.tls else { return Ok(String::new()) };
     Ok(choose(tls, host, installed)?.settings(tls.allow_plain).to_toml())
@@ -161,8 +161,7 @@ fn verify_file(ca: Option<&Path>, certificate: &Path, names: &[&str]) -> Result<
     verified.map_err(|error| Error { doing, ..error })
 }
 
-/// Returns whether an installed certificate was issued by a CA other than the one that the
-/// inventory names.
+/// Returns whether an installed certificate was issued by a CA other than the inventory's.
 pub(crate) fn is_from_other_ca(tls: &Tls, installed: &ClientTls) -> bool {
     match (Trust::of(tls.certificates.ca()), Chain::parse(&installed.certificate)) {
         (Ok(trust), Ok(chain)) => trust.is_unknown_issuer(&chain, expiry(&chain).min(*NOW)),
@@ -192,8 +191,8 @@ fn expires_within(chain: &Chain, days: u64) -> bool {
     expiry(chain) < *NOW + DAY * days as u32
 }
 
-/// Describes a certificate for plans and for the host's history. The description is the same for
-/// all plans of one command.
+/// Describes a certificate for plans and for the host's history. Within one `paxosctl` command,
+/// every plan gets the same description.
 pub(crate) fn describe(pem: &str) -> String {
     match Chain::parse(pem) {
         Ok(chain) => format!("expires {}", rfc3339(expiry(&chain))),
@@ -201,8 +200,8 @@ pub(crate) fn describe(pem: &str) -> String {
     }
 }
 
-/// Returns the digest of a `node.toml`, to be recorded in a saved plan. A certificate that this
-/// plan issues is excluded from the digest, because every run generates a different one.
+/// Returns the `node.toml` digest that a saved plan records to detect changed inputs. A certificate
+/// that this plan issues is excluded from the digest, because every run generates a different one.
 pub(crate) fn pin(
     inventory: &Inventory,
     node_toml: &str,

@@ -30,7 +30,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<BTreeMap<String, String>>> {
     Ok(Some(variables))
 }
 
-/// Parses `NAME=value`. On failure, returns a hint for the operator.
+/// Parses `NAME=value`. If the line is invalid, returns a hint for the operator.
 ///
 /// Rejects values that a shell would interpret differently. The operator sources the same file in a
 /// shell to fetch a backup, and would otherwise discover only then that the backup job used a

@@ -99,8 +99,8 @@ pub fn members_toml(
     Ok(Members { cluster_uuid, members, store_version, ..Members::default() }.to_toml())
 }
 
-/// Returns the contents of the settings file named in the inventory, or `None` if the inventory
-/// uses a preset.
+/// Returns the contents of the inventory's custom settings file, or `None` if the inventory uses a
+/// built-in preset.
 pub fn preset_file(inventory: &hosts::Inventory) -> Result<Option<String>> {
     match &inventory.cluster.config {
         hosts::ConfigChoice::Preset(_) => Ok(None),

@@ -46,8 +46,8 @@ pub(crate) fn wanted_secrets(Alerts { receivers, environment }: &Alerts) -> Resu
     Ok(WantedSecrets::Known(Some(Secret(json))))
 }
 
-/// Returns true if the monitor's secrets must be updated. If they are not available on this
-/// machine, the monitor keeps its current ones.
+/// Returns true if the monitor's alert receiver secrets must be updated. If the secrets are not
+/// available on this machine, the monitor keeps its current ones.
 pub(crate) fn secrets_differ(alerts: &Alerts, facts: &Facts) -> Result<bool> {
     match wanted_secrets(alerts)? {
         WantedSecrets::Known(wanted) => {

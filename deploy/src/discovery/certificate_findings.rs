@@ -8,8 +8,8 @@ use crate::artifacts::certificates::{self, Checked};
 use crate::discovery::facts::AllFacts;
 use crate::discovery::preflight::{Finding, Outcome};
 
-/// Returns one finding for each host in `facts`, or none if TLS is disabled. Reads only local
-/// files.
+/// Returns one certificate check result for each host in `facts`, or none if TLS is disabled. Reads
+/// only local files.
 pub fn findings(inventory: &Inventory, facts: &AllFacts) -> Vec<Finding> {
     let Some(tls) = &inventory.tls else { return Vec::new() };
     let mut findings = Vec::new();

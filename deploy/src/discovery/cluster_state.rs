@@ -42,7 +42,7 @@ impl NodeReport {
     }
 }
 
-/// The reports of all hosts, read at about the same time.
+/// Every host's report on its node's status, all read at about the same time.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterState {
     pub hosts: Vec<(Member, NodeReport)>,
@@ -66,7 +66,7 @@ pub async fn read(fleet: &Fleet) -> ClusterState {
     state
 }
 
-/// Reads only the connected hosts that match `which`.
+/// Reads the node status from only those connected hosts that match `which`.
 pub async fn read_some(fleet: &Fleet, which: impl Fn(&hosts::Host) -> bool) -> ClusterState {
     let (hosts, unreachable) = fleet.gather_from(which, read_one).await;
     ClusterState { hosts, unreachable }
@@ -242,8 +242,8 @@ impl ClusterState {
     }
 }
 
-/// Indexes the reports by node id. A responding node is listed under the id that it reports, and
-/// any other node under its host's id in the inventory.
+/// Indexes the node status reports by node id. A responding node is listed under the id that it
+/// reports, and any other node under its host's inventory id.
 pub fn by_node(reports: impl Iterator<Item = (u32, NodeReport)>) -> BTreeMap<u32, NodeReport> {
     let mut nodes = BTreeMap::new();
     for (host, report) in reports {
@@ -282,8 +282,8 @@ pub(crate) fn no_leader<'a>(
     }
 }
 
-/// Amends an error that was derived from `reports` to account for the hosts in `unreachable`, which
-/// could not be queried.
+/// Amends an error that was derived from incomplete node status `reports`. `unreachable` has one
+/// error for each host that could not be queried.
 ///
 /// If those hosts' reports could have disproved the error, it is replaced with their errors, so
 /// that "unreachable" is never reported as "down". An error from a failed safety check is
@@ -301,7 +301,7 @@ pub fn explain(error: Error, reports: &BTreeMap<u32, NodeReport>, unreachable: &
         .and(cause),
         Kind::Guard if reports.is_empty() => cause,
         Kind::Unavailable | Kind::Guard => error.and(cause),
-        // The planner knows only that a host's facts are missing, so substitute that host's
+        // The planner knows only that a host's state could not be read, so substitute that host's
         // connection error, which explains why.
         Kind::Ssh if error.hints.is_empty() && error.others.is_empty() => {
             let own = unreachable.iter().find(|own| own.host == error.host);

@@ -37,7 +37,7 @@ pub(crate) fn latest(facts: &AllFacts) -> Option<&Crash> {
 /// Returns the request that an interrupted `skip` was handling: some node is set to skip that
 /// request, but no node has advanced past it.
 fn unfinished(facts: &AllFacts) -> Option<Position> {
-    // A node's list of skipped requests is ranked by its last slot, then by length: if several
+    // Rank each node's list of skipped requests by its last slot, then by length: if several
     // requests in one slot were skipped, the longest list ends with the newest.
     let recency = |report: &&CrashReport| Some((report.skipped.last()?.slot, report.skipped.len()));
     let newest = reports(facts).max_by_key(recency)?;
@@ -50,7 +50,7 @@ pub(crate) fn partially_skipped(facts: &AllFacts) -> Option<Position> {
     unfinished(facts).filter(|it| reports(facts).any(|report| !report.skipped.contains(it)))
 }
 
-/// Returns the request that `paxosctl skip` would skip.
+/// Returns the log position of the request that `paxosctl skip` would skip.
 pub(crate) fn target(facts: &AllFacts) -> Option<Position> {
     partially_skipped(facts).or(latest(facts).map(|crash| crash.position)).or(unfinished(facts))
 }
@@ -165,7 +165,7 @@ pub fn advice(inventory: &Inventory, facts: &AllFacts) -> Option<Advice> {
     Some(Advice { text, is_skip: applier.is_none() })
 }
 
-/// Returns an error if `paxosctl skip` must run before the data can be loaded.
+/// Returns an error if `paxosctl skip` must run before the nodes can load their data.
 pub fn ensure_no_skip_needed(doing: &str, inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     match advice(inventory, facts) {
         Some(Advice { text, is_skip: true }) => Err(Error::new(Kind::Guard, doing).hint(text)),

@@ -114,7 +114,8 @@ impl Values {
         self.0.get(key)
     }
 
-    /// Returns whether both states belong to the same node of the same cluster, or to the same service.
+    /// Returns whether both sets of values belong to the same node of the same cluster, or to the
+    /// same service.
     pub fn is_same_node(&self, other: &Values) -> bool {
         let is_same =
             |name| self.setting(name).is_some() && self.setting(name) == other.setting(name);

@@ -116,7 +116,7 @@ pub struct Facts {
     /// True if the host used to have a node but has lost its deploy directory, leaving only the
     /// boot entry (systemd unit or crontab line).
     pub has_orphaned_boot_entry: bool,
-    /// The inventory that the last `up` saved on the host. It supplies the members' last known
+    /// The inventory saved on the host by the last `up`. It supplies the members' last known
     /// addresses. Empty if a node is running, because the node reports these addresses itself.
     #[serde(skip)]
     pub previous_inventory: String,
@@ -132,7 +132,7 @@ pub struct Facts {
     pub crashes: Option<CrashReport>,
 }
 
-/// The facts of all hosts that could be read, by host id.
+/// The discovered state of each host that could be read, by host id.
 pub type AllFacts = BTreeMap<u32, Facts>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -152,7 +152,7 @@ impl Facts {
         }
     }
 
-    /// Returns whether the settings on the host use the same data directory as the inventory.
+    /// Returns whether the host's installed settings use the same data directory as the inventory.
     pub fn has_data_dir_of(&self, host: &hosts::Host) -> bool {
         let line = format!("data_dir = {}", toml::Value::from(host.data_dir.display().to_string()));
         self.settings.lines().any(|found| found == line)
@@ -257,8 +257,9 @@ impl Facts {
         }
     }
 
-    /// Returns a digest of the facts that a plan depends on. Excludes values that change without
-    /// operator action, such as free disk space, or the pid after an automatic restart.
+    /// Returns a digest of the host state that a plan depends on, so that a saved plan can detect
+    /// changes. Excludes values that change without operator action, such as free disk space, or
+    /// the pid after an automatic restart.
     pub fn pin(&self) -> String {
         let process = self.process.as_ref().map(|process| (&process.release, &process.deployment));
         let Facts { arch, releases, current, files, supervisor, data, backup, is_removed, .. } =
@@ -288,7 +289,8 @@ pub async fn read(member: &Member) -> Result<Facts> {
     Ok(Facts { service_status: service_json.as_deref().and_then(service::Status::parse), ..facts })
 }
 
-/// Returns the facts, and one error for each host that could not be reached or read.
+/// Reads every host's state. Also returns one error for each host that could not be reached or
+/// read.
 pub async fn survey(fleet: &Fleet) -> (AllFacts, Vec<Error>) {
     let (facts, unread) = fleet.gather(async |member| read(&member).await).await;
     let facts = facts.into_iter().map(|(member, facts)| (member.host.id, facts));
@@ -313,8 +315,8 @@ pub fn by_node(facts: &AllFacts) -> BTreeMap<u32, NodeReport> {
     cluster_state::by_node(facts.iter().map(|(id, facts)| (*id, facts.report())))
 }
 
-/// Converts a host's untrusted response into facts. Strings from the survey end up in suggested
-/// commands, so they must not contain shell metacharacters.
+/// Validates and sanitizes a host's untrusted survey response. Strings from the survey end up in
+/// suggested commands, so they must not contain shell metacharacters.
 fn validate(survey: Survey) -> Result<Facts, String> {
     let sanitized_word = |text: String| sanitize_word(&text);
     let sanitize_path = |path: &str| sanitize_word(&format!("{path:.200}"));

@@ -13,8 +13,8 @@ use crate::discovery::differences::{Difference, Key, SanitizedText, Values};
 
 /// The name of the history file in `deploy_dir`. It contains one line of JSON.
 pub const FILE: &str = crate::layout::HISTORY;
-/// Size limit for the recorded changes. It keeps a host's facts below the maximum response size
-/// that `paxosctl` accepts.
+/// Size limit for the recorded changes. It keeps a host's state report below the maximum response
+/// size that `paxosctl` accepts.
 const CHANGES_BYTES_MAX: usize = 48 << 10;
 const CHANGES_MAX: usize = 50;
 
@@ -81,7 +81,7 @@ impl History {
         self.changes.len() > CHANGES_MAX || json.len() > CHANGES_BYTES_MAX
     }
 
-    /// Returns the parts of recent changes that would be undone by moving the node from `present`
+    /// Returns the recently changed values that would be reverted by moving the node from `present`
     /// to `wanted`.
     ///
     /// An outdated inventory is missing *all* changes after some point in time. If `wanted` keeps a

@@ -64,7 +64,7 @@ struct Inspection {
 const SAMPLES: usize = 4;
 const SYNCS: usize = 200;
 
-/// Reads a host's clock and facts, and runs the port and disk tests on it.
+/// Reads a host's clock and current state, and runs the port and disk tests on it.
 async fn inspect(member: Member) -> Result<Inspection> {
     let mut best_reading = read_clock(&member).await?;
     for _ in 1..SAMPLES {
@@ -88,9 +88,9 @@ async fn read_clock(member: &Member) -> Result<(i64, i64)> {
     Ok(((received - sent + 1) / 2, time_ms - (sent + received) / 2))
 }
 
-/// Checks all connected hosts, and returns the findings and the hosts' facts. The caller must
-/// report the unreachable hosts. With `allows_volatile`, a directory that does not survive a reboot
-/// is only a warning.
+/// Checks all connected hosts, and returns the findings and each host's discovered state. The
+/// caller must report the unreachable hosts. With `allows_volatile`, a directory that does not
+/// survive a reboot is only a warning.
 pub async fn check(
     inventory: &hosts::Inventory,
     architectures: &[String],

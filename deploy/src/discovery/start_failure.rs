@@ -59,9 +59,9 @@ pub enum DataState {
 }
 
 impl StartFailure {
-    /// Returns the root cause of a node's inability to start. Returns `None` if no problem is
-    /// known, or if the host never had a fully installed node. A running node also yields a failure
-    /// if it would be unable to restart.
+    /// Determines why a node cannot start. Returns `None` if no problem is known, or if the host
+    /// never had a fully installed node. A running node also yields a failure if it would be unable
+    /// to restart.
     pub fn of(host: &Host, facts: &Facts) -> Option<StartFailure> {
         if let Some(problem) = facts.problems.iter().find(|it| diagnosis::prevents_start(it)) {
             return Some(StartFailure::Directory(problem.clone()));
@@ -150,8 +150,8 @@ impl StartFailure {
         }
     }
 
-    /// Describes the repair. `facts` must be the facts for which [`StartFailure::of`] returned this
-    /// failure.
+    /// Describes how to repair the node. `facts` must be the same host state that
+    /// [`StartFailure::of`] diagnosed.
     pub fn repair(&self, host: &Host, facts: &Facts) -> Message {
         let (name, dir) = (&host.name, host.data_dir.display());
         let then_start = || message!(", then run ", Verb::Start.on(name));
@@ -194,7 +194,8 @@ impl StartFailure {
         }
     }
 
-    /// Returns the error for a command that cannot continue, with `doing` as the headline.
+    /// Returns the error for a `paxosctl` command that cannot continue, with `doing` as the
+    /// headline.
     pub fn error(&self, kind: Kind, doing: &str, host: &Host, facts: &Facts) -> Error {
         let error = Error::new(kind, doing).on(&*host.name).because(self.cause(host));
         error.hint(self.repair(host, facts))

@@ -1,7 +1,8 @@
-//! Detects a command that started but did not finish. This uses a host's audit log, which is the
-//! only record of which command ran. After such a command, a hint based only on the state of the
-//! nodes would suggest the wrong next step: `up` would undo a rollback, `start` cannot finish an
-//! installation or a restore, and `member add` would keep the member that is being replaced.
+//! Detects a `paxosctl` command that started but did not finish. This uses a host's audit log,
+//! which is the only record of which command ran. After such a command, a hint based only on the
+//! state of the nodes would suggest the wrong next step: `up` would undo a rollback, `start` cannot
+//! finish an installation or a restore, and `member add` would keep the member that is being
+//! replaced.
 //!
 //! The host may be compromised, so the hints never include text from its audit log.
 
@@ -13,7 +14,7 @@ use crate::layout::{self, is_restore_file};
 use crate::remote::audit::{self, Entry};
 use crate::remote::fleet::Member;
 
-/// Number of commands to read from the end of the audit log.
+/// Number of `paxosctl` commands to read from the end of the audit log.
 const COMMANDS: usize = 50;
 
 /// Returns the hint for an interrupted `rollback`. Call this only if the nodes are running
@@ -87,7 +88,7 @@ pub async fn restore(member: &Member) -> Result<Option<String>> {
     }))
 }
 
-/// The command that an audit log entry records. The log stores it as the user typed it.
+/// The `paxosctl` command recorded in an audit log entry. The log stores it as the user typed it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AuditedCommand {
     Up,

@@ -29,7 +29,7 @@ pub struct Run<'a> {
     pub catch_up_within: Duration,
     /// Maximum time from the reboot request until the host has started its node.
     pub boots_within: Duration,
-    /// The command that resumes an interrupted run, for use in error hints.
+    /// The `paxosctl` command that resumes an interrupted run, for use in error hints.
     pub resume: Message,
     done: AtomicUsize,
 }
@@ -96,9 +96,9 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Returns the state of all voters. If a voter appears to be lagging or partitioned, polls all
-    /// nodes a second time, because writes or an election can happen between reading one node and
-    /// the next.
+    /// Reads every voter's current state. If a voter appears to be lagging or partitioned, polls
+    /// all nodes a second time, because writes or an election can happen between reading one node
+    /// and the next.
     async fn voters(&self) -> (Vec<guard::Voter>, ClusterState) {
         let max_lag_slots = self.inventory.guard.max_lag_slots;
         let now = cluster_state::read(self.fleet).await;

@@ -45,7 +45,8 @@ impl fmt::Display for ScrubOutcome {
     }
 }
 
-/// Scrubs the running nodes on all connected hosts.
+/// Scrubs (verifies and repairs) the files of each running node on the connected hosts, and returns
+/// one check result per scrub.
 pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
     // Ignore host errors, which the other checks report.
     let (found, _) = fleet.gather(async |member| scrub(&member, SCRUB_TIMEOUT).await).await;

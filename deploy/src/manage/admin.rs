@@ -44,7 +44,7 @@ impl Rejection {
     }
 }
 
-/// Sends a command to a node's admin socket. Returns `Ok(Err(rejection))` if the node rejects it.
+/// Sends a request to a node's admin socket. Returns `Ok(Err(rejection))` if the node rejects it.
 pub async fn request(member: &Member, request: &Request) -> Result<Result<Value, Rejection>> {
     let operands = request.operands();
     let doing = format!("send `{}` to the node", operands[..operands.len().min(2)].join(" "));

@@ -101,8 +101,8 @@ pub async fn take(
     }
 }
 
-/// Returns the first host whose node has not been modified since `up` installed it. Warns about
-/// each host that it skips.
+/// Returns the first host whose node installation has not been modified since `up` created it.
+/// Warns about each host that it skips.
 fn first_unmodified<'a>(
     members: impl Iterator<Item = &'a Member>,
     found: &AllFacts,

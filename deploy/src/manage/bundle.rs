@@ -7,8 +7,8 @@ use paxos_host::protocol::{Output, ReadItem};
 use crate::artifacts::certificates::hide_private_keys;
 use crate::remote::fleet::{Fleet, Member};
 
-/// Maximum total size of one host's items. It is enforced here because a compromised host could
-/// ignore the per-item limit.
+/// Maximum total size of one host's bundle items. It is enforced here because a compromised host
+/// could ignore the per-item limit.
 const HOST_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,8 +21,8 @@ pub struct Item {
 }
 
 impl Item {
-    /// Keeps a command's output only if it fits into `bytes_left`, and deducts its length from that
-    /// budget.
+    /// Builds a bundle item from a diagnostic command's output. Keeps the output only if it fits in
+    /// `bytes_left`, and deducts its length from that budget.
     fn within(bytes_left: &mut usize, name: String, output: Output) -> Item {
         let Some(left) = bytes_left.checked_sub(output.stdout.len() + output.stderr.len()) else {
             let problem = format!("the host sent more than {} MiB in total", HOST_BYTES_MAX >> 20);
@@ -39,8 +39,8 @@ pub async fn collect(fleet: &Fleet) -> Vec<Item> {
     hosts.into_iter().flat_map(|(_, items)| items).collect()
 }
 
-/// Reads all bundle items from one host. An item that cannot be read holds the error instead of its
-/// contents.
+/// Reads all bundle items from one host. An item that cannot be read contains the error instead of
+/// its contents.
 async fn collect_one(member: &Member) -> Vec<Item> {
     let (mut items, mut bytes_left) = (Vec::new(), HOST_BYTES_MAX);
     for (file, _) in ITEMS {

@@ -116,7 +116,7 @@ enum Listener {
     Unknown,
 }
 
-/// The result of a connection attempt. A timeout produces no report, because a dead host is
+/// The result of a connection attempt. A timeout produces no result, because a dead host is
 /// indistinguishable from a network failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Report {
@@ -150,8 +150,8 @@ pub fn outside(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
     previous_hosts(facts, |host| !is_inside(host))
 }
 
-/// Returns the hosts that match `which`, from the copies of the inventory that `up` saved on the
-/// hosts. Ignores the copy on a removed node's host, which may be outdated.
+/// Returns the hosts that match `which`, from the inventory copies that `up` saved on the hosts.
+/// Ignores the copy on a removed node's host, which may be outdated.
 fn previous_hosts(facts: &AllFacts, which: impl Fn(&Host) -> bool) -> Vec<LostMember> {
     let copies = facts.values().filter(|facts| !facts.is_removed);
     let saved_hosts =
@@ -244,8 +244,9 @@ pub async fn ensure_backup_source_not_running(
     }
 }
 
-/// Returns the names of the members that may still be running, or the report that reveals a running
-/// member or an unidentified process. `machines` is the number of machines that tried to connect.
+/// Returns the names of the members that may still be running, or the probe result that reveals a
+/// running member or an unidentified process. `machines` is the number of machines that tried to
+/// connect.
 ///
 /// Each machine's reports are evaluated separately, because an address can refer to different hosts
 /// in different networks. A member is definitely down only if every machine finds that the host
@@ -283,7 +284,7 @@ fn evaluate<'a>(
                 }
                 (_, Some(_)) => {}
                 // Every connection that got a response was refused. Count the member as down only
-                // if all its addresses responded, because a timeout produces no report.
+                // if all its addresses responded, because a timeout produces no probe result.
                 (_, None) => {
                     found_down_count += usize::from(reports.len() == member.addresses().count())
                 }
@@ -296,7 +297,8 @@ fn evaluate<'a>(
     unknown_listener.map_or(Ok(may_run), Err)
 }
 
-/// Returns a report for each target that accepted or refused the connection from the machine `by`.
+/// Returns a probe result for each target that accepted or refused a connection from the machine
+/// `by`.
 fn to_reports(by: &str, targets: &[Target], connections: &[Connection]) -> Vec<Report> {
     let report = |(target, connection): (&Target, &Connection)| {
         let response = match connection {

@@ -96,7 +96,8 @@ pub async fn merge(
     merged
 }
 
-/// Copies the logs of the other hosts to `base`, merges them there, and writes the result to `out`.
+/// Copies the other hosts' log entries to the host `base`, merges them there, and writes the
+/// resulting backup to `out`.
 async fn merge_on(
     (base, survey): (&Member, &Survey),
     found: &[(Member, Survey)],

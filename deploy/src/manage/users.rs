@@ -57,7 +57,7 @@ pub struct Users {
     pub list: UserList,
 }
 
-/// The outcome of a change, according to one node.
+/// The outcome of a user change, according to one node.
 #[derive(PartialEq, Eq)]
 enum Verdict {
     Done,
@@ -74,7 +74,7 @@ impl<N: Node> Nodes<N> {
         self.agree("cannot read the users, so nothing was changed", read).await
     }
 
-    /// Applies a change that was planned against `users`. After a [`Kind::Unknown`] error, the
+    /// Applies a user change that was planned against `users`. After a [`Kind::Unknown`] error, the
     /// change may have taken effect, or may still do so.
     pub async fn change(&self, users: &Users, change: &Change) -> Result<()> {
         let doing = format!("cannot {change}");
@@ -166,7 +166,7 @@ impl<N: Node> Nodes<N> {
     }
 }
 
-/// Sends a change to a node, unless the node's user list already shows its outcome.
+/// Sends a user change to a node, unless the node's user list already shows its outcome.
 async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
     let before = list(node).await?;
     if let Some(verdict) = evaluate(change, &before) {

@@ -66,8 +66,8 @@ pub(super) fn known(live: Option<&Configuration>, facts: &AllFacts) -> BTreeMap<
         .collect()
 }
 
-/// If the member's addresses in the log need to change, returns three sets of addresses: those
-/// currently in the log, those to use until the node restarts, and those to use afterward. An
+/// If the member's addresses in the replicated log need to change, returns three sets of addresses:
+/// those currently in the log, those to use until the node restarts, and those to use afterward. An
 /// interrupted `up` may have updated the log while the node still listens on its old ports. In that
 /// case the log is reverted to those ports until the node restarts.
 pub(super) fn change(
@@ -92,8 +92,8 @@ pub(super) fn needs_ipv6(host: &Host, facts: &Facts) -> bool {
     host.listen.is_ipv6() && listens_on(facts).is_some_and(is_ipv4)
 }
 
-/// Returns the addresses the node listens on, according to its settings. Returns `None` if the node
-/// is down or is not running with its host's current settings.
+/// Returns the node's listen addresses, according to its settings. Returns `None` if the node is
+/// down or is not running with its host's current settings.
 fn listens_on(facts: &Facts) -> Option<Addresses> {
     let is_current = Some(&facts.process.as_ref()?.deployment) == facts.current.as_ref();
     let file: toml::Table = toml::from_str(&facts.settings).ok().filter(|_| is_current)?;
@@ -106,8 +106,8 @@ fn listens_on(facts: &Facts) -> Option<Addresses> {
     Some(Addresses { peer: address("peer")?, client: address("client")?, http: address("http")? })
 }
 
-/// Returns the plan line for an address change. The log currently has `from`; it will have `now`
-/// until the node restarts, and `to` afterward.
+/// Returns the plan line for an address change. The replicated log currently has `from`; it will
+/// have `now` until the node restarts, and `to` afterward.
 pub(super) fn show(from: &Addresses, now: &Addresses, to: &Addresses) -> String {
     let (what, to) = match from == to {
         true => ("restore the previous ports in the log until the node restarts", now),

@@ -12,7 +12,8 @@ pub use super::new_settings::ClusterSettings;
 /// The smallest `drift_percent` at which leases are safe while NTP slews the clocks (PITFALLS 117).
 const NTP_SAFE_DRIFT_PERCENT: u32 = 20;
 
-/// Plans a change to these settings. The plan has no steps if they are already in effect.
+/// Plans a change to the cluster settings (lease duration and clock drift). The plan has no steps
+/// if the new values are already in effect.
 pub fn change(
     desired: &DesiredState<'_>,
     facts: &AllFacts,

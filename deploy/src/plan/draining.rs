@@ -37,8 +37,8 @@ pub(super) fn plan_up(desired: &DesiredState<'_>, host: &Host, facts: &Facts) ->
     up::host_plan(desired, host, facts, None)
 }
 
-/// Makes the restart in an upgrade or rollback plan keep client connections open, or returns why it
-/// cannot.
+/// Changes the gateway restart in an upgrade or rollback plan so that it keeps client connections
+/// open, or returns why that is impossible.
 pub(super) fn keep_clients(plan: &mut HostPlan, facts: &Facts) -> Result<(), &'static str> {
     if let Some(why) = why_cannot_drain(plan, facts) {
         return Err(why);

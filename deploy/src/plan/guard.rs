@@ -56,8 +56,8 @@ pub fn voters(
     members.into_iter().map(voter).collect()
 }
 
-/// Returns the state of each voter according to `facts`. A voter that has caught up but has an
-/// unconfirmed deployment is [`NodeState::Unconfirmed`].
+/// Returns each voter's state, based on the discovered host state in `facts`. A voter that has
+/// caught up but has an unconfirmed deployment is [`NodeState::Unconfirmed`].
 pub fn voters_in_facts(inventory: &hosts::Inventory, facts: &AllFacts) -> Vec<Voter> {
     let max_lag_slots = inventory.guard.max_lag_slots;
     let mut voters = voters(&inventory.hosts, &facts::by_node(facts), max_lag_slots, None);

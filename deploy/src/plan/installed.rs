@@ -180,7 +180,7 @@ pub(super) fn has_unconfirmed_rollback(facts: &Facts) -> bool {
     facts.supervisor.unconfirmed.as_ref().is_some_and(|unconfirmed| unconfirmed.is_rollback)
 }
 
-/// Returns a node's current [`Version`].
+/// Returns a node's current release, agent and shared settings, as a [`Version`].
 fn current_version(facts: &Facts) -> Option<Version> {
     Some(version(facts.active_release()?, &facts.current.as_ref()?.agent, &facts.settings))
 }
@@ -274,8 +274,8 @@ pub(super) fn check_installed(host: &Host, facts: &Facts) -> Result<()> {
     Ok(())
 }
 
-/// Returns a plan with `steps` for the selected members. The plan also includes all other running
-/// nodes, because the health checks need them.
+/// Builds a plan by calling `steps` for each selected member. The plan also includes all other
+/// running nodes, because the health checks need them.
 pub(super) fn plan(
     inventory: &Inventory,
     selected: &[&Host],

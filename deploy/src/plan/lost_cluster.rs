@@ -71,7 +71,7 @@ pub fn advice_for_majority(inventory: &Inventory, facts: &AllFacts) -> Option<St
     })
 }
 
-/// Replaces the hint of `error` with the [`advice`], if there is any.
+/// Replaces `error`'s hint with the lost-cluster [`advice`], if there is any.
 pub(super) fn explain(error: Error, inventory: &Inventory, facts: &AllFacts) -> Error {
     match advice(inventory.hosts.len(), facts) {
         Some(advice) => error.hint(advice),
@@ -80,7 +80,7 @@ pub(super) fn explain(error: Error, inventory: &Inventory, facts: &AllFacts) -> 
 }
 
 /// Returns a risk if `plan` creates an empty cluster where one existed before. `is_recorded` is
-/// true if the operator's machine has a record that this inventory's cluster was created.
+/// true if the operator's machine has a record of this inventory's cluster having been created.
 pub fn risk(plan: &Plan, facts: &AllFacts, is_recorded: bool) -> Option<Risk> {
     let has_step =
         |which: fn(&Step) -> bool| plan.hosts.iter().any(|it| it.steps.iter().any(which));

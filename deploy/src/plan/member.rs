@@ -97,7 +97,8 @@ pub fn replace(desired: &DesiredState<'_>, facts: &AllFacts, old: &str, new: &st
     replacement(&planner, old, new)
 }
 
-/// Plans for the host `new` to join the cluster and replace the member `old` as a voter.
+/// Builds the plan in which the host `new` joins the cluster and replaces the member `old` as a
+/// voter.
 fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<Plan> {
     let host = planner.host(new)?;
     planner.ensure_voter_in_inventory(host, Verb::MemberReplace.with(old).with(new))?;
@@ -280,8 +281,7 @@ impl<'a> MembershipPlanner<'a> {
         Ok(self.plan(vec![plan], None))
     }
 
-    /// Returns the steps still needed for the host to be a member whose node is running and caught
-    /// up.
+    /// Plans the remaining steps to make the host a member whose node is running and caught up.
     fn plan_join(&self, host: &Host) -> Result<HostPlan> {
         let facts = self
             .facts
@@ -350,7 +350,7 @@ impl<'a> MembershipPlanner<'a> {
             && lag_slots <= self.desired.inventory.guard.max_lag_slots
     }
 
-    /// Fails if the host has the id of a removed member.
+    /// Fails if the host reuses a removed member's id.
     fn ensure_id_not_reused(&self, host: &Host) -> Result<()> {
         let id = host.id;
         if !self.live.removed.contains(&id) && membership_of(id, self.facts) != Membership::Removed
@@ -482,7 +482,8 @@ impl<'a> MembershipPlanner<'a> {
         notes
     }
 
-    /// Builds a plan from the steps of `hosts`, listing the voters before and after the change.
+    /// Combines the per-host steps in `hosts` into a plan that also lists the voters before and
+    /// after the change.
     fn plan(&self, mut hosts: Vec<HostPlan>, leaves: Option<DepartingMember>) -> Plan {
         let inventory = self.desired.inventory;
         let mut voters: BTreeMap<u32, String> =

@@ -53,7 +53,7 @@ pub fn membership_of(id: u32, facts: &AllFacts) -> Membership {
     }
 }
 
-/// Returns whether the disk may belong to node `id`.
+/// Returns whether the host's data directory may belong to node `id`.
 fn may_hold_data_of(facts: &Facts, id: u32) -> bool {
     match &facts.data {
         Data::Identity(identity) => identity.id == id,

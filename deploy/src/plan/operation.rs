@@ -17,7 +17,7 @@ use crate::plan::guard;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Operation<'a> {
-    /// `saved_pins` holds the digests from the `--plan` file.
+    /// `saved_pins` contains the input digests recorded in the `--plan` file.
     Up {
         saved_pins: Option<&'a BTreeMap<String, String>>,
     },
@@ -76,7 +76,7 @@ pub enum Group<'a> {
     Service(&'a Host),
 }
 
-/// An operation, together with all inputs needed to plan it except the hosts' facts.
+/// An operation, together with all inputs needed to plan it except the hosts' current state.
 #[derive(Clone)]
 pub struct Request<'a> {
     pub operation: Operation<'a>,
@@ -107,8 +107,8 @@ impl<'a> Request<'a> {
         self.selected.iter().copied().filter(|host| host.is_node()).collect()
     }
 
-    /// Returns the groups that get a plan in this stage: all nodes together, or each service
-    /// separately.
+    /// Returns the host groups that each get a plan in this stage: all nodes together, or each
+    /// gateway or monitor separately.
     pub fn groups(&self, stage: Stage) -> Vec<Group<'a>> {
         match stage {
             Stage::Nodes if !self.selected_nodes().is_empty() => vec![Group::Nodes],
@@ -131,8 +131,8 @@ impl<'a> Request<'a> {
             // A gateway works with nodes of any release, so it is rolled back only if explicitly
             // selected.
             RollBack => self.has_selection,
-            // A restore drill must leave gateways alone, because its inventory may still list those
-            // of the real cluster.
+            // A restore drill must leave gateways alone, because its inventory may still list the
+            // real cluster's gateways.
             Restore { is_drill: true, .. } => false,
             // A dry run does not change the members, so there is nothing new to send to the
             // services.
@@ -144,8 +144,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Computes the steps for a group. `facts` covers the group's hosts, except for nodes that
-    /// could not be read.
+    /// Computes the draft plan for a host group. `facts` has the current state of each host in the
+    /// group, except for nodes that could not be read.
     pub fn draft(&self, group: Group<'_>, facts: &AllFacts) -> Result<Plan> {
         if let Group::Service(host) = group {
             return service::plan(self, host, facts);
@@ -188,8 +188,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Rejects a draft that must not run. Otherwise adds its risks, which the operator is prompted
-    /// to allow.
+    /// Rejects a draft plan that must not run. Otherwise adds its risks, which the operator is
+    /// prompted to allow.
     pub fn review(&self, group: Group<'_>, mut plan: Plan, facts: &AllFacts) -> Result<Plan> {
         let inventory = self.desired.inventory;
         plan.reject_local_builds(facts)?;
@@ -214,7 +214,7 @@ impl<'a> Request<'a> {
         Ok(plan)
     }
 
-    /// Returns the risks that a plan for the nodes abandons existing data.
+    /// Returns a risk for each way in which the nodes' plan would abandon existing data.
     fn data_risks(&self, plan: &Plan, facts: &AllFacts) -> Vec<Risk> {
         let source = match self.operation {
             Operation::Member(MemberChange::Rebuild(_)) => Source::Peers,
@@ -228,7 +228,7 @@ impl<'a> Request<'a> {
         if self.has_selection { Goal::Held } else { Goal::Stopped }
     }
 
-    /// Rejects a node plan that would endanger the log or the quorum.
+    /// Rejects a node plan that would endanger the replicated log or the quorum.
     fn guard_cluster(&self, plan: &Plan, facts: &AllFacts) -> Result<()> {
         match self.operation {
             Operation::Up { saved_pins } => {
@@ -255,7 +255,8 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Fails if the inputs of `plan` no longer match `saved_pins`, the digests from a saved plan.
+/// Fails if `plan`'s inputs (inventory, binaries, host state) no longer match `saved_pins`, the
+/// input digests recorded in a saved plan.
 fn ensure_not_outdated(plan: &Plan, saved_pins: &BTreeMap<String, String>) -> Result<()> {
     let changes = plan.changes_since(saved_pins).join(", ");
     if changes.is_empty() {

@@ -44,8 +44,8 @@ impl Transition {
     }
 }
 
-/// Adds the step that records the change in the host's history, for a plan that installs the
-/// inventory's `node.toml` and release.
+/// For a plan that installs the inventory's `node.toml` and release, adds the step that records
+/// this change in the host's history.
 pub(super) fn record_change(plan: &mut HostPlan, facts: &AllFacts) {
     let found = &facts[&plan.id];
     let release = plan.release.as_ref().map(|release| release.name()).or(found.active_release());
@@ -62,8 +62,8 @@ pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) {
     record(plan, existing, wanted, facts);
 }
 
-/// Stores `existing` and `wanted` in the plan as its transition. If they differ, adds the step that
-/// records the change in the host's history.
+/// Stores the node's `existing` and `wanted` settings and release as the plan's transition. If they
+/// differ, adds the step that records the change in the host's history.
 fn record(plan: &mut HostPlan, existing: Values, wanted: Values, facts: &AllFacts) {
     let current = facts[&plan.id].current.as_ref();
     let existing = existing.with_agent_of(current);
@@ -79,8 +79,8 @@ fn record(plan: &mut HostPlan, existing: Values, wanted: Values, facts: &AllFact
 }
 
 impl Plan {
-    /// Finds the changes by anyone other than `operator` that this plan would undo, and stores them
-    /// in [`Plan::undone`]. Call this after [`Plan::limit_to`].
+    /// Finds other operators' changes (anyone's but `operator`'s) that this plan would undo, and
+    /// stores them in [`Plan::undone`]. Call this after [`Plan::limit_to`].
     pub fn find_undone(&mut self, operator: &str, facts: &AllFacts) {
         let operator = SanitizedText::from(operator);
         let mut undone: BTreeMap<&Author, BTreeSet<Difference>> = BTreeMap::new();

@@ -69,8 +69,8 @@ pub(super) fn no_unfinished_restore(inventory: &Inventory, facts: &AllFacts) -> 
         .hint("run the interrupted `restore` or `recover` again"))
 }
 
-/// Fails if a host of a new cluster could not be read, because the initial member list needs the
-/// identity of every disk.
+/// Fails if the cluster is new and any of its hosts could not be read, because the initial member
+/// list needs every disk's identity.
 pub(super) fn all_hosts_for_new_cluster(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     if has_members(facts) {
         return Ok(());
@@ -185,8 +185,8 @@ pub(super) fn move_data_away_hint(host: &Host) -> String {
     )
 }
 
-/// Returns a command that moves all files in the data directory into a subdirectory, which nodes
-/// ignore.
+/// Returns a `paxosctl exec` command line that moves all files in the data directory into a
+/// subdirectory, which nodes ignore.
 fn set_aside_command(host: &Host) -> String {
     format!(
         "`paxosctl exec -n {} --as-node -- 'cd {} && set -- ./* && mv \"$@\" \"$(mktemp -d \
@@ -397,7 +397,7 @@ pub(super) fn empty_disk_hint(host: &Host, facts: &Facts) -> Message {
     }
 }
 
-/// Returns an id that has never been used, as far as the reachable hosts know.
+/// Returns a node id that has never been used, as far as the reachable hosts know.
 pub(super) fn free_id(inventory: &Inventory, facts: &AllFacts) -> u32 {
     let by_log = facts::statuses(facts).flat_map(|NodeStatus { configuration, .. }| {
         let members = configuration.members.iter().map(|member| member.id);

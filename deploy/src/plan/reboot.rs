@@ -11,7 +11,8 @@ use crate::discovery::machine::goes_down_with;
 use crate::error::{Error, Kind, Result};
 use crate::remote::diagnosis;
 
-/// Plans rebooting the machines of `hosts`. `own` is the machine that `paxosctl` is running on.
+/// Plans rebooting the machines that `hosts` run on. `own` is the machine that `paxosctl` is
+/// running on.
 pub fn reboot(
     inventory: &Inventory,
     hosts: &[&Host],

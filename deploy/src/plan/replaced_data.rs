@@ -21,7 +21,7 @@ pub(super) enum Source {
     Backup,
 }
 
-/// Returns one risk for each host on which `plan` formats a new node although the previous node's
+/// Returns one risk for each host where `plan` formats a new node even though the previous node's
 /// data may be intact.
 pub(super) fn risks(
     plan: &Plan,
@@ -78,7 +78,8 @@ pub(super) fn ensure_accessible(doing: &str, hosts: &[&Host], facts: &AllFacts) 
     Error::merge(errors)
 }
 
-/// Returns the cause and the repair for each voter that is down although its data may be intact.
+/// Returns a message with the cause and the repair for each voter that is down even though its data
+/// may be intact.
 pub(super) fn repairs(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let mut repairs = Vec::new();
     for host in inventory.voters() {

@@ -294,7 +294,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
 
 const IF_LOST_HINT: &str = "if the data is lost permanently, remove the host from the inventory";
 
-/// Returns the host's facts as they will be after its data is set aside.
+/// Predicts the host's state after its data has been set aside.
 fn without_data(found: &Facts) -> Facts {
     let mut files = found.files.clone();
     files.retain(|name, _| name == "inventory.toml");

@@ -1,6 +1,5 @@
-//! Finds the *risks* of a plan: effects that the operator probably did not intend. They arise
-//! because an inventory may be outdated or incomplete, and does not record a `rollback` or a
-//! `stop`.
+//! Finds a plan's *risks*: effects that the operator probably did not intend. They arise because an
+//! inventory may be outdated or incomplete, and does not record a `rollback` or a `stop`.
 //!
 //! A plan shows its risks and runs only after the operator has allowed each kind. A malicious host
 //! can add risks, but cannot hide those of other hosts.
@@ -65,9 +64,10 @@ pub struct Risk {
 }
 
 impl RiskKind {
-    /// Returns the message for postponing a service's start or restart because of this risk, or
-    /// `None` if the risk cannot be avoided that way. Postponing applies to risks that arise in
-    /// normal operation, so that a busy or stopped gateway does not make every node upgrade fail.
+    /// Returns the message to show when a gateway's or monitor's start or restart is postponed to
+    /// avoid this risk, or `None` if the risk cannot be avoided that way. Postponing applies to
+    /// risks that arise in normal operation, so that a busy or stopped gateway does not make every
+    /// node upgrade fail.
     pub fn postponement_reason(self) -> Option<&'static str> {
         match self {
             RiskKind::Disconnect => Some("not restarted because it has clients"),
@@ -208,7 +208,7 @@ fn storage_risks(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Ve
     found.volatile_dirs(host).into_iter().map(risk).collect()
 }
 
-/// Returns the risks of the release and settings that the plan installs on one host.
+/// Returns the risks of installing the plan's release and settings on one host.
 fn installation_risks(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> Vec<Risk> {
     let installs = |step: &Step| matches!(step, Step::Deploy { .. } | Step::WriteAccess { .. });
     if !host.steps.iter().any(installs) {
@@ -245,9 +245,9 @@ fn has_served(id: u32, facts: &AllFacts) -> bool {
         && membership_of(id, facts) == Membership::Member
 }
 
-/// Returns a risk for each value in `wanted` that the host `own` does not have yet and that an
-/// operator previously rolled back. A rollback on any host counts, because a change is often tested
-/// on a single node.
+/// Returns a risk for each `wanted` setting, release or agent that an operator previously rolled
+/// back and that this host (`own`) does not have yet. A rollback on any host counts, because a
+/// change is often tested on a single node.
 fn rolled_back_risks(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk> {
     let values_of = |found: &Facts| {
         found
@@ -296,8 +296,8 @@ fn rolled_back_risks(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk
 
 const FIX_SETTINGS_HINT: &str = "first restore the previous settings in your files";
 
-/// Returns the risks of giving `host` the inventory's TLS settings, for clients that expect the TLS
-/// settings that the host `model` has now.
+/// Returns the risks of applying the inventory's TLS settings to `host`, assuming that clients
+/// expect the `model` host's current TLS settings.
 fn tls_risks(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk> {
     let mut risks = Vec::new();
     let served_plain = model.tls.as_ref().is_none_or(|tls| tls.allow_plain);

@@ -16,9 +16,8 @@ use crate::error::{Error, Kind, Result};
 use crate::remote::diagnosis;
 use crate::{digest, layout, role};
 
-/// Returns the plan for one gateway or monitor.
-/// The `hosts` in the request's inventory must contain only members. `all` includes the facts of
-/// `host`.
+/// Returns the plan for one gateway or monitor. | The request's inventory must list only cluster
+/// members in `hosts`. `all` must include `host`'s current state.
 pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result<Plan> {
     let (inventory, facts) = (request.desired.inventory, &all[&host.id]);
     let is_claimed = check_deploy_dir(inventory, host, facts)?;
@@ -255,8 +254,8 @@ impl Plan {
         })
     }
 
-    /// Removes the start or restart of a service from the plan. The service still receives the
-    /// release binary and the member list.
+    /// Removes a gateway's or monitor's start or restart from the plan. The service still receives
+    /// the release binary and the member list.
     pub fn postpone_start(&mut self, all: &AllFacts) {
         self.risks.retain(|risk| risk.kind.postponement_reason().is_none());
         for host in &mut self.hosts {

@@ -63,8 +63,8 @@ impl Plan {
         lines
     }
 
-    /// Returns the lines of a single-host plan without the host name, so that several hosts'
-    /// identical plans can be shown once.
+    /// Returns a single-host plan's lines without the host name, so that several hosts' identical
+    /// plans can be shown once.
     pub fn lines_without_name(&self) -> Vec<Line> {
         let changes = self.named_changes().into_iter().flat_map(|it| it.changes);
         let mut lines = Vec::from_iter(changes.map(|text| Line { sign: Sign::Update, text }));

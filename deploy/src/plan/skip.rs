@@ -9,8 +9,8 @@ use crate::discovery::crashes::{self, CANNOT_SKIP, Stage};
 use crate::discovery::facts::AllFacts;
 use crate::error::{Error, Kind, Result};
 
-/// Plans making all members skip the request that repeatedly crashes nodes. Each member is first
-/// checked for having applied the request, except for those that the operator lists in `unchecked`.
+/// Plans making all members skip the request that repeatedly crashes nodes. First verifies that no
+/// member has applied the request, skipping the members that the operator lists in `unchecked`.
 pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Result<Plan> {
     let Some(position) = crashes::target(facts) else {
         return Err(Error::new(Kind::Guard, "there is no request to skip")

@@ -20,7 +20,7 @@ pub enum Step {
     Claim,
     /// Copy a release (a version of the node binary) to a host that does not have it.
     Upload { release: String, bytes: u64 },
-    /// Move the data of the host's previous node into a separate directory.
+    /// Move the previous node's data on this host into a separate directory.
     SetAside,
     /// Record the change in the host's history.
     Record,
@@ -64,8 +64,8 @@ pub enum Step {
     WriteCurrentMembers,
     /// Start a node that is down.
     Start,
-    /// Change a member's addresses in the log from `from` to `now`, the addresses at which the node
-    /// is reachable until it restarts. The restart step then changes them to `to`.
+    /// Change a member's addresses in the replicated log from `from` to `now`, the addresses at
+    /// which the node is reachable until it restarts. The restart step then changes them to `to`.
     ChangeAddresses { from: Addresses, now: Addresses, to: Addresses },
     /// Wait until there is a leader and all nodes have caught up.
     WaitHealthy,
@@ -89,7 +89,7 @@ pub enum Step {
     AwaitRemoval,
     /// Ask the leader to change the cluster settings.
     ChangeSettings(ClusterSettings),
-    /// Ask the leader to raise the store version of all members. This is irreversible.
+    /// Ask the leader to raise every member's store version. This is irreversible.
     RaiseStoreVersion { from: u32, to: u32 },
     /// Wait until both snapshots that the node keeps on disk have this store version.
     AwaitSnapshots { store_version: u32 },
@@ -361,7 +361,7 @@ impl Step {
     }
 }
 
-/// Returns the plan line for the change from the release `from` to the release `to`.
+/// Returns the plan line that describes switching from release `from` to release `to`.
 fn deployment(from: Option<&str>, to: &str, activation: Activation) -> String {
     let suffix =
         if activation == Activation::Unconfirmed { " (rolls back if unhealthy)" } else { "" };

@@ -69,7 +69,7 @@ fn cannot_finish(member: &Member, cause: &str) -> Error {
     Error::new(Kind::Guard, format!("cannot {FINISH}")).on(&*member.name).because(cause)
 }
 
-/// Returns the newest store version of the release that `up` installs.
+/// Returns the newest store version supported by the release that `up` installs.
 fn offered(desired: &DesiredState<'_>) -> Option<u32> {
     desired.releases.values().filter_map(|release| Some(release.store_versions?.newest)).min()
 }
@@ -88,7 +88,7 @@ impl Plan {
     }
 }
 
-/// Fails if the plan selects a release that does not support a store version that this node may
+/// Fails if the plan's release lacks support for a store version whose log entries this node may
 /// have to apply.
 pub(super) fn ensure_compatible_release(host: &HostPlan, facts: &AllFacts) -> Result<()> {
     let (Some(_), Some(deployment)) = (host.activation(), &host.deployment) else { return Ok(()) };

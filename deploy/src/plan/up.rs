@@ -212,7 +212,8 @@ fn is_deployed(facts: &Facts, running: Option<&Process>, deployment: &Deployment
         && running.is_none_or(|process| process.deployment == *deployment)
 }
 
-/// Returns the steps that start a process with the access settings `access`.
+/// Returns the steps that start a stopped process. `access` is the `access.toml` text that it
+/// should use.
 fn steps_if_down(facts: &Facts, activation: Option<Activation>, access: &str) -> Vec<Step> {
     let mut steps = Vec::new();
     if needs_access_settings(facts, access) {
@@ -226,8 +227,8 @@ fn steps_if_down(facts: &Facts, activation: Option<Activation>, access: &str) ->
     steps
 }
 
-/// Returns the steps that switch a running process to `deployment` and the access settings
-/// `access`.
+/// Returns the steps that switch a running process to `deployment`. `access` is the `access.toml`
+/// text that it should use.
 fn steps_if_running(
     facts: &Facts,
     process: &Process,
@@ -301,7 +302,8 @@ pub(super) fn needs_inventory_copy(inventory: &Inventory, facts: &Facts) -> Resu
         || facts.files.get("preset.toml") != preset.as_ref())
 }
 
-/// Returns digests of a plan's inputs. See [`Plan::pins`].
+/// Returns digests of a plan's inputs: the inventory, the node binaries and each host's state. See
+/// [`Plan::pins`].
 fn pins(desired: &DesiredState<'_>, facts: &AllFacts) -> BTreeMap<String, String> {
     let mut pins = BTreeMap::new();
     pins.insert("inventory".to_owned(), digest::of_bytes(desired.inventory.text.as_bytes()));

@@ -1,6 +1,6 @@
-//! The audit log of all commands, kept as a file on each host. A command appends one line when it
-//! starts and another when it finishes. Commands that do not take the operator lock append only the
-//! second line. Most arguments are omitted, because they could contain secrets.
+//! The audit log of all `paxosctl` commands, kept as a file on each host. A command appends one
+//! line when it starts and another when it finishes. Commands that do not take the operator lock
+//! append only the second line. Most arguments are omitted, because they could contain secrets.
 
 use std::time::{Duration, SystemTime};
 
@@ -21,7 +21,7 @@ pub const OK: &str = "ok";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Random id of one command invocation. Its entries have the same id on all hosts.
+    /// Random id of one `paxosctl` invocation. Its entries have the same id on all hosts.
     pub id: String,
     /// The entry's RFC 3339 timestamp, from the clock of the operator's machine.
     pub time: String,
@@ -33,7 +33,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Returns the entry for the command `what`, which is starting now.
+    /// Returns the audit entry for the `paxosctl` command `what`, which is starting now.
     pub fn begin(inventory: &hosts::Inventory, what: &str) -> Result<Entry> {
         Ok(Entry {
             id: digest::random(6)
@@ -47,7 +47,7 @@ impl Entry {
         })
     }
 
-    /// Records the result and the duration of the command.
+    /// Records the `paxosctl` command's result and duration in this entry.
     pub fn end<T>(&mut self, outcome: &Result<T>, duration: Duration) {
         self.result = match outcome {
             Ok(_) => OK.to_owned(),
@@ -65,15 +65,15 @@ pub(crate) async fn append_on(member: &Member, entry: &Entry) -> Result<()> {
     member.call("write to the audit log", AppendAudit(line)).await
 }
 
-/// Appends the entry on all hosts, and returns the names of those where it could not be written.
-/// Never fails, because a missing entry must not stop the command.
+/// Appends the entry to every host's audit log, and returns the names of the hosts where that
+/// failed. Never fails itself, because a missing entry must not stop the `paxosctl` command.
 pub async fn append(fleet: &Fleet, entry: &Entry) -> Vec<String> {
     let (_, errors) = fleet.gather(async |member| append_on(&member, entry).await).await;
     errors.into_iter().filter_map(|error| Some(error.host?.into())).collect()
 }
 
-/// Returns the last `count` commands in one host's audit log, oldest first. A command writes one
-/// line when it starts and one when it finishes, and the second replaces the first.
+/// Returns the last `count` `paxosctl` commands in one host's audit log, oldest first. A command
+/// writes one line when it starts and one when it finishes, and the second replaces the first.
 pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
     /// Maximum length of an audit log line. Any longer line must be forged, and parsing it would
     /// take many times its length in memory.

@@ -1,4 +1,5 @@
-//! The set of hosts that one command works on. If one host fails, work on the others continues.
+//! The set of hosts that one `paxosctl` command works on. If one host fails, work on the others
+//! continues.
 
 use std::sync::Arc;
 
@@ -114,7 +115,8 @@ impl Fleet {
         Ok(done)
     }
 
-    /// Runs `work` in parallel on all hosts. Returns the results, and the errors of failed hosts.
+    /// Runs `work` in parallel on all hosts. Returns the successful hosts' results and the failed
+    /// hosts' errors.
     pub async fn gather<T>(
         &self,
         work: impl AsyncFn(Member) -> Result<T>,

@@ -24,14 +24,14 @@ use crate::remote::fleet::{Fleet, Member};
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 const _: () = assert!(RENEW_INTERVAL.as_secs() * 4 < SILENCE_MAX.as_secs());
-/// How long a host may take to finish the last request of a killed command. The request may have to
-/// stop a node, kill it, and start a new process.
+/// How long a host may take to finish a killed `paxosctl` command's last request. The request may
+/// have to stop a node, kill it, and start a new process.
 const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(STOP_TIMEOUT.as_secs() + 30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Takes the lock on the connected hosts, which must be a majority of `total_hosts`. The returned
-/// tasks renew the lock until they are dropped. If the lock is lost on a host, `progress` stops the
-/// run before its next step.
+/// Takes the operator lock on the connected hosts, which must be a majority of `total_hosts`. The
+/// returned tasks renew the lock until they are dropped. If the lock is lost on a host, `progress`
+/// stops the run before its next step.
 pub async fn take(
     fleet: &Fleet,
     total_hosts: usize,
@@ -61,8 +61,8 @@ pub async fn take(
     Ok(spawn_renewals(fleet, may_lose, progress))
 }
 
-/// Renews the lock on each host. Stops the run if a host reports that the lock is lost, or if the
-/// renewal fails on more than `may_lose` hosts.
+/// Spawns tasks that keep renewing the operator lock on each host. Stops the run if a host reports
+/// that the lock is lost, or if the renewal fails on more than `may_lose` hosts.
 fn spawn_renewals(fleet: &Fleet, may_lose: usize, progress: &Progress) -> JoinSet<()> {
     let (loss_sender, mut losses) = tokio::sync::mpsc::unbounded_channel();
     let mut tasks = JoinSet::new();
@@ -87,7 +87,8 @@ fn spawn_renewals(fleet: &Fleet, may_lose: usize, progress: &Progress) -> JoinSe
     tasks
 }
 
-/// Keeps renewing the lock on one host. Returns only when a renewal fails, with that error.
+/// Keeps renewing the operator lock on one host. Returns only when a renewal fails, with that
+/// error.
 async fn renew(member: &Member) -> Error {
     loop {
         tokio::time::sleep(RENEW_INTERVAL).await;
@@ -104,15 +105,15 @@ async fn renew(member: &Member) -> Error {
     }
 }
 
-/// Releases the lock on every host where this command holds it. If that fails, the host releases it
-/// automatically.
+/// Releases the operator lock on every host where this `paxosctl` command holds it. If that fails,
+/// the host releases it automatically.
 pub(crate) async fn release(fleet: &Fleet) {
     fleet.gather(async |member| member.call("release the operator lock", ReleaseLock).await).await;
 }
 
-/// Removes from `fleet` the hosts on which the lock cannot be written, for example because the disk
-/// is read-only or hung, and returns their errors. Such a host would make [`take`] fail, so a
-/// command must skip it as if it were unreachable.
+/// Removes from `fleet` the hosts where the operator lock cannot be written, for example because
+/// the disk is read-only or hung, and returns their errors. Such a host would make [`take`] fail,
+/// so a command must skip it as if it were unreachable.
 pub async fn skip_unwritable(fleet: &mut Fleet) -> Vec<Error> {
     let test = async |member: Member| member.call("write the operator lock", TestLock).await;
     let (writable, errors) = fleet.gather(test).await;
@@ -133,16 +134,16 @@ pub async fn inspect(member: &Member) -> Result<Option<Held>> {
     Ok(held)
 }
 
-/// Returns the command that holds the operator lock, or `None` if the lock is free or that command
-/// has exited.
+/// Returns the `paxosctl` command that holds the operator lock, or `None` if the lock is free or
+/// that command has exited.
 pub async fn active_holder(fleet: &Fleet) -> Option<Holder> {
     let (found, _) = fleet.gather(async |member| inspect(&member).await).await;
     let mut found = found.into_iter().filter_map(|(_, held)| held);
     found.find(|held| !held.is_ending).map(|held| held.holder)
 }
 
-/// Waits until each host has finished the last request of a command that has exited, because that
-/// request may still stop a node.
+/// Waits until each host has finished the last request from a `paxosctl` command that has since
+/// exited, because that request may still stop a node.
 pub async fn await_last_requests(fleet: &Fleet, progress: &Progress) {
     let wait = async |member: Member| {
         let poll = Poll::within(LAST_REQUEST_TIMEOUT, POLL_INTERVAL);
@@ -162,8 +163,8 @@ pub async fn await_last_requests(fleet: &Fleet, progress: &Progress) {
     fleet.gather(wait).await;
 }
 
-/// If another command is currently changing the hosts, adds it as a cause to a planning error,
-/// because that command is the likely reason.
+/// If another `paxosctl` command is currently changing the hosts, adds it to the planning `error`
+/// as the likely cause.
 pub async fn explain(error: Error, fleet: &Fleet) -> Error {
     match active_holder(fleet).await {
         Some(Holder { who, what, since, .. }) => error

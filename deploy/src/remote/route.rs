@@ -102,8 +102,8 @@ impl Routes {
     }
 }
 
-/// Resolves the address that ssh connects to, combined with the number of `port`. Returns `None` if
-/// the host has no public address that differs from `advertise`.
+/// Resolves the host's ssh address, and pairs it with the host's client or HTTP `port`. Returns
+/// `None` if the host has no public address that differs from `advertise`.
 ///
 /// The result is an IP address, because a node rejects HTTP requests for host names that it does
 /// not know.
@@ -142,7 +142,8 @@ async fn keep_public(pairs: Vec<(String, String)>) -> BTreeMap<String, String> {
     kept
 }
 
-/// Returns the route that accepts a connection first, or else the one with the better outcome.
+/// Connects to both a node's public and advertised address. Returns the route that accepts a
+/// connection first, or else the one with the better outcome.
 async fn try_both(advertised: &str, public: &str) -> (ConnectOutcome, RouteKind) {
     let try_after = async |delay, address: &str, kind| {
         sleep(delay).await;

@@ -56,8 +56,8 @@ pub fn monitor_settings(inventory: &Inventory, host: &Host, monitor: &Monitor) -
     }
 }
 
-/// Returns the contents of `access.toml`: the addresses that the service connects to. Fails if the
-/// CA file cannot be read or an Alertmanager URL is invalid.
+/// Builds a gateway's or monitor's `access.toml` settings: the addresses that it connects to. Fails
+/// if the CA file cannot be read or an Alertmanager URL is invalid.
 pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
     let target = |host: &Host| scrape_target(host, host.http_endpoint());
     let parse_url = |url: &String| {
@@ -96,7 +96,7 @@ pub(crate) fn nodes_in(access_toml: &str) -> Vec<String> {
     seeds.into_iter().chain(nodes.into_iter().map(|target| target.address)).collect()
 }
 
-/// The keys in [`named_values`] that deliver alerts to a person.
+/// The keys in [`named_values`] for the receivers that deliver alerts to a person.
 pub(crate) const RECEIVERS: [&str; 5] =
     ["alertmanager_config", "alertmanagers", "alerts.webhook", "alerts.slack", "alerts.mail"];
 

@@ -23,8 +23,8 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// Combines the reports of the nodes: the longest interval, the newest backup, and all
-    /// failures. Returns `None` if none of these nodes has scheduled backups.
+    /// Combines the nodes' backup reports into one summary: the longest interval, the newest
+    /// backup, and all failures. Returns `None` if none of these nodes has scheduled backups.
     pub(super) fn of(statuses: &[&NodeStatus]) -> Option<Backups> {
         let mut summary: Option<Backups> = None;
         for status in statuses {
@@ -42,7 +42,7 @@ impl Backups {
         summary
     }
 
-    /// Returns the backup summary for the first line of the status output.
+    /// Returns the backup summary for the first line of `paxosctl status`.
     pub(super) fn summary(&self) -> String {
         match self.age_ms {
             Some(age_ms) => format!("backup {} ago", duration(age_ms)),

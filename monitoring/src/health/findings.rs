@@ -32,7 +32,8 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// Reports that a `part` of the installation on host `name`, such as its binary, was modified.
+    /// Reports that an installed file on host `name` was modified or deleted. `part` says which
+    /// one, such as "binary".
     pub fn changed(name: &str, part: &str) -> Finding {
         Finding {
             severity: Severity::Advice,
@@ -78,7 +79,7 @@ const RESTARTS_MIN: usize = 3;
 const STABLE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// Returns the findings for one member.
+/// Runs all per-node health checks on one member, and returns the problems found.
 pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
     let checks = [
         lost_data,
@@ -170,8 +171,10 @@ fn corruption(status: &NodeStatus) -> Option<Finding> {
 }
 
 /// Reports that the node saved its previous state to a file, because that state may contain
-/// acknowledged writes that the cluster lost (alert PaxosLastCopySaved). The node itself is
-/// healthy, so this is only advice, and does not block restarts or upgrades.
+/// acknowledged writes that the cluster lost (alert PaxosLastCopySaved).
+///
+/// The node itself is healthy, so this finding is only advice and does not block restarts or
+/// upgrades.
 fn last_copy(status: &NodeStatus) -> Option<Finding> {
     let (name, file) = (&status.name, status.last_copy_file.as_ref()?);
     Some(Finding {
@@ -189,8 +192,8 @@ fn last_copy(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
-/// Reports a node that cannot catch up, because it must first save a copy of its current state to a
-/// file and is unable to (alert PaxosSnapshotInstallBlocked).
+/// Reports a node that cannot catch up, because it must save its current state to a file before
+/// installing a snapshot, and saving has failed (alert PaxosSnapshotInstallBlocked).
 fn blocked_install(status: &NodeStatus) -> Option<Finding> {
     let (name, blocker) = (&status.name, status.install_blocker?);
     let next_step = match blocker {
@@ -335,8 +338,8 @@ pub(super) fn read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<
 pub(super) fn memory(status: &NodeStatus, rejected_ago_ms: Option<u64>) -> Option<Finding> {
     let (name, bytes, limit) = (&status.name, status.store_bytes, status.store_limit_bytes);
     let percent = used_percent(limit.saturating_sub(bytes), limit)?;
-    // A node's memory limit causes writes to be rejected only while the node is connected to the
-    // leader.
+    // Report rejected writes only while the node is connected to the leader, because its memory
+    // limit has no effect on writes otherwise.
     let (severity, what) = if status.is_memory_full() && status.leader.is_some() {
         (
             Severity::RejectsWrites,

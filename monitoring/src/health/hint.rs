@@ -42,9 +42,9 @@ impl Hint {
         self.node_to_start.as_deref() == Some(name)
     }
 
-    /// Removes the suggestion to run `up` or `start`, for use when an unfinished `paxosctl` command
-    /// must be completed first. The description of the problem stays, so that a compromised host
-    /// cannot hide the problem by falsely reporting an unfinished command.
+    /// Removes the suggestion to run `paxosctl up` or `paxosctl start`, for when an unfinished
+    /// `paxosctl` command must be completed first. Keeps the problem description, so that a
+    /// compromised host cannot hide the problem by falsely reporting an unfinished command.
     pub fn remove_up_or_start(&mut self) {
         self.up_or_start = None;
     }

@@ -76,9 +76,11 @@ impl View<'_> {
         hints
     }
 
-    /// Returns a hint for each urgent finding, with one exception. If so many voters have lost
-    /// their data directory that the rest are not a quorum, those voters share a single hint: none
-    /// of them can be rebuilt, and their memory may hold the last copy of the data.
+    /// Returns one hint per urgent finding.
+    ///
+    /// Exception: if so many voters have lost their data directory that the rest are not a quorum,
+    /// those voters share a single hint. None of them can be rebuilt, and their memory may hold the
+    /// last copy of the data.
     fn urgent_hints(&self, urgent: &[Finding]) -> Vec<Hint> {
         let is_lost_voter =
             |it: &&&NodeStatus| it.has_lost_data && self.configuration.is_voter(it.id);
@@ -149,8 +151,8 @@ impl View<'_> {
         Some(hint)
     }
 
-    /// Suggests an id N for the host that replaces `lost`: N has never been used, and no node is
-    /// named `nN`. Each lost host gets a different suggestion.
+    /// Suggests a node id for the host that replaces `lost`. The id has never been used, and the
+    /// matching name (`n<id>`) is also free. Each lost host gets a different suggestion.
     fn id_for_replacement(&self, lost: &Row, rows: &[Row]) -> Option<u32> {
         let members = self.configuration.members.iter().map(|it| (it.id, &it.name));
         let known = Vec::from_iter(rows.iter().map(|row| (row.id, &row.node)).chain(members));
@@ -337,7 +339,8 @@ impl View<'_> {
     }
 }
 
-/// Describes a node that is running on a stale copy of its data directory (PaxosNodeFenced).
+/// Returns the hint for a node that is running on a stale copy of its data directory
+/// (PaxosNodeFenced).
 fn stale_disk_hint(name: &str) -> Hint {
     Hint::with_up_or_start(
         message!(
@@ -362,13 +365,13 @@ fn why_unknown(rows: &[Row]) -> &'static str {
     }
 }
 
-/// Describes a node whose process is running but does not return its status.
+/// Returns the hint for a node whose process is running but does not return its status.
 pub fn frozen_hint(name: &str) -> Message {
     message!("{name} is running, but not responding: ", findings::restart_if_frozen(name))
 }
 
-/// Describes a member's problem, if it has one. `is_alive` is true if the node is known to be
-/// running even though its status could not be read.
+/// Returns a hint about a member's problem, if it has one. `is_alive` is true if the node is known
+/// to be running even though its status could not be read.
 fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
     let (name, reason) = (&row.node, row.reason.as_ref()?);
     Some(match (row.state, &sample.outcome) {
@@ -419,7 +422,7 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
     })
 }
 
-/// Finds safety violations: pairs of node reports that cannot both be true.
+/// Finds safety violations: pairs of node statuses that cannot both be true.
 pub(super) fn contradictions(statuses: &[&NodeStatus]) -> Vec<String> {
     let mut found = Vec::new();
     // Node names, grouped by slot and then by state hash at that slot.

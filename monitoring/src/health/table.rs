@@ -11,7 +11,7 @@ pub const COLUMNS: [&str; 10] =
 pub const VERSION_COLUMN: &str = "VERSION";
 
 impl Health {
-    /// Returns what the verdict means for clients and operators.
+    /// Returns a sentence that explains this health verdict to clients and operators.
     pub fn meaning(self) -> &'static str {
         match self {
             Health::Healthy => "The cluster is serving requests with full redundancy.",
@@ -28,12 +28,13 @@ impl Health {
 }
 
 impl ClusterStatus {
-    /// Returns the first line of the status output.
+    /// Returns the first line of `paxosctl status`.
     pub fn headline(&self) -> String {
         self.facts().join("   ")
     }
 
-    /// Returns the parts of the headline: the cluster, the verdict, and the reasons for it.
+    /// Returns the segments of `paxosctl status`'s first line: the cluster name, the health
+    /// verdict, and the figures behind that verdict.
     pub fn facts(&self) -> Vec<String> {
         let mut parts = vec![format!("cluster {}", self.cluster), self.verdict.to_string()];
         if self.verdict == Health::Unknown {

@@ -136,7 +136,7 @@ impl<'a> View<'a> {
         (has_healthy_quorum || reports_quorum).then(|| self.describe_leader(leader.id, leader))
     }
 
-    /// Infers the leader from its followers' reports when the leader's own status could not be
+    /// Infers the leader from its followers' statuses when the leader's own status could not be
     /// read. Returns `None` unless the leader and its healthy followers form a quorum.
     fn unread_leader(&self) -> Option<Leader> {
         let mut followers: BTreeMap<u32, Vec<&NodeStatus>> = BTreeMap::new();
@@ -150,9 +150,11 @@ impl<'a> View<'a> {
             .then(|| self.describe_leader(id, follower))
     }
 
-    /// Returns true if the nodes whose status could not be read might form a quorum that serves
-    /// requests. An unreachable node may be running if a peer is connected to it, or if no status
-    /// could be read at all, in which case the problem may be on this machine.
+    /// Returns whether the nodes whose status could not be read might form a quorum that serves
+    /// requests.
+    ///
+    /// An unreachable node may still be running if a peer is connected to it, or if no status could
+    /// be read at all (the problem may then be on this machine).
     pub(super) fn unread_nodes_may_serve(&self, samples: &[Sample]) -> bool {
         let may_serve = |id: u32| {
             let sample = samples.iter().find(|sample| sample.target.id == id);
@@ -210,14 +212,15 @@ impl<'a> View<'a> {
         let sampled_lag = leader.chosen_slot.saturating_sub(status.chosen_slot);
         let reported = self.reported_by_leader(status.id);
         let fresh_report = reported.filter(|peer| peer.connected);
-        // Our samples and the leader's report may each be stale. Staleness can only overstate the
-        // lag, so take the smaller of the two values.
+        // The lag computed from our samples and the lag reported by the leader may each be stale.
+        // Staleness can only overstate the lag, so take the smaller of the two.
         let lag_slots = fresh_report.map_or(sampled_lag, |peer| sampled_lag.min(peer.lag_slots));
         let lag_ms = if lag_slots == 0 { 0 } else { reported.map_or(0, |peer| peer.lag_ms) };
         Some((lag_slots, lag_ms))
     }
 
-    /// Returns what the leader reports about this node, if the leader knows its lag.
+    /// Returns the leader's peer entry for node `id`, unless the leader does not know that node's
+    /// lag.
     fn reported_by_leader(&self, id: u32) -> Option<&Peer> {
         self.leader?.peers.iter().find(|peer| peer.id == id && !peer.lag_is_unknown)
     }

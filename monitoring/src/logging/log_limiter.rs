@@ -24,8 +24,9 @@ impl LogLimiter {
         self.log_at(Instant::now(), kind, write);
     }
 
-    /// Counts a line of this `kind`, and calls `write` unless a limit is exceeded. The last line
-    /// that a limit allows gets a suffix warning that further lines will be dropped.
+    /// Counts a log line of this `kind`, and calls `write` unless the line exceeds the per-kind
+    /// limit or too many kinds are already tracked. The last line allowed by either limit gets a
+    /// suffix warning that further lines will be dropped.
     fn log_at(&self, now: Instant, kind: String, write: impl FnOnce(&str)) {
         let mut kinds = self.0.borrow_mut();
         kinds.retain(|_, (since, _)| now.duration_since(*since) < WINDOW);

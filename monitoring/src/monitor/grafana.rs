@@ -27,7 +27,8 @@ const OVERVIEW_UID: &str = "paxos-cluster";
 const DETAILS_UID: &str = "paxos-details";
 const DATA_SOURCE_UID: &str = "paxos-prometheus";
 
-/// The path and contents of each file. [`files`] substitutes some settings in them.
+/// The path and template for each Grafana configuration file. [`files`] substitutes the actual
+/// settings.
 const FILES: [(&str, &str); 5] = [
     ("grafana/grafana.ini", include_str!("../../grafana/grafana.ini")),
     (
@@ -48,7 +49,7 @@ pub(crate) const DATA_DIR: &str = "grafana/data";
 /// stopping Grafana.
 const BINARIES: &[&str] = &["/usr/share/grafana/bin/grafana", "grafana", "/usr/sbin/grafana"];
 
-/// Maximum length of the directory for plugin sockets. A Unix socket path is limited to 107 bytes,
+/// Maximum path length for the plugin socket directory. A Unix socket path is limited to 107 bytes,
 /// including the file name.
 const SOCKET_DIR_BYTES_MAX: usize = 107 - "/plugin4294967295".len();
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -68,8 +69,8 @@ impl InstallDirs {
         InstallDirs::find(Path::new("/"), monitor::find_binary(BINARIES).as_deref())
     }
 
-    /// Returns the directories of the Grafana installation that `binary` belongs to, in the file
-    /// system rooted at `root`.
+    /// Locates the installation directories for the Grafana `binary`, treating `root` as the file
+    /// system root.
     fn find(root: &Path, binary: Option<&Path>) -> InstallDirs {
         let package_home = root.join("usr/share/grafana");
         let home = binary.and_then(home_of).unwrap_or_else(|| package_home.clone());
@@ -90,13 +91,13 @@ fn home_of(binary: &Path) -> Option<PathBuf> {
     home.join("conf/defaults.ini").is_file().then(|| home.to_owned())
 }
 
-/// Returns the files for the Grafana installed on this machine.
+/// Returns the configuration files for the Grafana installed on this machine.
 pub(crate) fn files(dir: &Path, settings: &ComponentSettings) -> Vec<File> {
     files_for(&InstallDirs::detect(), dir, settings)
 }
 
-/// Returns Grafana's configuration files, with the default addresses and directories of the
-/// templates replaced by the actual ones.
+/// Returns Grafana's configuration files, with the templates' default addresses and directories
+/// replaced by the actual ones.
 fn files_for(dirs: &InstallDirs, dir: &Path, settings: &ComponentSettings) -> Vec<File> {
     let (ip, port) = (settings.grafana.ip(), settings.grafana.port());
     let replacements = [
@@ -162,7 +163,7 @@ pub enum Failure {
     DataSource(String),
 }
 
-/// Queries the Grafana at this address for both dashboards and for the health of the data source.
+/// Checks that the Grafana at this address serves both dashboards and has a healthy data source.
 /// The check sends no credentials, like an anonymous visitor, and takes at most five seconds.
 ///
 /// A Grafana that has just become ready may still be loading the dashboards.

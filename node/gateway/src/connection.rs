@@ -105,7 +105,8 @@ impl Connection {
         self.is_writable && has_bytes
     }
 
-    /// Returns the bytes that were read, possibly none. Returns `None` at EOF.
+    /// Reads from the socket once, and returns the received bytes (possibly none), or `None` at
+    /// EOF.
     pub(crate) fn read<'a>(&mut self, buffers: &'a mut Buffers) -> io::Result<Option<&'a [u8]>> {
         let count = match self.stream.read(&mut buffers.received) {
             Ok(count @ 1..) => count,
@@ -138,7 +139,8 @@ impl Connection {
         Ok(Some(&buffers.decrypted))
     }
 
-    /// Returns how many bytes of `unsent` were accepted, possibly 0.
+    /// Writes to the socket once, and returns how many bytes of `unsent` were accepted (possibly
+    /// 0).
     pub(crate) fn write(&mut self, unsent: &[u8]) -> io::Result<usize> {
         let first = |count: usize| &unsent[..unsent.len().min(count)];
         let mut encrypted_count = 0;

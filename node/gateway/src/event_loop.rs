@@ -198,7 +198,7 @@ impl EventLoop {
         }
     }
 
-    /// Runs one tick, and then iterates until the next tick is due.
+    /// Runs one timer tick, then handles socket events until the next tick is due.
     fn run_one_tick(&mut self, events: &mut Events) {
         self.tick();
         let end_us = self.read_clock() + TICK_US;
@@ -384,7 +384,7 @@ impl EventLoop {
         Ok(())
     }
 
-    /// Queues the socket for servicing if it has work.
+    /// Queues the socket for servicing if it can be read or written.
     fn enqueue(&mut self, socket: Socket) {
         let Some(entry) = self.entries.get_mut(&socket).filter(|it| !it.is_queued) else { return };
         if entry.must_read(socket, &self.gateway)

@@ -23,7 +23,7 @@ pub struct Health {
     pub client_count: usize,
     /// The addresses of the serving nodes. New clients go to the first one.
     pub nodes: Vec<String>,
-    /// The addresses that clients avoid because of packet loss.
+    /// The node addresses that clients avoid because of packet loss.
     pub lossy_nodes: Vec<String>,
 }
 

@@ -40,7 +40,7 @@ impl NewUpstreams {
         None
     }
 
-    /// Call this when a socket receives input or is closed.
+    /// Stops tracking a connection attempt. Call this when its socket receives input or is closed.
     pub(crate) fn forget(&mut self, socket: Socket) {
         self.0.retain(|_, Upstreams { waiting, connecting }| {
             waiting.remove(&socket);

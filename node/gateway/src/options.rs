@@ -24,12 +24,12 @@ pub struct Options {
     pub tls: Option<Arc<rustls::ClientConfig>>,
     /// How long a client may wait for a node to become available before the gateway closes it.
     pub hold: Duration,
-    /// Memory limit for the buffered commands and replies of all clients combined.
+    /// Combined memory limit for all clients' buffered commands and replies.
     pub memory_bytes_max: usize,
 }
 
 impl Options {
-    /// Returns the defaults of `paxosctl gateway`.
+    /// Returns options with the `paxosctl gateway` defaults.
     pub fn new(seeds: Vec<String>, listen: SocketAddr) -> Options {
         let hold = Duration::from_secs(15);
         Options {

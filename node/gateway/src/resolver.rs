@@ -34,8 +34,8 @@ impl Resolver {
         Resolver { names: BTreeMap::new(), routes }
     }
 
-    /// Picks the next address of a name, round-robin. Returns `None` until the first lookup has
-    /// completed.
+    /// Picks the host name's next IP address, round-robin. Returns `None` until the first DNS
+    /// lookup has completed.
     pub(crate) fn choose(&mut self, address: &str) -> io::Result<Option<SocketAddr>> {
         let route = match &self.routes {
             Some(routes) => {
@@ -66,7 +66,7 @@ impl Resolver {
 }
 
 impl Name {
-    /// Collects the result of the previous lookup and starts the next one.
+    /// Collects the previous DNS lookup's result, and starts the next lookup if one is due.
     fn refresh(&mut self, address: &str) {
         if let Some(lookup) = self.lookup.take_if(|lookup| lookup.is_finished()) {
             match lookup.join().expect("a lookup does not panic") {

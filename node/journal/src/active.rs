@@ -14,7 +14,7 @@ use crate::segment::{SEGMENT, SEGMENT_HEADER_BYTES, SPARE, Segment, SegmentHeade
 /// The active segment and its write buffer. The file offsets always satisfy `synced ≤ segment.end ≤
 /// segment.end + buffer.len() ≤ file_bytes`.
 pub(crate) struct Active {
-    /// The segment as written to the file, excluding groups that are still in the buffer.
+    /// The segment as written to the file, excluding record groups that are still in the buffer.
     pub(crate) segment: Segment,
     name: String,
     file: Box<dyn DiskFile>,
@@ -24,14 +24,14 @@ pub(crate) struct Active {
     /// True if a write to this file had to overwrite a bad sector. Any records already stored in
     /// that sector are lost.
     pub(crate) had_bad_sector: bool,
-    /// Encoded groups that have not been written to the file yet.
+    /// Encoded record groups that have not been written to the file yet.
     buffer: Vec<u8>,
     synced: u64,
     /// True if a group of records was added since the last seal. A seal is a control record stating
     /// that all earlier groups are durable.
     pub(crate) needs_seal: bool,
     /// The offset that the last seal declared durable. `None` once [`Active::duplicate_seal`] has
-    /// written a copy of that seal, or another group has been added.
+    /// written a copy of that seal, or another record group has been added.
     unechoed: Option<u64>,
 }
 
@@ -115,8 +115,8 @@ impl Active {
         })
     }
 
-    /// Returns false if the file was removed, truncated or replaced. Writes to the open handle
-    /// would still succeed, so they cannot detect this.
+    /// Returns false if the segment file was removed, truncated or replaced. Writes to the open
+    /// handle would still succeed, so they cannot detect this.
     pub(crate) fn is_in_place(&self, disk: &dyn Disk) -> bool {
         disk.stat(&self.name).is_ok_and(|stat| Some(stat) == self.stat)
     }
@@ -181,8 +181,8 @@ impl Active {
         Ok(true)
     }
 
-    /// Writes the buffer to the file and returns the number of bytes written. On failure the buffer
-    /// is kept, and the next call retries the write.
+    /// Writes the buffered records to the segment file and returns the number of bytes written. On
+    /// failure the buffer is kept, and the next call retries the write.
     pub(crate) fn flush(&mut self, disk: &dyn Disk) -> Result<u64> {
         let bytes = self.buffered_bytes();
         if bytes > 0 {

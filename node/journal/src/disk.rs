@@ -259,8 +259,8 @@ fn make_directory(directory: &Path) -> io::Result<()> {
     File::open(parent)?.sync_all()
 }
 
-/// Locks the lock file and writes this process's PID into it, so that another process that tries to
-/// open the directory can report who holds the lock.
+/// Locks the lock file and writes this process's PID into it, so that other processes can report
+/// who holds the lock.
 fn lock(path: &Path) -> Result<Lock> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false).mode(0o600);
@@ -329,7 +329,7 @@ impl Disk for RealDisk {
 
     fn free_bytes(&self) -> io::Result<u64> {
         let stats = fstatvfs(&self.directory_file)?;
-        // A file system that allocates inodes on demand reports a total of zero inodes.
+        // A file system that allocates inodes on demand reports zero total inodes.
         let is_out_of_inodes = stats.f_files > 0 && stats.f_favail == 0;
         Ok(if is_out_of_inodes { 0 } else { stats.f_bavail.saturating_mul(stats.f_frsize) })
     }

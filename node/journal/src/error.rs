@@ -27,7 +27,7 @@ pub enum Error {
          {known}; nothing was changed. Start the release that wrote it"
     )]
     Version { file: PathBuf, found: u32, known: u32 },
-    /// The caller rejected a record during replay. The journal's files were not modified.
+    /// The journal's caller rejected a record during replay. The journal's files were not modified.
     #[error("cannot read {file}: a record in the group at byte {offset} is not valid")]
     Rejected { file: PathBuf, offset: u64, source: Box<dyn std::error::Error + Send + Sync> },
     /// The disk is full. No records were lost, and the caller can retry once space is available.

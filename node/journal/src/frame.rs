@@ -25,12 +25,12 @@ pub(crate) const MAGIC_BYTES: [u8; 4] = MAGIC.to_le_bytes();
 
 const _: () = assert!(GROUP_HEADER_BYTES.is_multiple_of(ALIGNMENT));
 
-/// The type of a group. The discriminant is stored in the header's `kind` field.
+/// The type of a record group. The discriminant is stored in the header's `kind` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Records = 1,
-    /// A copy of the state that the journal's caller needs even after older segments are removed.
-    /// Every segment starts with a group of this kind.
+    /// Caller state that must be kept even after older segments are removed. Every segment starts
+    /// with a group of this kind.
     Checkpoint = 2,
     /// A group without records, whose `synced` field states how much of the segment is durable.
     Seal = 3,
@@ -47,8 +47,8 @@ impl Kind {
         [Kind::Records, Kind::Checkpoint, Kind::Seal, Kind::Trim, Kind::Followed];
 }
 
-/// The location of a group. The header checksum covers the location, so a copy of the group is
-/// invalid anywhere else.
+/// A record group's position in the journal. The header checksum covers the location, so a copy of
+/// the group is invalid anywhere else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Location {
     pub(crate) segment: u64,
@@ -76,7 +76,8 @@ pub(crate) struct GroupHeader {
 }
 
 impl GroupHeader {
-    /// Returns the header, or `None` if the bytes are not a valid header for `location`.
+    /// Decodes a record group's header. Returns `None` if the bytes are not a valid header for
+    /// `location`.
     pub(crate) fn decode(location: Location, bytes: &[u8]) -> Option<GroupHeader> {
         assert!(bytes.len() as u64 >= GROUP_HEADER_BYTES, "the buffer is shorter than a header");
         if u32_at(bytes, 0) != MAGIC || u32_at(bytes, 44) != header_crc(location.salt, bytes) {
@@ -104,7 +105,7 @@ impl GroupHeader {
     }
 }
 
-/// Returns the on-disk size of a group: header, body and padding.
+/// Returns a record group's on-disk size: header, body and padding.
 pub(crate) fn group_bytes(body_bytes: u64) -> u64 {
     GROUP_HEADER_BYTES + body_bytes.next_multiple_of(ALIGNMENT)
 }
@@ -121,7 +122,7 @@ pub(crate) fn put_records(out: &mut Vec<u8>, records: &[(u64, &[u8])]) {
     }
 }
 
-/// Encodes a group that is valid only at `location`. `put_body` appends the group's body.
+/// Encodes a record group that is valid only at `location`. `put_body` appends the group's body.
 pub(crate) fn encode(
     out: &mut Vec<u8>,
     location: Location,
@@ -156,7 +157,7 @@ pub(crate) fn encode(
     header[44..48].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Returns the entries of a group, or `None` if the lengths in its body are inconsistent. The
+/// Returns a record group's entries, or `None` if the lengths in its body are inconsistent. The
 /// checksum has already been verified, so only a bug in the writer can cause that.
 pub(crate) fn entries<'a>(group: &GroupHeader, mut body: &'a [u8]) -> Option<Vec<Entry<'a>>> {
     match group.kind {

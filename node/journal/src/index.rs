@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Range, RangeInclusive};
 
-/// Maximum length of a span that contains more than one group.
+/// Maximum length of a span (an indexed byte range of a segment) that contains more than one record
+/// group.
 const SPAN_BYTES: u64 = 256 << 10;
 /// When a label is added to a span, the index tries to extend this many of the span's most recent
 /// label ranges before starting a new range. One is not enough, because several sequences of labels
@@ -18,8 +19,7 @@ const OPEN_RUNS: usize = 4;
 pub(crate) struct Index {
     /// Oldest first.
     segments: VecDeque<SegmentIndex>,
-    /// Maps the number of each segment that has not been trimmed to the offset up to which that
-    /// segment is durable.
+    /// For each untrimmed segment, maps its number to the offset up to which it is durable.
     pub(crate) synced_ends: BTreeMap<u64, u64>,
     /// The number of the newest segment known to be corrupt, or 0 if there is none.
     pub(crate) newest_corrupt: u64,
@@ -44,7 +44,7 @@ pub(crate) struct Span {
 
 impl Index {
     /// Indexes a record with this label. `number` is its segment, and `group` is the byte range of
-    /// the group that contains it. Records must be added in journal order.
+    /// its record group. Records must be added in journal order.
     pub(crate) fn add(&mut self, number: u64, group: Range<u64>, label: u64) {
         if label == 0 {
             return;
@@ -87,8 +87,8 @@ impl Index {
         self.synced_ends.retain(|number, _| *number >= first_number);
     }
 
-    /// Returns the spans that contain any of these labels, oldest first, each with its segment
-    /// number.
+    /// Returns the spans (byte ranges within segments) that contain any of these labels, oldest
+    /// first, each with its segment number.
     pub(crate) fn spans(&self, labels: &RangeInclusive<u64>) -> Vec<(u64, &Span)> {
         let overlaps =
             |run: &RangeInclusive<u64>| run.start() <= labels.end() && labels.start() <= run.end();

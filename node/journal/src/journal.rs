@@ -39,9 +39,9 @@ pub struct Stats {
     pub written_bytes: u64,
 }
 
-/// The disk space left for the records of in-flight requests, after the node has started rejecting
-/// new requests because the disk is nearly full. Spare files in the emergency reserve are not
-/// counted. However, if one of them has become the active segment, its free space may be.
+/// The disk space left for in-flight requests' records once the disk is nearly full and the node
+/// has started rejecting new requests. Spare files in the emergency reserve are not counted, but if
+/// one of them has become the active segment, its free space may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Headroom {
     /// Space for urgent records, without which the node cannot make progress.
@@ -60,7 +60,7 @@ pub struct Journal {
     /// Trimmed segments whose files have not been recycled yet.
     trimmed: VecDeque<Segment>,
     reader: Reader,
-    /// Records to add to the index at the next fsync, as (byte range of the group, label).
+    /// Records to add to the index at the next fsync, as (record group's byte range, label).
     unindexed: Vec<(Range<u64>, u64)>,
     /// True if the active segment was started for [`Purpose::MustWrite`], so its file may have been
     /// taken from the reserve. The flag is not persisted and defaults to false after a restart,
@@ -82,7 +82,7 @@ enum Condition {
     /// The file is corrupt. New records should go to a new segment, so that a trim can remove this
     /// one.
     Corrupt,
-    /// The file was removed, truncated or replaced, so replay would never find new groups written
+    /// The file was removed, truncated or replaced, so replay would never find new records written
     /// to it.
     FileLost,
     /// The directory is no longer at its path. It may just have been renamed or unmounted, so the
@@ -237,9 +237,9 @@ impl Journal {
         })
     }
 
-    /// Returns whether there is space for the records of new requests. When this becomes false,
-    /// there is still enough space for in-flight requests, even if their records have to be written
-    /// twice (for example after a leader change). A journal whose directory is gone cannot grow.
+    /// Returns whether there is space for new requests' records. When this becomes false, there is
+    /// still enough space for in-flight requests, even if their records have to be written twice
+    /// (for example after a leader change). A journal whose directory is gone cannot grow.
     pub fn can_grow(&self) -> bool {
         self.condition != Condition::DirectoryLost
             && !self.has_holes
@@ -277,10 +277,10 @@ impl Journal {
         }
     }
 
-    /// Returns the space available to records of one priority: the free bytes in the active
-    /// segment, plus `spare_bytes`, minus a margin for more urgent records. The margin is
-    /// `quarters` times a quarter of a segment (capped at 16 MiB per quarter). If the result is not
-    /// positive, returns `u64::MAX` if the disk has space for new files, and 0 otherwise.
+    /// Returns the space available to records of one priority: the active segment's free bytes plus
+    /// `spare_bytes`, minus a margin for more urgent records. The margin is `quarters`
+    /// quarter-segments, each capped at 16 MiB. | | If nothing is left, the result depends on the
+    /// disk: `u64::MAX` if it has space for new files, otherwise 0.
     fn room_above(&self, quarters: i64, spare_bytes: i64) -> u64 {
         let quarter = (self.pool.options.segment_bytes / 4).min(16 << 20) as i64;
         let active = self.active.free_bytes() as i64;
@@ -346,7 +346,7 @@ impl Journal {
         if self.active.buffered_bytes() >= FLUSH_BYTES {
             ignore_disk_full(self.flush())?;
         }
-        // Replenish the reserve here too, because a busy node may never be idle.
+        // Replenish the spare files here too, because a busy node may never be idle.
         if self.active.free_bytes() < self.pool.options.segment_bytes / 2 {
             ignore_disk_full(self.pool.add_missing())?;
         }

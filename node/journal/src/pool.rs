@@ -211,8 +211,8 @@ impl Pool {
         }
     }
 
-    /// Writes up to `budget_bytes` of zeroes to a new spare file. Returns false if all spare files
-    /// are already filled.
+    /// Writes up to `budget_bytes` of zeroes to a new spare file. Returns false if no spare file
+    /// needs zero-filling.
     pub(crate) fn fill(&mut self, budget_bytes: u64) -> Result<bool> {
         let Some(index) = self.ready.iter().position(|spare| spare.filled < spare.file_bytes)
         else {

@@ -61,8 +61,8 @@ impl Reader {
     }
 
     /// Returns a run of consecutive labels, starting at `first`, whose records are stored close
-    /// together: in one group, or within a few hundred KB. Returns `None` if no durable record has
-    /// the label `first`.
+    /// together: in one record group, or within a few hundred KB. Returns `None` if no durable
+    /// record has the label `first`.
     pub fn run_from(&self, first: u64) -> Option<RangeInclusive<u64>> {
         let index = self.index();
         let (_, span) = index.spans(&(first..=first)).pop()?;

@@ -101,16 +101,16 @@ pub(crate) struct Scan {
 
 /// The end of the newest segment.
 pub(crate) struct Tail {
-    /// Offset at which the last group ends.
+    /// Offset at which the last record group ends.
     end: u64,
-    /// The highest offset that any group header in the newest segment reports as durable.
+    /// The highest offset that any record group header in the newest segment reports as durable.
     pub(crate) claimed: u64,
-    /// End of the last group that is not a seal. (A seal only confirms that earlier groups are
-    /// durable.)
+    /// End offset of the last record group that is not a seal. (A seal only confirms that earlier
+    /// groups are durable.)
     pub(crate) data_end: u64,
     /// Number of the oldest segment that is still needed.
     first: u64,
-    /// Offsets of valid headers that torn writes left beyond the end of the journal.
+    /// Offsets of valid record group headers that torn writes left beyond the end of the journal.
     stale: Vec<u64>,
 }
 
@@ -120,12 +120,12 @@ pub fn read(disk: &dyn Disk, visit: &mut Visit<'_>) -> Result<ReplaySummary> {
     Ok(scan(disk, &mut Strict(visit))?.summary)
 }
 
-/// Reads every intact group, even if other groups are corrupt or missing. A node must never start
-/// from the result, because newer records may be missing. `paxosctl recover` uses this after a
-/// majority of the disks has been lost.
+/// Reads every intact record group, even if other groups are corrupt or missing. A node must never
+/// start from the result, because newer records may be missing. `paxosctl recover` uses this after
+/// a majority of the disks has been lost.
 pub fn salvage(disk: &dyn Disk, visit: &mut dyn FnMut(Entry<'_>)) -> Result<()> {
     for number in segment_numbers(disk)? {
-        // Skip the segment: the checksums of its groups cannot be verified without its header.
+        // Skip the segment: its records' checksums cannot be verified without its header.
         let Ok(mut reader) = SegmentReader::open(disk, number) else { continue };
         let mut from = SEGMENT_HEADER_BYTES;
         while let Ok(Some((offset, group))) = reader.next_header(from) {
@@ -139,7 +139,7 @@ pub fn salvage(disk: &dyn Disk, visit: &mut dyn FnMut(Entry<'_>)) -> Result<()> 
     Ok(())
 }
 
-/// Calls `visit` for each entry of the durable groups at `offsets` in segment `number`.
+/// Calls `visit` for each entry in the durable record groups at `offsets` in segment `number`.
 pub(crate) fn read_span(
     disk: &dyn Disk,
     number: u64,
@@ -169,8 +169,8 @@ pub(crate) fn read_span(
     Ok(())
 }
 
-/// Verifies a segment's groups below the offset `end`, and checks that the rest of the file is
-/// readable. Calls `on_progress` with the size of each chunk it reads.
+/// Verifies a segment's record groups below the offset `end`, and checks that the rest of the file
+/// is readable. Calls `on_progress` with the size of each chunk it reads.
 pub(crate) fn verify(
     disk: &dyn Disk,
     number: u64,
@@ -374,23 +374,24 @@ fn find_tail(disk: &dyn Disk, reader: &mut SegmentReader) -> Result<Tail> {
         later.retain(|(offset, _)| *offset >= tail.end);
     }
     rule!(UnreadableEndIsError, reader.check_group_readable(tail.end)?);
-    // `repair` erases the headers beyond the end of the journal. If they are the only evidence that
-    // the corrupt group was durable, the next replay would mistake that group for a torn write, so
-    // fail now.
+    // `repair` erases the record group headers beyond the end of the journal. If they are the only
+    // evidence that the corrupt group was durable, the next replay would mistake that group for a
+    // torn write, so fail now.
     if let Some(corrupt_offset) = last_corrupt_offset
         && rule!(CorruptionStaysKnown, tail.claimed <= corrupt_offset)
     {
         return Err(reader.corrupt(corrupt_offset, "the newest fsynced data is corrupt"));
     }
-    // Do not erase seals beyond the end of the journal: they hold no records, and the offset they
-    // declare durable is still correct. One of them may be the copy written by `echo_seal`.
+    // Do not erase seals (durability markers) beyond the end of the journal: they hold no records,
+    // and the offset they declare durable is still correct. One of them may be the copy written by
+    // `echo_seal`.
     later.retain(|(_, group)| required!(EchoOfSealStays, group.kind != Kind::Seal));
     tail.stale = later.into_iter().map(|(offset, _)| offset).collect();
     Ok(tail)
 }
 
 impl Tail {
-    /// Advances `end` past consecutive intact groups, stopping at the first invalid one.
+    /// Advances `end` past consecutive intact record groups, stopping at the first invalid one.
     fn follow_groups(&mut self, disk: &dyn Disk, reader: &mut SegmentReader) -> Result<()> {
         let header = reader.header;
         while let Some(group) = reader.group_at(self.end)? {

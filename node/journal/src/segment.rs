@@ -17,7 +17,7 @@ use rules::rule;
 use crate::frame::{Location, u32_at, u64_at};
 use crate::owner::Owner;
 
-/// The header occupies a page of its own, so that a torn write of a group cannot corrupt it.
+/// The header occupies a page of its own, so that a torn write of a record group cannot corrupt it.
 pub(crate) const SEGMENT_HEADER_BYTES: u64 = 4096;
 const HEADER_FIELDS_BYTES: usize = 60;
 const MAGIC: &[u8; 8] = b"JOURNAL\0";
@@ -31,7 +31,7 @@ pub(crate) struct SegmentHeader {
     /// invalidates stale groups in a recycled file. See `frame.rs`.
     pub(crate) salt: u64,
     pub(crate) file_bytes: u64,
-    /// Offset at which the last group of the previous segment ends; 0 if this is the first segment.
+    /// End offset of the previous segment's last record group; 0 if this is the first segment.
     pub(crate) previous_end: u64,
     /// Number of the oldest segment that was still needed when this segment was created.
     pub(crate) first: u64,
@@ -43,7 +43,7 @@ pub(crate) struct SegmentHeader {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Segment {
     pub(crate) header: SegmentHeader,
-    /// Offset at which the last group ends.
+    /// Offset at which the last record group ends.
     pub(crate) end: u64,
     /// The highest record label in this segment, which determines when the segment can be trimmed.
     pub(crate) max_label: u64,

@@ -1,4 +1,4 @@
-//! Reads the groups of one segment. Unreadable sectors are returned as zeroes, so the checksums
+//! Reads one segment's record groups. Unreadable sectors are returned as zeroes, so the checksums
 //! reveal which groups are lost, just as they do for altered bytes.
 
 use std::collections::BTreeSet;
@@ -17,8 +17,8 @@ use crate::segment::{SEGMENT, SEGMENT_HEADER_BYTES, SegmentHeader, VERSION, file
 /// read can take seconds.
 const UNREADABLE_SECTORS_MAX: usize = 256;
 pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
-/// The chunk size used when scanning for group headers. It is small so that most chunks can be
-/// served from the read buffer.
+/// The chunk size used when scanning for record group headers. It is small so that most chunks can
+/// be served from the read buffer.
 const SEARCH_BYTES: u64 = 4096;
 
 /// A buffered reader for one segment. The buffer (the *window*) grows only to fit a larger group of
@@ -80,8 +80,8 @@ impl SegmentReader {
         Err(corrupt(what))
     }
 
-    /// Returns the header of the group at `offset`, or `None` if the header or the records are
-    /// invalid.
+    /// Returns the header of the record group at `offset`, or `None` if the header or the records
+    /// are invalid.
     pub(crate) fn group_at(&mut self, offset: u64) -> Result<Option<GroupHeader>> {
         let Some(group) = self.header_at(offset)? else { return Ok(None) };
         let body = self.body(offset, &group)?;
@@ -101,8 +101,8 @@ impl SegmentReader {
         self.bytes(offset + GROUP_HEADER_BYTES, u64::from(group.body_bytes))
     }
 
-    /// Returns all valid headers at or after offset `from`, even if the records that follow them
-    /// are invalid.
+    /// Returns all valid record group headers at or after offset `from`, even if the records that
+    /// follow them are invalid.
     pub(crate) fn headers_from(&mut self, mut from: u64) -> Result<Vec<(u64, GroupHeader)>> {
         let mut found = Vec::new();
         while let Some((offset, group)) = self.next_header(from)? {
@@ -112,7 +112,7 @@ impl SegmentReader {
         Ok(found)
     }
 
-    /// Returns the first valid header at or after offset `from`.
+    /// Returns the first valid record group header at or after offset `from`.
     pub(crate) fn next_header(&mut self, mut from: u64) -> Result<Option<(u64, GroupHeader)>> {
         while from + GROUP_HEADER_BYTES <= self.header.file_bytes {
             let count = (self.header.file_bytes - from).min(SEARCH_BYTES);
@@ -188,13 +188,13 @@ impl SegmentReader {
         }
     }
 
-    /// Returns an error if the group at `offset` is invalid because of a bad sector.
+    /// Returns an error if the record group at `offset` is invalid because of a bad sector.
     pub(crate) fn check_group_readable(&mut self, offset: u64) -> Result<()> {
         let bytes = self.header_at(offset)?.map_or(GROUP_HEADER_BYTES, |it| it.group_bytes());
         self.check_readable(offset..offset + bytes)
     }
 
-    /// Returns the error for a durable group that is not intact.
+    /// Returns the error for a record group that was fsynced but is now corrupt.
     pub(crate) fn corrupt_group_error(&mut self, offset: u64) -> Error {
         let unreadable = self.check_group_readable(offset).err();
         unreadable.unwrap_or_else(|| self.corrupt(offset, "fsynced data is corrupt"))

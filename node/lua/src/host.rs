@@ -18,12 +18,12 @@ pub enum Stop {
     OutOfMemory,
 }
 
-/// A flag that lets another thread abort a script as if it had run out of steps. All clones share
-/// the flag.
+/// A flag that lets another thread abort a script as if it had exhausted its step budget. All
+/// clones share the flag.
 #[derive(Clone, Debug, Default)]
 pub struct Cancel {
-    /// The script stops once it has fewer steps left than this. Canceling raises it to `i64::MAX`,
-    /// so a single comparison checks both the budget and the flag.
+    /// The script stops once it has fewer than this many steps left in its budget. Canceling raises
+    /// it to `i64::MAX`, so a single comparison checks both the budget and the flag.
     steps_min: Arc<AtomicI64>,
 }
 
@@ -49,7 +49,7 @@ impl Cancel {
 pub struct CommandReply<'a> {
     /// One complete RESP reply.
     pub reply: &'a [u8],
-    /// The cost of the command, charged to the script's step budget. Must be identical on all
+    /// The Redis command's cost, charged to the script's step budget. Must be identical on all
     /// nodes.
     pub steps: u64,
 }
@@ -61,7 +61,7 @@ pub trait Host {
     fn call(&mut self, command: &[&[u8]], protocol: Protocol) -> Result<CommandReply<'_>, Stop>;
 
     /// Implements `redis.acl_check_cmd`. Returns whether the command is allowed (`None` if it is
-    /// unknown), and the cost of the check in steps.
+    /// unknown), and the check's cost, to be charged to the script's step budget.
     fn allows(&mut self, command: &[&[u8]]) -> Result<(Option<bool>, u64), Stop>;
 
     /// Returns the flag that cancels the script. Must return `None` if the script runs on all

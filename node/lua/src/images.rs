@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::vm::Image;
 
-/// Memory limit for one thread's images. BullMQ's 63 scripts take 3 MiB in total and at most 100
-/// KiB each.
+/// Memory limit for one thread's script images (memory snapshots). BullMQ's 63 scripts take 3 MiB
+/// in total and at most 100 KiB each.
 pub const IMAGES_BYTES_MAX: usize = 4 << 20;
 /// Approximate overhead of an entry, excluding the image contents.
 const ENTRY_BYTES: usize = 2 << 10;
@@ -31,8 +31,9 @@ pub(crate) struct Images {
 }
 
 impl Images {
-    /// Returns the script's image, capturing it on a cache miss. A full cache is simply cleared,
-    /// because recapturing an image costs little more than running the script once without one.
+    /// Returns the script's image (its memory snapshot after loading), capturing it on a cache
+    /// miss. A full cache is simply cleared, because recapturing an image costs little more than
+    /// running the script once without one.
     pub(crate) fn get_or_capture(
         &mut self,
         id: ScriptId,

@@ -1,4 +1,4 @@
-//! The global environment of a script.
+//! A script's global environment.
 
 mod base;
 mod bit;

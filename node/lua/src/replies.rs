@@ -5,7 +5,7 @@ use std::io::Write;
 use crate::host::Protocol;
 use crate::vm::{Buffer, Lua, Table, Value};
 
-/// Maximum nesting depth of a reply. Needed because a table can contain itself.
+/// A reply's maximum nesting depth. Needed because a Lua table can contain itself.
 const DEPTH_MAX: usize = 200;
 
 /// Converts a float to an integer as x86 does: an out-of-range value becomes `i64::MIN`.

@@ -90,7 +90,7 @@ pub struct Input<'a> {
 pub struct Outcome {
     /// The RESP reply. Ordinary script errors are also returned as replies.
     pub reply: Result<Vec<u8>, Stop>,
-    /// The number of steps that the script used.
+    /// The number of steps (units of work) charged to the script's budget.
     pub steps: u64,
 }
 
@@ -126,13 +126,13 @@ impl Script {
         self.bytecode.len()
     }
 
-    /// The number of steps that compilation took.
+    /// The number of steps (units of work) that compilation used.
     pub fn compile_steps(&self) -> u64 {
         self.compile_steps
     }
 
     /// Runs a library's body within `budget`. Returns the functions it registers and the steps
-    /// used.
+    /// charged to the budget.
     pub fn functions(&self, budget: Budget) -> (Result<Vec<Function>, LoadError>, u64) {
         let mut functions = Vec::new();
         let mut message = None;
@@ -253,7 +253,7 @@ impl Script {
         }
     }
 
-    /// Runs the body of a library.
+    /// Runs a library's body and returns the functions it registers.
     fn register<'a>(&self, lua: Lua<'a>) -> Result<Registered<'a>, Value<'a>> {
         let body = lua.load_bytecode(&self.bytecode)?;
         let registered = library::begin_registration(lua, body);

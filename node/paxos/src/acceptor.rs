@@ -98,7 +98,8 @@ impl Acceptor {
         acceptor
     }
 
-    /// Checks only the parts of the log that change most often, because the log may be long.
+    /// Checks only the entries at both ends of the unchosen range, which change most often. The
+    /// whole log may be too long to check.
     pub(crate) fn check_invariants(&self, first_unchosen: Slot) {
         let delivered = first_unchosen.previous();
         assert!(
@@ -131,8 +132,7 @@ impl Acceptor {
         self.entries.get(&slot)
     }
 
-    /// Returns the slot below which all slots are chosen, according to the latest report from a
-    /// leader.
+    /// Returns the commit position last received from a leader: all slots below it are chosen.
     pub(crate) fn reported_chosen_below(&self) -> Slot {
         self.chosen_below.1
     }
@@ -172,8 +172,8 @@ impl Acceptor {
 
     /// Returns the entries at or above `from_slot`, for a Promise. They are split into chunks of
     /// about `limits.chunk_bytes`, each as (first slot, end, entries). The last chunk's end is
-    /// `None`. The values of entries listed in `holds` are omitted, because the candidate already
-    /// has them.
+    /// `None`. `holds` lists the entries that the candidate already has, so their values are
+    /// omitted.
     pub(crate) fn report(
         &self,
         from_slot: Slot,
@@ -258,10 +258,10 @@ impl Acceptor {
         AcceptReply::NewlyAccepted
     }
 
-    /// Handles a leader's report that all slots below `below` are chosen. Marks only the entries
-    /// that this acceptor accepted *under the leader's ballot*, because an entry from another
-    /// ballot may hold a value that was not chosen (PITFALLS 16). Returns the number of newly
-    /// marked entries.
+    /// Handles a leader's announcement that all slots below `below` are chosen. Marks as chosen
+    /// only the entries that this acceptor accepted *under the leader's ballot*, because an entry
+    /// from another ballot may hold a value that was not chosen (PITFALLS 16). Returns the number
+    /// of newly marked entries.
     pub(crate) fn mark_chosen_below(
         &mut self,
         ballot: Ballot,
@@ -358,8 +358,8 @@ impl Acceptor {
         bytes + before.sum::<u64>()
     }
 
-    /// Returns the first slot of the longest run of entries that ends just before `below` and uses
-    /// at most `tail_bytes` of memory.
+    /// Returns the slot at which the log's tail starts. The tail is the longest run of entries that
+    /// ends just before `below` and uses at most `tail_bytes` of memory.
     pub(crate) fn start_of_tail(&self, below: Slot, tail_bytes: u64) -> Slot {
         let mut bytes = self.memory_from(Slot::FIRST) - self.memory_from(below.max(Slot::FIRST));
         let mut start = Slot::FIRST;

@@ -96,8 +96,8 @@ pub struct Member {
 }
 
 impl Member {
-    /// Returns this member's name and addresses, each with a description. No two voters may share
-    /// any of these values.
+    /// Returns this member's name and addresses, as (field label, value) pairs. No two voters may
+    /// share any of these values.
     fn labels(&self) -> [(&'static str, &str); 4] {
         [
             ("name", &self.name),
@@ -346,8 +346,8 @@ impl Configuration {
         Ok(())
     }
 
-    /// Returns an error if another member, apart from `except`, already has the name or one of the
-    /// addresses of `member`.
+    /// Returns an error if another member, apart from `except`, already has `member`'s name or one
+    /// of its addresses.
     fn check_name_and_addresses_unique(
         &self,
         node: NodeId,

@@ -109,18 +109,17 @@ pub(crate) struct Election {
     history: History,
     started_us: u64,
     pub(crate) last_tick_us: u64,
-    /// The time since which all conditions for starting an election have held. `None` if one of
-    /// them does not hold.
+    /// When this node became eligible to start an election. `None` while it is not eligible.
     eligible_since_us: Option<u64>,
     /// When this node was last quorum-connected.
     quorum_connected_us: u64,
     /// When this node last received an Accept, including its own Accepts as leader.
     pub(crate) last_accept_us: u64,
     elected_us: Option<u64>,
-    /// The time since which another voter has been able to reach more members than this leader.
-    /// `None` if no voter can.
+    /// When another voter began to reach more members than this leader does. `None` if no voter
+    /// currently does.
     pub(crate) better_connected_since_us: Option<u64>,
-    /// Random jitter that is added to the `silence_us` timeout. Regenerated after each election.
+    /// Random jitter added to the election timeout (`silence_us`). Regenerated after each election.
     jitter_us: u64,
     random: u64,
 }
@@ -191,8 +190,8 @@ impl Election {
     }
 
     pub(crate) fn on_accept(&mut self, now_us: u64) {
-        // Ticks were further apart while this node was idle. Advance the time of the last tick, so
-        // that `detect_pause` does not mistake the longer interval for a process pause.
+        // Ticks were further apart while this node was idle. Advance `last_tick_us`, so that
+        // `detect_pause` does not mistake the longer interval for a process pause.
         self.last_tick_us += self.idle_delay_us(now_us);
         self.last_accept_us = now_us;
     }
@@ -211,9 +210,8 @@ impl Election {
         if now_us < missed_us { missed_us.min(next_us + interval_us / 4) } else { now_us }
     }
 
-    /// Returns the sequence number of the last heartbeat from `peer` and the time since that
-    /// heartbeat arrived, or (0, 0) if none has arrived. This node echoes both values in its next
-    /// heartbeat to `peer`.
+    /// Returns the sequence number of `peer`'s last heartbeat and the time since it arrived, or (0, 0)
+    /// if none has arrived. This node echoes both values in its next heartbeat to `peer`.
     pub(crate) fn echo_to(&self, peer: NodeId, now_us: u64) -> (u64, u64) {
         match self.peers.get(&peer) {
             Some(Peer { heartbeat, received_us: Some(received_us), .. }) => {
@@ -287,9 +285,9 @@ impl Election {
         }
     }
 
-    /// Called when a newer configuration takes effect, which invalidates all ballots of the
-    /// previous one. If the cluster had a leader (`led`), this node delays its next election, so
-    /// that the leader has time to start a new ballot or transfer leadership.
+    /// Called when a newer configuration takes effect, which invalidates the previous
+    /// configuration's ballots. If the cluster had a leader (`led`), this node delays its next
+    /// election, so that the leader has time to start a new ballot or transfer leadership.
     pub(crate) fn on_configuration(&mut self, members: &BTreeSet<NodeId>, led: bool, now_us: u64) {
         self.peers.retain(|node, _| members.contains(node));
         self.followed = None;
@@ -461,8 +459,8 @@ impl Election {
     /// none.
     ///
     /// A paused node receives no messages, so its peers would appear to be silent (PITFALLS 104).
-    /// To compensate, the times of their last messages are advanced by the length of the pause.
-    /// That length is the time since the last tick, minus the heartbeat interval that may normally
+    /// To compensate, their last-heard timestamps are advanced by the length of the pause. That
+    /// length is the time since the last tick, minus the heartbeat interval that may normally
     /// elapse between two ticks.
     pub(crate) fn detect_pause(&mut self, now_us: u64) -> u64 {
         let since_tick_us = now_us.saturating_sub(self.last_tick_us);

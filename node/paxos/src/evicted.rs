@@ -6,8 +6,8 @@ use std::ops::Range;
 
 use crate::ballot::Slot;
 
-/// Minimum total size of the entries between two consecutive elements of `Evicted::marks`. Only the
-/// last two elements may be closer together.
+/// Minimum total size of the entries between two consecutive index points in `Evicted::marks`. Only
+/// the last two points may be closer together.
 const MARK_BYTES: u64 = 256 << 10;
 
 /// The range of evicted slots, whose entries were dropped from memory but are still in the journal.
@@ -16,8 +16,8 @@ const MARK_BYTES: u64 = 256 << 10;
 /// chosen value.
 #[derive(Clone, Debug)]
 pub struct Evicted {
-    /// A sparse, ascending list of slots, each with the cumulative size of the entries before it.
-    /// The first and last marks are the bounds of the evicted range.
+    /// A sparse index, in ascending slot order. Each index point ("mark") is a slot and the
+    /// cumulative size of the entries before it. The first and last points bound the evicted range.
     marks: VecDeque<(Slot, u64)>,
 }
 
@@ -68,8 +68,8 @@ impl Evicted {
         self.last_mark().1 - self.total_before(slot)
     }
 
-    /// Returns the cumulative size of the entries before `slot`. Between two marks, it interpolates
-    /// by assuming that all entries have the same size.
+    /// Returns the cumulative size of the entries before `slot`. Between two index points
+    /// (`marks`), it interpolates by assuming that all entries have the same size.
     fn total_before(&self, slot: Slot) -> u64 {
         let slot = slot.max(self.slots().start);
         let next = self.marks.partition_point(|(marked, _)| *marked <= slot);

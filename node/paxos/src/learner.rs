@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use crate::ballot::Slot;
 use crate::message::{BatchId, Value};
 
-/// Tracks the chosen prefix of the log, and the batches proposed by this process whose outcome is
-/// still pending. Invariant: every slot below `first_unchosen` is chosen, and was either delivered
-/// to the store exactly once or is covered by a snapshot.
+/// Tracks the chosen prefix of the log, and this process's proposed batches whose outcome is still
+/// pending. Invariant: every slot below `first_unchosen` is chosen, and was either delivered to the
+/// store exactly once or is covered by a snapshot.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Learner {
     pub(crate) first_unchosen: Slot,

@@ -85,8 +85,8 @@ impl Granter {
         })
     }
 
-    /// Grants a lease. Also cancels this node's pending candidacy, because there is a working
-    /// leader again.
+    /// Grants `ballot` a lease until `until_us`. Also cancels this node's pending candidacy,
+    /// because there is a working leader again.
     pub(crate) fn grant(&mut self, ballot: Ballot, until_us: u64) {
         let previous_us = self.granted.map_or(0, |granted| granted.until_us);
         self.granted = Some(Granted { ballot, until_us: until_us.max(previous_us) });
@@ -109,7 +109,7 @@ impl Granter {
         (&self.queue, self.candidacy_waits).hash(hasher);
     }
 
-    /// Queues a message until the lease grant expires. If the queue is full, the message is
+    /// Queues a message until this node's lease grant expires. If the queue is full, the message is
     /// dropped, because the sender will resend it.
     pub(crate) fn queue(&mut self, from: NodeId, ballot: Ballot, message: Message, limits: Limits) {
         if matches!(message, Message::Prepare { .. }) {
@@ -183,7 +183,8 @@ impl Holder {
         rule!(LeaseBelongsToOneBallot, *self = Holder::default());
     }
 
-    /// `leading` is this node's ballot if it is the leader.
+    /// Panics if the lease state does not match this node's role. `leading` is this node's ballot
+    /// if it is the leader.
     pub(crate) fn check_invariants(&self, leading: Option<Ballot>) {
         match leading {
             Some(ballot) => assert_eq!(self.ballot, ballot, "the lease belongs to another ballot"),

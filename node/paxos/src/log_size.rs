@@ -21,7 +21,8 @@ pub fn entry_bytes(value: &Value) -> u64 {
 pub(crate) struct LogSize(BTreeMap<Slot, u64>);
 
 impl LogSize {
-    /// Accounts for `value`, which replaces `previous` in `slot`.
+    /// Adds `value`'s size to the total for `slot`'s section, and subtracts the size of `previous`,
+    /// the value that it replaces.
     pub(crate) fn add(&mut self, slot: Slot, value: &Value, previous: Option<&Value>) {
         let bytes = self.0.entry(Slot(slot.0 - slot.0 % SECTION_SLOTS)).or_default();
         *bytes = (*bytes + entry_bytes(value)).saturating_sub(previous.map_or(0, entry_bytes));
@@ -41,9 +42,8 @@ impl LogSize {
         }
     }
 
-    /// Returns the slot at which the next section after `slot` starts, and the total size of all
-    /// entries at or above that start. The caller adds the sizes of the few entries between `slot`
-    /// and that start.
+    /// Returns the first slot of the section after `slot`'s, and the total size of all entries from
+    /// there on. The caller adds the few remaining entries in `slot`'s own section.
     pub(crate) fn bytes_after(&self, slot: Slot) -> (Slot, u64) {
         let next = Slot((slot.0 - slot.0 % SECTION_SLOTS).saturating_add(SECTION_SLOTS));
         (next, self.0.range(next..).map(|(_, bytes)| bytes).sum())

@@ -85,14 +85,14 @@ pub struct PromisedEntry {
     pub value: Option<Value>,
 }
 
-/// The state that a node reports about itself. These reports are the main input to leader election.
+/// A node's periodic status message. Heartbeats are the main input to leader election.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Heartbeat {
     /// The sequence number of this heartbeat, counted from the start of the sender's process.
     pub sequence: u64,
-    /// The sequence number of the newest heartbeat that the sender has received from the recipient,
-    /// or 0 if there is none. This echo proves that the connection works in both directions.
+    /// The sequence number of the recipient's newest heartbeat that the sender has received, or 0
+    /// if there is none. This echo proves that the connection works in both directions.
     pub echo: u64,
     /// Time since the heartbeat identified by `echo` arrived. Used to compute the round-trip time.
     pub echo_age_us: u64,
@@ -171,9 +171,10 @@ pub enum Message {
         /// candidate. Lease grants to that ballot do not block this Prepare.
         release: Option<Ballot>,
     },
-    /// Phase 1b: an acceptor promises `ballot` and reports its entries. A long report is split into
-    /// chunks. Each chunk lists every entry from `from_slot` up to, but not including, `to_slot`,
-    /// which is `None` in the last chunk. This lets the candidate detect a missing chunk.
+    /// Phase 1b: an acceptor promises `ballot` and reports its entries. A long list of entries is
+    /// split into chunks, one per message. Each chunk lists every entry from `from_slot` up to, but
+    /// not including, `to_slot`, which is `None` in the last chunk. This lets the candidate detect
+    /// a missing chunk.
     Promise {
         ballot: Ballot,
         from_slot: Slot,

@@ -75,7 +75,7 @@ pub struct JournalRead {
     /// The node that needs the values: a peer, or this node itself.
     pub node: NodeId,
     pub slots: Range<Slot>,
-    /// The read may stop before the last slot once it has collected this many bytes.
+    /// The journal read may stop early once it has collected this many bytes.
     pub enough_bytes: usize,
 }
 
@@ -161,7 +161,7 @@ pub enum Deposed {
 #[derive(Clone, Debug, Default)]
 pub struct Output {
     pub records: Vec<Record>,
-    /// Messages that do not depend on the new records, and can be sent before the fsync.
+    /// Messages that do not depend on the new journal records, and can be sent before the fsync.
     pub now: Vec<Envelope>,
     /// Chosen entries in slot order, each slot exactly once, without gaps.
     pub applicable: Vec<(Slot, Value)>,
@@ -192,7 +192,7 @@ pub struct Output {
     pub notes: Vec<Note>,
 }
 
-/// A message for `to` that must not be sent until the records up to `after` are durable.
+/// A message for `to` that must not be sent until the journal records up to `after` are durable.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Withheld {
     pub(crate) after: Position,

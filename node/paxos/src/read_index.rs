@@ -103,7 +103,8 @@ impl ReadIndex {
         }
     }
 
-    /// If a quorum has confirmed the current round, ends the round and returns its reads.
+    /// If a quorum has confirmed the current round, ends the round and returns the confirmed reads,
+    /// each with the slot that must be applied first.
     pub(crate) fn take_confirmed(
         &mut self,
         configuration: &Configuration,

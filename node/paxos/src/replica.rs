@@ -66,8 +66,7 @@ pub struct PeerView {
     /// True if this node and the peer have recently exchanged heartbeats in both directions.
     pub connected: bool,
     pub round_trip_us: Option<u64>,
-    /// The first slot that the peer does not know to be chosen, according to the last message in
-    /// which it reported this.
+    /// The peer's first unchosen slot, as it last reported.
     pub first_unchosen: Slot,
     pub can_accept: bool,
 }
@@ -175,8 +174,8 @@ impl Replica {
         });
     }
 
-    /// Runs time-based work. Call this no later than the time that [`Replica::next_due_us`]
-    /// returns. Calling it every 5 ms is always sufficient.
+    /// Runs time-based work. Call this no later than [`Replica::next_due_us`]. Calling it every 5
+    /// ms is always sufficient.
     pub fn tick(&mut self, now: Now, output: &mut Output) {
         self.call(now, output, |replica| {
             replica.election.last_tick_us = now.mono_us;
@@ -283,13 +282,13 @@ impl Replica {
         self.election.health.data_bytes_max = bytes;
     }
 
-    /// Sets the maximum size of a command. See [`Replica::command_bytes_max_of_others`].
+    /// Sets the maximum size of a client command. See [`Replica::command_bytes_max_of_others`].
     pub fn set_command_bytes_max(&mut self, bytes: u64) {
         self.election.health.command_bytes_max = bytes;
     }
 
     /// Sets whether this node wants to be notified of every chosen slot immediately. Heartbeats
-    /// report this to the leader. See [`Replica::peers_that_want_reports`].
+    /// pass this request on to the leader. See [`Replica::peers_that_want_reports`].
     pub fn set_wants_reports(&mut self, wants: bool) {
         self.election.health.wants_reports = wants;
     }
@@ -300,8 +299,8 @@ impl Replica {
         self.election.health.store_lags = lags;
     }
 
-    /// Sets the resources that this process has used since it started. Call this several times per
-    /// second. A heavily loaded leader keeps its leadership even if it is slow.
+    /// Sets this process's resource usage since startup. Call this several times per second. A
+    /// heavily loaded leader keeps its leadership even if it is slow.
     pub fn set_resource_usage(&mut self, usage: ResourceUsage) {
         self.election.slowness.usage = usage;
     }
@@ -330,7 +329,7 @@ impl Replica {
         self.settings.store_version_newest
     }
 
-    /// Records the newest store version that the binary on `peer` supports, if known.
+    /// Records the newest store version that `peer`'s binary supports, if known.
     pub fn set_peer_store_version(&mut self, peer: NodeId, store_version_newest: Option<u32>) {
         self.membership.store_versions.insert(peer, store_version_newest);
     }
@@ -354,8 +353,9 @@ impl Replica {
         });
     }
 
-    /// Removes all entries below `first_kept`, which a durable snapshot must cover. Once the record
-    /// of this trim is durable, the journal may delete the segments that hold those entries.
+    /// Removes all entries below `first_kept`, which a durable snapshot must cover. Once the
+    /// `TrimmedBelow` record is durable, the journal may delete the segments that hold those
+    /// entries.
     pub fn trim(&mut self, first_kept: Slot, output: &mut Output) -> Trimmed {
         let first_unchosen = self.learner.first_unchosen;
         assert!(
@@ -415,11 +415,11 @@ impl Replica {
         })
     }
 
-    /// Returns the records that start a new journal segment: the state that must survive the
-    /// deletion of older segments. Call this before the replica produces the records that will
-    /// follow the checkpoint, because the journal fsyncs the checkpoint first. A checkpoint taken
-    /// later could contain a new configuration, and a crash could then preserve that configuration
-    /// but lose the slots below it.
+    /// Returns a checkpoint, the records that start a new journal segment: the state that must
+    /// survive the deletion of older segments. Call this before the replica produces the records
+    /// that will follow the checkpoint, because the journal fsyncs the checkpoint first. A
+    /// checkpoint taken later could contain a new configuration, and a crash could then preserve
+    /// that configuration but lose the slots below it.
     pub fn checkpoint(&self) -> Vec<Record> {
         vec![
             Record::Promised(self.acceptor.promised),

@@ -83,10 +83,10 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// True if a follower may deliver another chosen value to the event loop in the current step,
-    /// having already delivered `values` values totaling `bytes` bytes. Delivering too many in one
-    /// step would delay its heartbeats. The limit is high enough for all the values that a leader
-    /// can have in flight, and also for one full `Chosen` message.
+    /// True if a follower may deliver another chosen value to the event loop in the current call
+    /// into the replica, having already delivered `values` values totaling `bytes` bytes.
+    /// Delivering too many at once would delay its heartbeats. The limit is high enough for all the
+    /// values that a leader can have in flight, and also for one full `Chosen` message.
     pub(crate) fn may_deliver_more(&self, values: usize, bytes: usize) -> bool {
         let is_window = values < 2 * self.window_slots as usize && bytes <= self.window_bytes;
         is_window || values * Value::CHOSEN_OVERHEAD_BYTES + bytes < 2 * self.chunk_bytes
@@ -103,8 +103,8 @@ pub struct Settings {
     pub seed: u64,
     pub election: ElectionStrategy,
     pub timing: Timing,
-    /// The lease terms from this node's settings file. They apply only while the cluster
-    /// configuration has none. A length of 0 disables leases.
+    /// The lease length and clock drift from this node's settings file. They apply only while the
+    /// cluster configuration has none. A length of 0 disables leases.
     pub lease_terms: LeaseTerms,
     /// If false, this node does not use leases, and as leader it confirms reads with a quorum
     /// round.

@@ -194,7 +194,7 @@ impl Client {
     }
 
     /// Takes the open connection, or opens a new one. If that fails, the next call tries another
-    /// node. The error is a single word, such as `AUTH`.
+    /// node. The error is a one-word code, such as `AUTH`.
     pub async fn connected(&mut self) -> Result<Connection, String> {
         match self.connection.take() {
             Some(connection) if connection.is_open() => return Ok(connection),
@@ -210,12 +210,12 @@ impl Client {
         opened
     }
 
-    /// Returns a connection taken with [`Client::connected`] to the client, for reuse.
+    /// Gives back a connection that was taken with [`Client::connected`], so that it can be reused.
     pub fn put_back(&mut self, connection: Connection) {
         self.connection = Some(connection);
     }
 
-    /// Returns true if the client holds a connection that the node has closed.
+    /// Returns true if the node has closed the client's current connection.
     pub fn has_closed_connection(&self) -> bool {
         self.connection.as_ref().is_some_and(|connection| !connection.is_open())
     }

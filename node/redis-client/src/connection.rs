@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::resp::{self, InvalidReply, Reply};
 use crate::stream::{Stream, Tls};
 
-/// Memory limit for the replies to one pipeline, as a multiple of the maximum reply length.
+/// Memory limit for one pipeline's replies, as a multiple of the maximum reply length.
 const LONGEST_REPLIES_MAX: usize = 8;
 
 /// Minimum transfer rate for a long reply. Without it, a malicious node could drag out one reply
@@ -176,8 +176,8 @@ impl Connection {
         }
     }
 
-    /// Returns the next reply of a pipeline whose replies the caller retains. `kept` tracks their
-    /// total memory in bytes.
+    /// Returns the next reply in a pipeline, and adds its size to `kept`, the total bytes of
+    /// replies that the caller has retained. Fails if that total exceeds the memory limit.
     pub(crate) async fn receive_more(
         &mut self,
         kept: &mut usize,

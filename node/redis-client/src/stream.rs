@@ -23,8 +23,8 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// Performs the TLS handshake. The certificate must be valid for the host in `address`, which
-    /// is `host:port`.
+    /// Performs the TLS handshake. The certificate must be valid for the host part of `address`
+    /// (`host:port`).
     pub(crate) async fn encrypt(socket: TcpStream, address: &str, tls: &Tls) -> io::Result<Stream> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());

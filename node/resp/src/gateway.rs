@@ -74,8 +74,8 @@ pub struct ChunkId {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Chunk {
     pub id: ChunkId,
-    /// Time since the first command was originally sent. It is subtracted from the timeout of a
-    /// blocking command.
+    /// Time since the first command was originally sent. It is subtracted from a blocking command's
+    /// timeout.
     pub waited_ms: u64,
     /// The *further commands*: those that the client pipelined after the first one. See
     /// [`Chunk::push`].
@@ -249,8 +249,8 @@ impl Capabilities {
 }
 
 impl Status {
-    /// Omits the trailing fields if they are empty, which matches the encoding of releases that
-    /// predate them.
+    /// Encodes the status. Empty trailing fields are omitted, to match the releases that predate
+    /// them.
     fn encode(&self) -> Vec<u8> {
         let mut bytes = encode(self);
         if self.capabilities != Capabilities::default() {
@@ -384,7 +384,7 @@ impl Request {
         put_command(out, [NAME, &encode(self)].into_iter());
     }
 
-    /// Returns `None` if `command` is not a valid request.
+    /// Decodes a gateway request. Returns `None` if `command` is not a valid one.
     pub fn read(command: Command<'_>) -> Option<Request> {
         if command.len() != 2 || command.name() != NAME {
             return None;

@@ -3,8 +3,8 @@
 
 use crate::reply::Reply;
 
-/// Whether `pattern` matches `text`. Each byte comparison consumes one of `steps`. Returns an error
-/// reply if the steps run out.
+/// Whether `pattern` matches `text`. `steps` is a work budget that each byte comparison decrements.
+/// Returns an error reply if it runs out.
 pub fn matches(pattern: &[u8], text: &[u8], steps: &mut usize) -> Result<bool, Reply> {
     const TOO_LONG: &str = "ERR the pattern takes too long: use fewer `*`, or a longer prefix";
     // As in Redis, a pattern such as `**` does not match the empty string.
@@ -42,8 +42,8 @@ pub fn matches(pattern: &[u8], text: &[u8], steps: &mut usize) -> Result<bool, R
     }
 }
 
-/// Compares `byte` with the first element of the pattern. Returns the result, and the rest of the
-/// pattern.
+/// Compares `byte` with the pattern's first element. Returns whether it matches, and the rest of
+/// the pattern.
 fn match_element(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     match pattern {
         [] => (false, pattern),

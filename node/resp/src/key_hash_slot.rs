@@ -1,4 +1,4 @@
-//! Computes the hash slot of a key, as Redis Cluster defines it: CRC16 (XMODEM) modulo 16384.
+//! Computes a key's hash slot, as Redis Cluster defines it: CRC16 (XMODEM) modulo 16384.
 
 pub const HASH_SLOTS: u16 = 16384;
 

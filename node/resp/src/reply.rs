@@ -31,7 +31,7 @@ impl Reply {
     pub const OK: Reply = Reply::Simple(Cow::Borrowed("OK"));
     pub const SYNTAX_ERROR: Reply = Reply::Error(Cow::Borrowed("ERR syntax error"));
 
-    /// `text` must begin with an error code, as in `ERR no such key`.
+    /// Creates an error reply. `text` must begin with an error code, as in `ERR no such key`.
     pub fn error(text: impl Into<Cow<'static, str>>) -> Reply {
         Reply::Error(text.into())
     }
@@ -62,7 +62,7 @@ impl Reply {
         matches!(self, Reply::Error(_))
     }
 
-    /// Returns the first word of an error, such as `ERR` or `MOVED`.
+    /// Returns an error reply's code (its first word), such as `ERR` or `MOVED`.
     pub fn error_code(&self) -> Option<&str> {
         match self {
             Reply::Error(text) => text.split(' ').next(),

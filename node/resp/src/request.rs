@@ -39,7 +39,7 @@ impl RequestLimits {
         RequestLimits { command_bytes_max: 2 * 1024, arguments_max: 10, authenticated: false }
     }
 
-    /// Maximum length of a header, and of an inline command.
+    /// Maximum length of a header line or inline command.
     fn line_bytes_max(&self) -> usize {
         LINE_BYTES_MAX.min(self.command_bytes_max)
     }
@@ -226,8 +226,8 @@ impl RequestParser {
     /// Consumes the next bytes of an argument that arrives in pieces. Returns `None` if more are
     /// needed.
     fn continue_argument(&mut self, buffer: &[u8]) -> Option<()> {
-        /// Extra capacity for the short arguments that may follow a large value, such as the
-        /// options of `SET`.
+        /// Extra capacity for the short arguments that may follow a large value, such as `SET`'s
+        /// options.
         const OPTIONS_BYTES: usize = 1 << 10;
         if self.released_bytes >= RESERVES_AFTER_BYTES {
             self.command.reserve(self.missing_bytes + OPTIONS_BYTES);

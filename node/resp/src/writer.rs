@@ -34,7 +34,7 @@ impl ReplyWriter {
         ReplyWriter { protocol, bytes_max, ..ReplyWriter::default() }
     }
 
-    /// Starts a new reply, reusing the memory of the previous one.
+    /// Starts a new reply, reusing the previous reply's buffer.
     pub fn restart(&mut self, protocol: Protocol, bytes_max: usize) {
         self.truncate(0);
         self.protocol = protocol;
@@ -65,13 +65,13 @@ impl ReplyWriter {
         self.len_bytes <= self.bytes_max
     }
 
-    /// Returns the first word of an error, such as `ERR` or `OOM`.
+    /// Returns the error code (first word), such as `ERR` or `OOM`, if the reply is an error.
     pub fn error_code(&self) -> Option<&str> {
         let text = self.beginning().strip_prefix(b"-")?;
         str::from_utf8(text.split(|byte| b" \r".contains(byte)).next()?).ok().or(Some("ERR"))
     }
 
-    /// Whether the reply is an array that is not null.
+    /// Whether the reply is a non-null array.
     pub fn is_array(&self) -> bool {
         matches!(self.beginning(), [b'*', b'0'..=b'9', ..])
     }
@@ -123,7 +123,7 @@ impl ReplyWriter {
         self.line(b"+", text);
     }
 
-    /// `text` must begin with an error code, as in `ERR no such key`.
+    /// Writes an error reply. `text` must begin with an error code, as in `ERR no such key`.
     pub fn error(&mut self, text: &str) {
         self.line(b"-", text);
     }
@@ -239,8 +239,8 @@ impl ReplyWriter {
         self.len_bytes = position;
     }
 
-    /// Calls `write` with the limit lowered to at most `bytes_max` more bytes. If it writes more,
-    /// the caller must [truncate](Self::truncate) the excess.
+    /// Calls `write` with the reply size limit temporarily lowered to allow at most `bytes_max`
+    /// more bytes. If it writes more, the caller must [truncate](Self::truncate) the excess.
     pub fn with_room<T>(&mut self, bytes_max: usize, write: impl FnOnce(&mut Self) -> T) -> T {
         let outer_max = self.bytes_max;
         self.bytes_max = outer_max.min(self.len_bytes.saturating_add(bytes_max));
@@ -249,7 +249,8 @@ impl ReplyWriter {
         result
     }
 
-    /// Appends the reply of another writer, whose limit must be at least [`Self::room_bytes`].
+    /// Appends another writer's reply. That writer's size limit must be at least
+    /// [`Self::room_bytes`].
     pub fn append(&mut self, mut other: ReplyWriter) {
         if other.len_bytes > self.room_bytes() {
             self.len_bytes += other.len_bytes;
@@ -260,7 +261,7 @@ impl ReplyWriter {
         }
     }
 
-    /// Appends a reply that is already encoded in the protocol of this writer.
+    /// Appends a reply that is already encoded in this writer's RESP version.
     pub fn encoded(&mut self, reply: &[u8]) {
         self.put(reply);
     }

@@ -51,7 +51,7 @@ pub(crate) struct GatewayService {
     /// The pid of the old gateway process whose listening sockets this process shares. `None` once
     /// that process starts draining or exits.
     predecessor: Option<u32>,
-    /// The latest status and metrics of each other process of this gateway, by pid.
+    /// The latest status and metrics from this gateway's other processes, by pid.
     siblings: BTreeMap<u32, Report>,
     totals: watch::Sender<Totals>,
 }

@@ -36,13 +36,14 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// Returns `None` if the file does not describe a gateway or monitor.
+    /// Loads the settings file at `path`. Returns `None` if it does not describe a gateway or
+    /// monitor.
     pub fn load(path: &Path) -> Option<Runner> {
         let settings = toml::from_str(&fs::read_to_string(path).ok()?).ok()?;
         Some(Runner { settings, access_file: path.with_file_name(config::ACCESS_FILE) })
     }
 
-    /// Runs until SIGTERM. `release` is the release name of this binary.
+    /// Runs the gateway or monitor until SIGTERM. `release` is this binary's release name.
     pub fn run(&self, release: &str) -> Result<()> {
         let Runner { settings, access_file } = self;
         self.identity()?;
@@ -99,7 +100,7 @@ impl Runner {
         Ok(IDENTITY)
     }
 
-    /// Returns the `/status` response of the running process.
+    /// Returns the running process's `/status` response.
     pub fn status(&self) -> Result<String> {
         let pid = std::env::var(config::ASKED_PID_VARIABLE).ok().and_then(|it| it.parse().ok());
         let status = match (&self.settings.service, pid) {
@@ -156,8 +157,8 @@ impl Runner {
     }
 }
 
-/// All tasks run on the main thread, because a child process is killed when the thread that spawned
-/// it exits.
+/// Runs `work` on a single-threaded runtime. All tasks must stay on the main thread, because a
+/// child process is killed when the thread that spawned it exits.
 fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
 }

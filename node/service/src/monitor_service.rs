@@ -1,6 +1,6 @@
-//! The monitor service. It writes the configuration files of Prometheus, Grafana and Alertmanager,
-//! and runs whichever of these components are installed on the host. Every second, it checks that
-//! an outage would result in a notification.
+//! The monitor service. It writes the Prometheus, Grafana and Alertmanager configuration files, and
+//! runs whichever of these components are installed on the host. Every second, it checks that an
+//! outage would result in a notification.
 
 pub(crate) mod alerting;
 mod component;
@@ -85,7 +85,8 @@ impl MonitorService {
         Ok(service)
     }
 
-    /// Writes the components' files. Prometheus picks up changed target lists automatically.
+    /// Writes the monitoring components' configuration files. Prometheus picks up changed target
+    /// lists automatically.
     fn write_files(&self, access: &Access) -> Result<()> {
         let Settings { cluster, data_dir, http, .. } = &self.settings;
         let mut files = monitor::render(data_dir, &self.own.components, cluster, &access.nodes);
@@ -96,8 +97,8 @@ impl MonitorService {
             .with_context(|| format!("cannot write to {}", data_dir.display()))
     }
 
-    /// Starts any component that is not running. Returns the status fields that describe the
-    /// components.
+    /// Starts each of Prometheus, Grafana and Alertmanager that is installed but not running.
+    /// Returns the status fields that describe the components.
     async fn keep_components_running(&mut self, access: &Access) -> Status {
         let mut status = Status::default();
         // Rewrite the Alertmanager configuration on every poll, because the secrets file can change
@@ -235,7 +236,7 @@ impl Service for MonitorService {
     }
 }
 
-/// Fetches `path` from one of the monitor's components. Returns `None` unless the status is 200.
+/// Fetches `path` from one of the monitor's components. Returns `None` unless the HTTP status is 200.
 async fn read_local(listen: SocketAddr, path: &str) -> Option<String> {
     let response =
         http::get(&monitor::local(listen).to_string(), path, RESPONSE_TIMEOUT).await.ok()?;

@@ -40,9 +40,10 @@ pub(crate) trait Service {
         }
         Ok(())
     }
-    /// Shares the status with sibling processes.
+    /// Shares the status with the gateway's other processes.
     fn publish(&self, _: Status) {}
-    /// Starts draining. The agent requests this with SIGUSR1.
+    /// Stops accepting clients but keeps serving existing ones. The host agent requests this with
+    /// SIGUSR1.
     fn drain(&mut self) {}
 }
 
@@ -58,8 +59,8 @@ pub(crate) fn read_access(path: &Path) -> Result<Access> {
         .with_context(|| format!("cannot read {}; run `paxosctl up` to rewrite it", path.display()))
 }
 
-/// Runs the main loop until SIGTERM, or until the service stops. `access` is what the service was
-/// started with.
+/// Runs the main loop until SIGTERM, or until the service stops. `access` holds the `access.toml`
+/// settings that the service started with.
 pub(crate) async fn run<S: Service>(
     mut service: S,
     settings: &Settings,

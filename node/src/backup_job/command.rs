@@ -18,15 +18,13 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use crate::status::backup_files::Environment;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Of the command's output, only this many bytes from the start and this many from the end are
-/// retained.
+/// How many bytes are kept from each end of the backup command's output.
 const KEPT_BYTES: usize = 128 << 10;
-/// A failure report shows this many characters from the start of the command's output, and this
-/// many from its end. The start matters because a command may print the cause before a long stack
-/// trace.
+/// A failure report shows this many characters from each end of the backup command's output. The
+/// start matters because a command may print the cause before a long stack trace.
 const REPORTED_CHARACTERS: usize = 300;
-/// Shorter environment values, such as `1` or `s3`, are not redacted in reports. They are not
-/// secrets, and replacing them would garble other words.
+/// Shorter environment variable values, such as `1` or `s3`, are not redacted in failure reports.
+/// They are not secrets, and replacing them would garble other words.
 const SECRET_BYTES_MIN: usize = 4;
 
 pub(super) struct Sender {
@@ -37,15 +35,15 @@ pub(super) struct Sender {
     pub(super) timeout: Duration,
 }
 
-/// Returns the command's timeout: ten minutes, plus one second per MiB of the backup.
+/// Returns the backup command's timeout: ten minutes, plus one second per MiB of the backup.
 pub(super) fn time_limit(bytes: u64) -> Duration {
     Duration::from_secs(600 + (bytes >> 20))
 }
 
 impl Sender {
-    /// Runs the command and checks that it read the whole snapshot. On timeout the command is left
-    /// running, and the host agent kills it together with its children. If those processes were
-    /// killed one by one, the last stage of a pipeline could see EOF and store an incomplete
+    /// Runs the backup command and checks that it read the whole snapshot. On timeout the command
+    /// is left running, and the host agent kills it together with its children. If those processes
+    /// were killed one by one, the last stage of a pipeline could see EOF and store an incomplete
     /// backup.
     pub(super) fn send(&self, mut snapshot: &File, bytes: u64) -> Result<(), Failure> {
         let executable = self.argv.first().map_or("", String::as_str);
@@ -90,7 +88,8 @@ impl Sender {
         Ok((command.spawn()?, reader))
     }
 
-    /// Returns the command's exit status (`None` on timeout) and its output.
+    /// Waits for the backup command, and returns its exit status (`None` on timeout) and its
+    /// output.
     fn wait(
         &self,
         mut child: Child,
@@ -111,8 +110,8 @@ impl Sender {
         }
     }
 
-    /// Returns the start and the end of the output as one line, with the value of each environment
-    /// variable replaced by `$NAME`.
+    /// Returns the start and end of the command's output as one line, with each environment
+    /// variable's value replaced by `$NAME`.
     fn excerpt_without_secrets(&self, output: &[u8]) -> String {
         let mut text = String::from_utf8_lossy(output).into_owned();
         let mut secrets = Vec::new();

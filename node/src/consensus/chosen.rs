@@ -65,7 +65,7 @@ impl UnsupportedStoreVersion {
     }
 }
 
-/// The state of the log after the slots delivered to the data thread so far.
+/// The log's state as of the last slot delivered to the data thread.
 #[derive(Debug)]
 pub(super) struct ChosenLog {
     /// The first slot not yet delivered.
@@ -73,7 +73,7 @@ pub(super) struct ChosenLog {
     /// The configuration in effect at `next`. The replica may already know a newer one.
     pub(super) configuration: Configuration,
     pub(super) order: Order,
-    /// The log time of the last non-void entry.
+    /// The log time of the last entry that took effect.
     pub(super) time: LogTime,
     /// The size in bytes of each slot that is delivered but not yet applied.
     unapplied: VecDeque<(Slot, u64)>,
@@ -140,10 +140,10 @@ impl Consensus {
         unsupported.is_none()
     }
 
-    /// Whether the chosen slots that the store has not applied yet total at least `window_bytes`.
-    /// The leader proposes no batches while its own store lags like this, or while the nodes whose
-    /// stores keep up do not form a quorum. Acceptors reply as fast as their disks allow, so
-    /// unapplied slots could otherwise exhaust memory.
+    /// Whether the store's backlog of chosen but unapplied slots has reached `window_bytes`. The
+    /// leader proposes no batches while its own store lags like this, or while too few stores keep
+    /// up to form a quorum. Acceptors reply as fast as their disks allow, so the backlog could
+    /// otherwise exhaust memory.
     pub(crate) fn store_lags(&self) -> bool {
         self.log.unapplied_bytes >= self.behaviour.window_bytes
     }
@@ -209,7 +209,8 @@ impl Consensus {
         self.log.configuration = configuration;
     }
 
-    /// Decides which of an entry's batches are executed. Returns `None` if the whole entry is void.
+    /// Decides which of an entry's batches are executed. Returns `None` if the whole entry has no
+    /// effect because it came from a superseded leader.
     fn valid_entry(&mut self, now: Now, slot: Slot, payload: &Bytes) -> Option<ValidEntry> {
         let entry = Entry::read(payload)
             .unwrap_or_else(|error| panic!("slot {slot} cannot be applied: {error}"));

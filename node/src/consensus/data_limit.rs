@@ -47,7 +47,7 @@ impl Consensus {
         configured.into_iter().chain(self.data_limit.by_memory_left).min().map(|bytes| bytes.max(1))
     }
 
-    /// The limit at which writes are rejected: the lowest among all connected nodes.
+    /// The data size limit at which writes are rejected: the lowest among all connected nodes.
     pub fn lowest_bytes_max(&self) -> Option<u64> {
         self.own_bytes_max().into_iter().chain(self.data_limit.of_others).min()
     }
@@ -77,7 +77,7 @@ impl Consensus {
     }
 
     /// Whether this node rejects its clients' writes that would increase the data size. If only the
-    /// leader's disk is full, such writes are held for the next leader instead, because a leader
+    /// leader's disk is full, such writes are queued for the next leader instead, because a leader
     /// that cannot accept entries always steps down.
     pub(super) fn rejects_growth(&self) -> bool {
         let waits = rule!(WritesWaitForSuccessorWithSpace, self.data_limit.quorum_has_space);
@@ -89,7 +89,7 @@ impl Consensus {
         self.replica.peer_views(now).iter().any(|peer| Some(peer.node) == leader && peer.can_accept)
     }
 
-    /// Refreshes the limits and the disk-full state of all nodes. Called on every tick.
+    /// Refreshes the cluster-wide data size limit and disk-full state. Called on every tick.
     pub(super) fn update_data_limit(&mut self, now: Now) {
         self.replica.set_data_bytes_max(self.own_bytes_max().unwrap_or(0));
         self.data_limit.of_others = self.replica.data_bytes_max_of_others(now);

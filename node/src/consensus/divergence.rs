@@ -67,8 +67,8 @@ pub struct DivergenceCheck {
     peers: BTreeMap<NodeId, VecDeque<State>>,
     /// The first slot whose periodic hash has not been sent to the peers yet.
     unsent: Slot,
-    /// Slots whose hashes must be sent soon, in addition to the periodic ones. Once sent, they move
-    /// to `sent`.
+    /// Slots whose state hashes must be sent soon, in addition to the periodic ones. Once sent,
+    /// they move to `sent`.
     wanted: BTreeSet<Slot>,
     sent: BTreeSet<Slot>,
     /// The last slot that this node asked its peers to confirm.
@@ -76,8 +76,8 @@ pub struct DivergenceCheck {
     /// Divergent slots before this one are already counted in `mismatches`.
     uncounted: Slot,
     mismatches: u64,
-    /// The latest slot for which a majority has the same hash as this node. Those members also
-    /// agree on all earlier slots.
+    /// The latest slot for which a majority has the same state hash as this node. Those members
+    /// also agree on all earlier slots.
     confirmed_slot: Slot,
     /// Peers whose state differed at the last comparison.
     disagreeing_peers: BTreeSet<NodeId>,
@@ -118,7 +118,7 @@ impl DivergenceCheck {
         self.own_at(self.confirmed_slot)
     }
 
-    /// Number of slots for which another node reported a different hash.
+    /// Number of slots for which another node reported a different state hash.
     pub fn mismatches(&self) -> u64 {
         self.mismatches
     }
@@ -135,7 +135,7 @@ impl DivergenceCheck {
         self.disagreeing_peers.contains(&peer)
     }
 
-    /// Whether `peer` reported the same hash as this node for this node's latest slot.
+    /// Whether `peer`'s state hash for this node's latest slot matches this node's.
     pub fn shares_newest_state(&self, peer: NodeId) -> bool {
         let both = self.newest_own().zip(self.peers.get(&peer));
         both.is_some_and(|(own, heard)| heard.contains(&own))
@@ -154,7 +154,7 @@ impl DivergenceCheck {
         rule!(DivergenceWithoutMajorityStopsNodes, is_over).then_some(divergence)
     }
 
-    /// Returns the hashes that must be sent to the peers now, and marks them as sent.
+    /// Returns the state hashes that must be sent to the peers now, and marks them as sent.
     pub fn take_unsent(&mut self) -> Vec<State> {
         let wanted = std::mem::take(&mut self.wanted);
         let mut unsent: Vec<State> = wanted.iter().filter_map(|slot| self.own_at(*slot)).collect();
@@ -178,14 +178,14 @@ impl DivergenceCheck {
         !self.wanted.is_empty()
     }
 
-    /// Marks the latest hash and all periodic hashes as unsent. Called when a peer connects.
+    /// Marks the latest state hash and all periodic hashes as unsent. Called when a peer connects.
     pub fn resend_all(&mut self) {
         self.unsent = Slot(0);
         self.sent.clear();
         self.wanted.extend(self.newest_own().map(|(slot, _)| slot));
     }
 
-    /// Forgets the hashes of a peer that restarted, because its state may have changed.
+    /// Forgets a restarted peer's state hashes, because its state may have changed.
     pub fn forget(&mut self, peer: NodeId) {
         if rule!(HashesOfPreviousProcessAreDiscarded, true) {
             self.peers.remove(&peer);
@@ -195,7 +195,7 @@ impl DivergenceCheck {
         }
     }
 
-    /// Records hashes received from a peer.
+    /// Records state hashes received from a peer.
     pub fn receive(&mut self, from: NodeId, states: Vec<State>) {
         let heard = self.peers.entry(from).or_default();
         for state in states {
@@ -264,8 +264,8 @@ impl DivergenceCheck {
         found
     }
 
-    /// Groups the members by their hash for each slot from `confirmed_slot` onward, and for the
-    /// latest slot of a lagging peer. Skips slots for which this node has no hash.
+    /// Groups the members by their state hash for each slot from `confirmed_slot` onward, and for
+    /// the latest slot of a lagging peer. Skips slots for which this node has no hash.
     fn groups(&self, me: NodeId, members: &[NodeId]) -> BTreeMap<Slot, Groups> {
         let mut groups = BTreeMap::new();
         for (peer, states) in self.peers.iter().filter(|(peer, _)| members.contains(peer)) {
@@ -281,7 +281,7 @@ impl DivergenceCheck {
         groups
     }
 
-    /// Returns each member's latest slot with a known hash.
+    /// Returns each member's latest slot with a known state hash.
     fn newest(&self, me: NodeId, members: &[NodeId]) -> Vec<(NodeId, Slot)> {
         let heard = self.peers.iter().filter(|(peer, _)| members.contains(peer));
         let heard = heard.map(|(peer, states)| (*peer, states.iter().map(|(slot, _)| *slot).max()));
@@ -304,8 +304,8 @@ impl Consensus {
         }
     }
 
-    /// Compares all hashes again, because this node may have applied more slots since the last
-    /// comparison. Returns the hashes that must be sent to the peers now.
+    /// Compares all state hashes again, because this node may have applied more slots since the
+    /// last comparison. Returns the hashes that must be sent to the peers now.
     pub fn take_unsent_states(&mut self) -> Vec<State> {
         self.evaluate_states();
         if self.replay.has_passed() { self.divergence.take_unsent() } else { Vec::new() }

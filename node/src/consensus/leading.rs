@@ -115,8 +115,8 @@ impl Consensus {
         };
         let Some(count) = self.next_batch_count(now) else { return false };
         // When disks are full, reject individual commands rather than whole batches. Dropping a
-        // batch would leave a gap that voids all later batches from the same node, so not even a
-        // `DEL` could free space.
+        // batch would leave a gap that invalidates all later batches from the same node, so not
+        // even a `DEL` could free space.
         let rejects = rule!(FullLeaderRejectsCommands, self.is_full());
         let batches = self.leading.waiting.drain(..count);
         let batches: Vec<Batch> =
@@ -159,9 +159,9 @@ impl Consensus {
         (is_due && self.replica.has_room_for(HEAD_LEN + bytes)).then_some(count)
     }
 
-    /// Adds the leader's clock to the replies to followers' read index requests, because a follower
-    /// needs it to decide which keys have expired. Also schedules a notification to each such
-    /// follower that the slot at the index is chosen.
+    /// Adds the leader's clock reading to each read index reply, because the follower needs it to
+    /// decide which keys have expired. Also schedules a notification to tell that follower that the
+    /// slot at the read index is chosen.
     pub(super) fn complete_read_indexes(&mut self, now: Now, sends: &mut [Envelope]) {
         for Envelope { to, message, .. } in sends {
             if let Message::ReadFrom { slot: Some(_), clock_ms, .. } = message {
@@ -171,7 +171,7 @@ impl Consensus {
         }
     }
 
-    /// Tells the followers that have waiting clients which slots are chosen.
+    /// Sends the latest chosen slot to followers that have waiting clients.
     pub(super) fn report_chosen(&mut self, sends: &mut Vec<Envelope>) {
         for peer in std::mem::take(&mut self.leading.to_report) {
             self.replica.report_chosen(peer, &mut self.output);

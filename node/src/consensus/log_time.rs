@@ -35,7 +35,7 @@ pub(super) struct LogTimeTracker {
     pub(super) quorum_clock: Now,
     /// The last known log time, taken from a chosen entry or reported by a peer.
     measured: Option<LogTimeSample>,
-    /// Ballot of the leader whose entry set `measured`. `None` if a peer reported that time.
+    /// Ballot of the leader whose log entry set `measured`. `None` if a peer reported that time.
     measured_under: Option<Ballot>,
     /// When this node last heard from a leader.
     leader_seen_us: u64,

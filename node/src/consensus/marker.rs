@@ -1,5 +1,6 @@
-//! A *marker* is a journal group that summarizes all earlier records. If those records are corrupt,
-//! the node can still work out at startup which votes it may have forgotten (`loading/repair.rs`).
+//! A *marker* is a group of journal records that summarizes all earlier records. If those records
+//! are corrupt, the node can still work out at startup which votes it may have forgotten
+//! (`loading/repair.rs`).
 //!
 //! A marker consists of a checkpoint's records, what the node knows about its peers' disks, and two
 //! slots. The slots are stored as an empty [`Record::ChosenRange`], which release 0.1 ignores. The
@@ -10,8 +11,8 @@ use rules::rule;
 
 use super::{Consensus, Effects};
 
-/// Maximum delay between a record and the marker that covers it. If a record that is not yet
-/// covered gets corrupted, an operator must intervene.
+/// Maximum delay between a journal record and the marker (summary record) that covers it. If a
+/// record is corrupted before it is covered, an operator must intervene.
 pub const MARKER_WITHIN_US: u64 = 1_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,13 +47,13 @@ impl Marker {
 }
 
 impl Consensus {
-    /// Requests a marker in the next iteration.
+    /// Requests a marker (a summary of the journal) in the next iteration.
     pub fn want_marker(&mut self) {
         self.marker_due_us = Some(0);
     }
 
-    /// Adds a marker to `effects` if one is due. Does nothing if the disk is full, because the
-    /// remaining space is reserved for commands that delete data.
+    /// Adds a marker (a summary of the journal) to `effects` if one is due. Does nothing if the
+    /// disk is full, because the remaining space is reserved for commands that delete data.
     pub(super) fn record_marker(&mut self, now: Now, effects: &mut Effects) {
         if effects.has_records() {
             self.marker_due_us.get_or_insert(now.mono_us + MARKER_WITHIN_US);

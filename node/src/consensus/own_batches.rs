@@ -123,10 +123,10 @@ impl Consensus {
         self.output.now.push(Envelope { from, to: leader.node, message });
     }
 
-    /// Schedules a resend if a message may have been lost, and abandons the batches when their wait
-    /// times out. The timeout runs only while this node is paused or has no contact with a live
-    /// leader, so a leader that is merely slow never causes an unknown outcome. Called on every
-    /// tick.
+    /// Schedules a resend of this node's batches if a message may have been lost, and abandons the
+    /// batches if waiting for their outcome times out. The timeout runs only while this node is
+    /// paused or has no contact with a live leader, so a leader that is merely slow never causes an
+    /// unknown outcome. Called on every tick.
     pub(super) fn check_own_batches(&mut self, now: Now) {
         let (own, leads) = (&mut self.own, self.replica.leading().is_some());
         let sent_bytes: u64 = own.sent.iter().map(|sent| sent.batch.bytes.len() as u64).sum();

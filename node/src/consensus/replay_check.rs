@@ -21,7 +21,7 @@ use crate::exchange::State;
 /// How long a confirmed state hash may wait to be written together with other journal records,
 /// which saves a separate fsync.
 pub const RECORD_WAIT_US: u64 = 250_000;
-/// Maximum number of hashes that one replay checks. They take 2 MiB of memory.
+/// Maximum number of state hashes that one replay checks. They take 2 MiB of memory.
 const EXPECTED_MAX: usize = 1 << 16;
 
 /// A replay produced a state that differs from the one recorded in the journal. The node must stop.
@@ -41,12 +41,12 @@ pub struct ReplayMismatch {
 
 #[derive(Debug, Default)]
 pub struct ReplayCheck {
-    /// Recorded hashes that the store has not reproduced yet, ordered by slot.
+    /// Recorded state hashes that the store has not reproduced yet, ordered by slot.
     expected: VecDeque<State>,
     failure: Option<ReplayMismatch>,
-    /// The latest slot whose hash is in the journal.
+    /// The latest slot whose state hash is in the journal.
     recorded: Slot,
-    /// When the node first had a confirmed hash that is newer than the last one in the journal.
+    /// Since when a confirmed state hash has been waiting to be written to the journal.
     waits_since_us: Option<u64>,
 }
 
@@ -78,7 +78,7 @@ impl ReplayCheck {
         }
     }
 
-    /// Whether the store has reproduced all recorded hashes. Never true after a mismatch.
+    /// Whether the store has reproduced all recorded state hashes. Never true after a mismatch.
     pub fn has_passed(&self) -> bool {
         required!(UncheckedStateIsNotUsed, self.expected.is_empty())
     }

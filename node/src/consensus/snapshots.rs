@@ -2,7 +2,7 @@
 //!
 //! The old store is dropped first, because memory may not suffice for both. If the node crashes in
 //! between, it restarts from the snapshot file. While it has no store, the node still votes, but it
-//! applies nothing, does not lead, and holds its clients' requests.
+//! applies nothing, does not lead, and queues its clients' requests.
 
 use config::Behaviour;
 use paxos::{Configuration, NodeId, Now, Record, Slot, Trimmed, Value};

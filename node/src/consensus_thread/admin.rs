@@ -70,7 +70,7 @@ pub(crate) fn try_again(error: impl Into<String>) -> anyhow::Error {
 }
 
 /// Listens on the admin socket in `data_dir`. Call this only while holding the journal lock;
-/// otherwise it could replace the socket of a running node.
+/// otherwise it could replace a running node's socket.
 pub fn serve(data_dir: &Path, requests: mpsc::Sender<AdminRequest>) -> Result<()> {
     let path = data_dir.join(ADMIN_SOCKET);
     let shown = path.display();
@@ -223,7 +223,8 @@ impl ConsensusThread {
         Ok(())
     }
 
-    /// Returns the reply, or `None` if it will be sent later through a clone of `reply`.
+    /// Executes an admin request. Returns the reply, or `None` if it will be sent later through a
+    /// clone of `reply`.
     fn execute(&mut self, now: Now, request: Request, reply: &Reply) -> Result<Option<Value>> {
         Ok(Some(match request {
             Request::Status => json!(self.status(now)),
@@ -302,7 +303,7 @@ fn users_control_request(request: UsersRequest, reply: Reply) -> ControlRequest 
     ControlRequest::Users(request, response)
 }
 
-/// Validates a change to a user.
+/// Validates an admin request to change a Redis user, and converts it for the data thread.
 fn user_change(revision: u64, name: &str, edit: Edit) -> Result<UsersRequest> {
     let change = match edit {
         Edit::Add { digest: hex, rules: text } => {

@@ -11,7 +11,7 @@ use crate::peers::VotingState;
 
 #[derive(Default)]
 pub(super) struct SyncedJournal {
-    /// The journal position last reported to the consensus side as durable.
+    /// The journal position last reported to the consensus logic as durable.
     position: Position,
     /// The voting state to report to the peers next, and the journal position that must be fsynced
     /// before it may be sent.

@@ -14,7 +14,7 @@ pub struct ClusterStats {
     leader_changes: LeaderChanges,
     /// Sends each new value of `leader_changes` to the thread that writes it to disk.
     file: Option<Sender<LeaderChanges>>,
-    /// The last leader that reported its largest follower lag, and that lag in slots.
+    /// The most recently reported maximum follower lag in slots, and the leader that reported it.
     lag_slots: Option<(NodeId, u64)>,
     sent: Stats,
     repeat_at_us: u64,

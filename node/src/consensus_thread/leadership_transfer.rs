@@ -38,8 +38,8 @@ impl ConsensusThread {
         Ok(())
     }
 
-    /// After `REPLY_TIMEOUT_US`, tells the administrator that the transfer has not succeeded yet.
-    /// Call this on every tick.
+    /// After `REPLY_TIMEOUT_US`, tells the administrator that the leadership transfer has not
+    /// succeeded yet. Call this on every tick.
     pub(super) fn tick_requested_transfer(&mut self, now: Now) {
         let Some(transfer) = &self.requested_transfer else { return };
         if now.mono_us.saturating_sub(transfer.begun_us) > REPLY_TIMEOUT_US {

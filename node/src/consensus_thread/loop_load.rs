@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use api::status::LoopLoad;
 
-/// Shorter waits are not counted. They occur even on an idle machine, because a thread takes time
-/// to wake up.
+/// Shorter waits for a CPU are not counted. They occur even on an idle machine, because a thread
+/// takes time to wake up.
 const WAIT_US_MIN: u64 = 1_000;
 const SAMPLE_US: u64 = 1_000_000;
 /// The load is averaged over roughly this many seconds. No load is reported until half that time
@@ -24,7 +24,7 @@ pub(super) struct WorkClock {
 }
 
 impl WorkClock {
-    /// Returns the CPU time of an iteration that just took `took_us`.
+    /// Returns the CPU time used by an event-loop iteration that has just finished after `took_us`.
     pub(super) fn worked_us(&mut self, took_us: u64, cpu_us: impl FnOnce() -> u64) -> u64 {
         if self.since_us + took_us < WAIT_US_MIN {
             self.since_us += took_us;

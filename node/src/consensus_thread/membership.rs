@@ -49,7 +49,7 @@ pub struct Membership {
     /// configuration changes that address. Non-members are dropped once this node has joined and
     /// has a leader.
     pub introduced: BTreeMap<NodeId, Member>,
-    /// Number of the last configuration for which differences from `node.toml` were logged.
+    /// Number of the last configuration whose differences from `node.toml` were logged.
     logged_for: Option<u32>,
     /// The store version at the first slot. A new member may replay the log from there.
     first_store_version: u32,
@@ -338,9 +338,9 @@ impl ConsensusThread {
     }
 }
 
-/// Whether the address that peers have for this node (`known`) differs from its listen address
-/// (`own`). Compares only the ports, because `known` may be a host name or a router's address. If
-/// `own` is a loopback address, compares the hosts too.
+/// Whether this node's advertised address (`known`) differs from its listen address (`own`).
+/// Compares only the ports, because `known` may be a host name or a router's address. If `own` is a
+/// loopback address, compares the hosts too.
 fn is_different_address(own: SocketAddr, known: &str) -> bool {
     let (host, port) = split_address(known);
     let is_other_host = host.parse::<IpAddr>().is_ok_and(|host| host != own.ip());

@@ -48,7 +48,7 @@ pub struct NodeShutdown {
     pub(super) removed_by: Option<u32>,
     /// When the node started closing client connections.
     closing_since_us: Option<u64>,
-    /// The last slot in the log at the moment when all client connections had closed.
+    /// The log's last slot at the time the last client connection closed.
     last_slot: Option<Slot>,
 }
 
@@ -236,7 +236,7 @@ impl ConsensusThread {
         Ok(())
     }
 
-    /// Returns the name of a member that this node rejected for having a stale disk.
+    /// Returns the name of a member that this node rejected because of a stale disk.
     fn peer_with_stale_disk(&self) -> Option<String> {
         let is_copy = |id: &&NodeId| {
             matches!(self.connections.disk_rejection(**id), Some((_, Some(StaleDisk::Peer))))

@@ -96,7 +96,7 @@ const PRECISION: u64 = 50;
 /// from the process start.
 #[derive(Default)]
 pub(super) struct ChosenHistory {
-    /// Each sample is a time in microseconds and the highest slot chosen at that time.
+    /// Each sample is a time in microseconds and the highest chosen slot at that time.
     samples: Vec<(u64, u64)>,
 }
 

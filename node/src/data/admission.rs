@@ -15,9 +15,9 @@ use crate::log::batch::{BATCH_BYTES_MAX, Mode};
 const BATCHED_READ_STEPS_MAX: usize = 1_024;
 
 impl Data {
-    /// Decides whether to admit the write encoded in `parts`. `Ok(true)` means that the write may
-    /// grow the data set, so the leader must still reject it if disks become full. `Err` names the
-    /// limit that the write exceeds.
+    /// Decides whether to admit the write whose encoding is split across `parts`. `Ok(true)` means
+    /// that the write may grow the data set, so the leader must still reject it if disks become
+    /// full. `Err` names the limit that the write exceeds.
     pub(super) fn admit(
         &self,
         growth: Growth,
@@ -27,8 +27,8 @@ impl Data {
         let may_grow = growth.produces || growth.publishes || growth.runs_script;
         let may_consume = growth.consumes || growth.runs_script;
         if may_grow && self.consensus_status.disks_are_full {
-            // Treat a long request as a producer, because it would exhaust the journal's reserved
-            // space.
+            // Treat a long request like one that grows the data set, because it would exhaust the
+            // journal's reserved space.
             let is_long = parts.iter().map(|part| part.len()).sum::<usize>() > BATCH_BYTES_MAX;
             let is_producer = !may_consume
                 || is_long
@@ -43,8 +43,8 @@ impl Data {
         Ok(may_grow)
     }
 
-    /// Estimates a read's cost by running it on the current data. Returns its step count and reply
-    /// length, or `None` if it is too expensive for a batch.
+    /// Estimates a read's cost by running it on the current data. Returns its cost in steps (units
+    /// of work) and its reply length, or `None` if it is too expensive for a batch.
     pub(super) fn estimate_read(&self, mode: Mode, command: Command<'_>) -> Option<(usize, usize)> {
         let reply = &mut *self.estimate_reply.borrow_mut();
         reply.restart(mode.protocol, LONG_REPLY_BYTES);

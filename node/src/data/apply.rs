@@ -185,7 +185,7 @@ impl Data {
         }
     }
 
-    /// Performs the local action that one apply step calls for.
+    /// Performs this node's follow-up to one result from the store, such as sending the reply.
     fn handle_applied(&mut self, current: &mut CurrentCommand, applied: Applied<'_>, log: CallLog) {
         let id = current.id();
         match applied {
@@ -247,8 +247,8 @@ impl Data {
             }
             Applied::DeclinedChunk => self.clients.decline_chunk(id),
             Applied::VoidChunk(first) => {
-                // If the voided chunk was a pop, count it as its node's round-robin turn, so that
-                // other nodes do not wait for it.
+                // If the chunk was voided (skipped) and began with a pop, still count it as its
+                // node's round-robin turn, so that other nodes do not wait for it.
                 self.record_for_fairness(current, first, usize::MAX);
                 self.clients.complete_with_end(id);
             }
@@ -256,7 +256,7 @@ impl Data {
             Applied::Part(PartOutcome::Complete(write)) => {
                 self.apply_command(current, Command::decode(&write))
             }
-            // Only the last part of a long write carries the client's request.
+            // Only the last part of a split write carries the client's request.
             Applied::Part(PartOutcome::Lost) if id != NO_CLIENT => {
                 self.clients.statistics.count_rejection(Limit::Memory);
                 self.clients.complete(id, &current.rejection(PARTS_ARE_LOST));
@@ -274,8 +274,7 @@ impl Data {
         }
     }
 
-    /// Records a write for blocking-pop fairness, and updates the state of the connection that sent
-    /// it.
+    /// Records a write for blocking-pop fairness, and updates the sender's connection state.
     fn note_write(&mut self, current: &CurrentCommand, command: Command<'_>) {
         self.record_for_fairness(current, command, self.reply.len_bytes());
         let Some(client) = self.clients.table.get_mut(current.id().client_id) else { return };
@@ -363,8 +362,8 @@ impl Data {
         }
     }
 
-    /// Queues a postponed write (one that ran out of steps and was rolled back) for a dry run. Its
-    /// commands are restored from the log entry, which has the only remaining copy.
+    /// Queues a postponed write (one that exceeded its work budget and was rolled back) for a dry
+    /// run. Its commands are restored from the log entry, which has the only remaining copy.
     fn postpone(&mut self, current: &mut CurrentCommand, command: Command<'_>, seed: u64) {
         let Some(BatchedRequest { id, kind }) = current.request.take() else { return };
         let request = match kind {

@@ -44,7 +44,7 @@ impl Background {
     }
 
     /// Starts the oldest task that is eligible for a thread, and returns it. At most `reads_max`
-    /// non-script reads run at a time.
+    /// non-script reads run concurrently.
     pub(super) fn begin(&mut self, reads_max: usize) -> Option<Ticket> {
         if self.running.len() >= THREADS_MAX {
             return None;

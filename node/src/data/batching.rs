@@ -13,8 +13,8 @@ use super::clients::{ClientId, Exec, OwnedCommand, RequestId, Resume};
 use crate::exchange::{ToConsensus, UsersReply};
 use crate::log::batch::{BatchBuilder, Mode};
 
-/// A batch is full once applying it takes this many [steps](store::STEP_BYTES), about one
-/// millisecond. This bounds how long one client's pipeline can delay the others.
+/// A batch is full once applying it takes this many [steps](store::STEP_BYTES) (units of work),
+/// about one millisecond. This bounds how long one client's pipeline can delay the others.
 pub(super) const STEPS_MAX: usize = 2 * 1024;
 /// A batch with this many commands is sent without waiting for more. With larger batches, the nodes
 /// would work one after another instead of in parallel.
@@ -75,7 +75,7 @@ struct Contents {
     requests: Vec<BatchedRequest>,
     /// How many commands the batch's chunks contain in addition to their first commands.
     further_count: usize,
-    /// Total steps of all requests, to the extent that they are known in advance.
+    /// Total cost of all requests in steps (units of work), as far as it is known in advance.
     steps: usize,
     /// Total size of the large writes.
     large_bytes: usize,
@@ -99,7 +99,7 @@ pub(super) struct Batches {
     long_write: Option<LongWrite>,
     /// Sent batches that have not been executed yet, oldest first.
     sent: VecDeque<Contents>,
-    /// Once the batches contain this many bytes of large writes, further large writes are held.
+    /// Once the batches contain this many bytes of large writes, further large writes must wait.
     /// This bounds the delay for small writes, which have to wait behind them in the log. The limit
     /// grows as long as large writes complete quickly, so it stays low only on a slow link.
     large_bytes_max: usize,
@@ -128,13 +128,14 @@ impl Batches {
         self.open.requests.push(BatchedRequest { id, kind });
     }
 
-    /// Accounts for the commands that follow the first one in the chunk that was just added.
+    /// Adds the count and cost of the last chunk's remaining commands (all but its first) to the
+    /// open batch's totals.
     pub(super) fn add_further(&mut self, count: usize, steps: usize) {
         self.open.further_count += count;
         self.open.steps += steps;
     }
 
-    /// Charges additional steps for the request that was just added.
+    /// Adds `steps` units of work to the open batch's cost, for the request that was just added.
     pub(super) fn add_steps(&mut self, steps: usize) {
         self.open.steps += steps;
     }
@@ -264,15 +265,15 @@ impl Batches {
 
     /// Empties the open batch, and returns its requests.
     pub(super) fn remove_open(&mut self) -> Vec<BatchedRequest> {
-        // The open batch may contain parts of a long write, so that write has to start over.
+        // The open batch may contain parts of a split write, so that write has to start over.
         self.long_write = None;
         self.commands = BatchBuilder::default();
         std::mem::take(&mut self.open).requests
     }
 }
 
-/// Returns the steps charged for a command's arguments alone. Batches are limited in steps, so this
-/// also bounds the memory of the reads in a batch.
+/// Returns the cost of a command's arguments alone, in steps (units of work). Each batch has a step
+/// budget, so this cost also bounds the memory used by a batch's reads.
 pub(super) fn argument_steps(word_count: usize, bytes: usize) -> usize {
     word_count + bytes / store::STEP_BYTES
 }

@@ -57,7 +57,7 @@ pub(super) enum Attempt {
     /// A linearizable read must first check whether its keys are empty.
     CheckKeys,
     Sleep,
-    /// It is held, because older waiters get the elements first.
+    /// It waits, because older waiters get the elements first.
     Yield,
 }
 
@@ -92,7 +92,7 @@ impl Blocking {
         self.waiters.is_cause(id)
     }
 
-    /// Returns the time of the next timeout or alarm.
+    /// Returns when the next command timeout or wake-up timer expires.
     pub(super) fn next_due_us(&self) -> u64 {
         let deadline_us = self.waiters.first_deadline().map_or(u64::MAX, |(at_us, _)| at_us);
         deadline_us.min(self.alarms.next_due_us().unwrap_or(u64::MAX))
@@ -112,8 +112,8 @@ impl Blocking {
         self.waiters.check_invariants(clients);
     }
 
-    /// Adds the request for a blocking command. A `timeout_ms` of 0 means no timeout. Returns
-    /// `None` if the command is rejected or its connection is gone.
+    /// Registers a blocking command as a pending request. A `timeout_ms` of 0 means no timeout.
+    /// Returns `None` if the command is rejected or its connection is gone.
     pub(super) fn add_request(
         &mut self,
         clients: &mut Clients,
@@ -175,8 +175,8 @@ impl Blocking {
             (true, true) => Attempt::Sleep,
             (true, false) => Attempt::CheckKeys,
             (false, _) if waiter.command.spec.is_read() => Attempt::CheckKeys,
-            // Hold the pop instead of putting it to sleep. A sleeping pop could time out although
-            // its key was never empty.
+            // Queue the pop for a retry instead of putting it to sleep. A sleeping pop could time
+            // out although its key was never empty.
             (false, _)
                 if rule!(
                     NewPopYieldsToOlderWaiters,
@@ -189,9 +189,9 @@ impl Blocking {
         }
     }
 
-    /// Adds a blocking command to the wait queues of its keys, and returns the command to use for
-    /// later attempts. Call this when the command is served as a confirmed read, or when it was
-    /// applied and found no element.
+    /// Adds a blocking command to its keys' wait queues, and returns the command to use for later
+    /// attempts. Call this when the command is served as a confirmed read, or when it was applied
+    /// and found no element.
     pub(super) fn join_queues(&mut self, store: &Store, id: RequestId) -> Option<&OwnedCommand> {
         if !self.waiters.get(id)?.is_in_queues() {
             self.waiters.enqueue(id.client_id, store);
@@ -213,8 +213,8 @@ impl Blocking {
             return clients.restart(id, ClientRequest::Command(waiter.command.clone()));
         }
         match store.announcement(call, log_ms) {
-            // Skip the announcement if disks are full, because idle consumers must not exhaust the
-            // journal's reserved space.
+            // Skip the stream consumer's announcement (a log write) if disks are full, because idle
+            // consumers must not exhaust the journal's reserved space.
             Some(command) if !disks_are_full => {
                 clients.restart(id, ClientRequest::Command(OwnedCommand::new(call.spec, command)));
             }
@@ -287,8 +287,9 @@ impl Blocking {
         self.touched_keys.extend(changed.ids().chain(all).map(|key| (key, cause)));
     }
 
-    /// Call this for each applied command. It takes only the length of the reply, because the reply
-    /// itself is discarded if the command came from `other_node`.
+    /// Updates the round-robin state between nodes. Call this for each applied command. It takes
+    /// only the reply's length, because the reply itself is discarded if the command came from
+    /// `other_node`.
     pub(super) fn record_for_fairness(
         &mut self,
         store: &Store,
@@ -324,7 +325,8 @@ impl Blocking {
         }
     }
 
-    /// Call this when a snapshot has replaced the store.
+    /// Marks every key with waiters for a recheck. Call this when a snapshot has replaced the
+    /// store.
     pub(super) fn recheck_all_keys(&mut self) {
         let keys = rule!(KeysAreCheckedAfterSnapshot, self.waiters.all_keys());
         self.touched_keys.extend(keys.into_iter().map(|key| (key, None)));

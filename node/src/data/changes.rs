@@ -10,7 +10,8 @@ use super::Data;
 use super::clients::{ClientId, RequestId};
 
 impl Data {
-    /// Call this after each write in a log entry, once its reply is queued.
+    /// Notifies blocked, tracking and subscribed clients of a write's effects. Call this after each
+    /// write in a log entry, once its reply is queued.
     pub(super) fn propagate_changes(&mut self, client: Option<ClientId>) {
         self.note_changed_keys(client);
         self.pubsub.deliver(&mut self.clients.table, &mut self.store);
@@ -41,7 +42,8 @@ impl Data {
         }
     }
 
-    /// Returns how many expired keys and fields the store has removed since the last call.
+    /// Adds the keys and fields that have expired since the last call to the statistics, and
+    /// returns their total.
     pub(super) fn count_expired_keys(&mut self) -> u64 {
         let count = self.store.take_expired_count();
         self.clients.statistics.activity.totals.expired_keys += count;

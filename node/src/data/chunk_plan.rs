@@ -44,8 +44,9 @@ pub(super) struct FirstCommand<'a> {
 }
 
 impl Data {
-    /// Plans the chunk that starts with `first`. A write that is split into parts is alone in its
-    /// chunk, so each part gets the same plan.
+    /// Plans which of a gateway's pipelined commands join `first` in its chunk (one log command). A
+    /// write that is split across batches is alone in its chunk, so each of its parts gets the same
+    /// plan.
     pub(super) fn plan_chunk(
         &self,
         id: RequestId,
@@ -132,7 +133,8 @@ impl Data {
         (logged, further)
     }
 
-    /// Returns `None` if the chunk must end before this block.
+    /// Estimates the cost of a block (a command or a complete transaction). Returns `None` if the
+    /// chunk must end before this block.
     fn cost_of(&self, mode: Mode, block: &Block<'_>, is_shared: bool) -> Option<Cost> {
         let command = block.logged();
         let steps = argument_steps(command.len(), command.encoded().len());

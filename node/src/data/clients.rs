@@ -1,5 +1,5 @@
-//! This node's clients. For each connection, this module keeps the held requests and the replies,
-//! in request order. The rules are:
+//! This node's clients. For each connection, this module keeps the *held* requests (those queued
+//! until they can run) and the replies, in request order. The rules are:
 //! - Replies are sent in request order (PITFALLS 36).
 //! - If a request is held, all later requests on its connection are held too (PITFALLS 110).
 //! - If a request is rejected because it waited too long, the requests held behind it are rejected
@@ -78,12 +78,11 @@ pub struct Client {
     /// Identities that this connection previously authenticated as. Their requests and
     /// subscriptions may outlive an `AUTH`.
     previous_user_ids: Vec<UserId>,
-    /// The command that is deferred until this node has an up-to-date copy of the users
-    /// (`data/users.rs`).
+    /// The command that is deferred until this node has up-to-date user accounts (`data/users.rs`).
     deferred: Option<CommandBuf>,
     chunk: Option<UpstreamChunk>,
-    /// The range of commands, within the chunk being settled, whose replies the gateway has
-    /// requested.
+    /// Indexes of the commands whose replies the gateway has requested, within the chunk being
+    /// settled.
     pub(super) settled_indexes: Option<std::ops::Range<usize>>,
     postponement: Option<(Sequence, Postponement)>,
     /// Random seed of the long write that ended the previous chunk. The next chunk starts with that
@@ -196,8 +195,8 @@ impl Client {
 pub struct Clients {
     pub table: ClientTable,
     pub statistics: Statistics,
-    /// Connections with held requests, in retry order. A connection stays here until its next
-    /// retry, even if its held requests have been rejected in the meantime.
+    /// Connections with held (waiting) requests, in retry order. A connection stays here until its
+    /// next retry, even if its held requests have been rejected in the meantime.
     holding: VecDeque<ClientId>,
     /// See [`Clients::take_completed_exclusive`].
     completed_exclusive: Vec<ClientId>,
@@ -209,7 +208,8 @@ impl Clients {
         self.statistics.activity.set_time(now.wall_ms);
     }
 
-    /// Records statistics for the commands of a client's request, after their final execution.
+    /// Records command statistics for a client's request. If the request is retried, call this only
+    /// for the last attempt.
     pub(super) fn executed(&mut self, id: ClientId, log: CallLog) {
         if let Some(limit) = log.rejection() {
             self.statistics.count_rejection(limit);
@@ -368,7 +368,7 @@ impl Clients {
         self.table.note_activity(id.client_id);
     }
 
-    /// Sets a request's current `stage` and the expected size of the values in its reply.
+    /// Sets a request's current `stage` and the expected size of its reply values.
     pub fn set_stage(&mut self, id: RequestId, stage: Stage, reply_bytes: usize) {
         self.table.update(id.client_id, |client| client.set_stage(id.sequence, stage, reply_bytes));
     }

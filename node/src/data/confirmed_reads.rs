@@ -1,7 +1,7 @@
 //! Serves confirmed reads (`reads.rs`) from the store. Connections are served round-robin, and each
 //! connection's reads in order. If a client does not read its replies, its remaining reads wait. A
-//! read that takes many steps or has a long reply is aborted and rerun by another thread on a copy
-//! of the store.
+//! read that takes a lot of work or has a long reply is aborted and rerun by another thread on a
+//! copy of the store.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -26,12 +26,13 @@ const QUANTUM_BYTES: usize = 64 << 10;
 /// Each step (unit of work) of a read is charged to the iteration's budget as this many reply
 /// bytes.
 const STEP_REPLY_BYTES: usize = 128;
-/// A read is long if it takes more steps than this, or if its reply exceeds `SHORT_BYTES_MAX`.
+/// A read is long if it takes more steps (units of work) than this, or if its reply exceeds
+/// `SHORT_BYTES_MAX`.
 const SHORT_STEPS_MAX: usize = store::CHUNK_LIMITS.read_steps_max;
 const SHORT_BYTES_MAX: usize = 2 << 20;
 
 impl Data {
-    /// Turns all reads back into held requests, to be routed again or rejected.
+    /// Returns all reads to their connections' wait queues, to be routed again or rejected.
     pub(super) fn restart_reads(&mut self) {
         self.background.cancel(|ticket| ticket.kind != TaskKind::DryRun);
         let reads = self.reads.take_all();
@@ -43,7 +44,7 @@ impl Data {
         self.hold_reads(reads);
     }
 
-    /// Holds reads for a retry, which is safe because they change no data.
+    /// Requeues reads for a retry, which is safe because they change no data.
     fn hold_reads(&mut self, reads: impl Iterator<Item = WaitingRead>) {
         let mut reads = Vec::from_iter(reads);
         // Sort newest first, so that each request is inserted at the front of its queue, which is
@@ -66,7 +67,7 @@ impl Data {
         *bytes_left < bytes_before
     }
 
-    /// Serves the reads of one connection, until its turn ends or its next read has to wait.
+    /// Serves one connection's reads until its turn ends or its next read has to wait.
     fn serve_connection(&mut self, mut reads: VecDeque<WaitingRead>, bytes_left: &mut usize) {
         let mut quantum_bytes = QUANTUM_BYTES;
         while let Some(mut read) = reads.pop_front() {
@@ -125,8 +126,8 @@ impl Data {
         Reading { clock_ms: clock_ms.max(self.store.time_ms()), seed: self.random.next_u64() }
     }
 
-    /// Serves a read, unless it turns out to be too long for the data thread. Returns the steps it
-    /// took, including those charged for the reply.
+    /// Serves a read, unless it turns out to be too long for the data thread. Returns its cost in
+    /// steps (units of work), including the cost of the reply.
     fn serve_read(&mut self, read: &WaitingRead, mode: Mode) -> Result<usize, Unfinished> {
         let reading = self.reading(read.clock_ms);
         let Some(call) = read.command.as_ref().map(OwnedCommand::call) else {
@@ -178,7 +179,7 @@ impl Data {
         Ok(steps)
     }
 
-    /// Replies to a read that saw the state after all slots before `below`.
+    /// Replies to a read that was executed on the state after all slots before `below`.
     pub(super) fn reply_to_read(
         &mut self,
         read: &WaitingRead,

@@ -1,4 +1,5 @@
-//! Sends a request along its [`Route`], or holds it. New requests and retries take the same path.
+//! Sends a request along its [`Route`], or holds it (queues it until it can run). New requests and
+//! retries take the same path.
 
 use rules::rule;
 use store::apply::SessionAction;
@@ -52,7 +53,7 @@ impl Data {
         }
     }
 
-    /// Like [`Data::begin`], but copies the command only if it is held.
+    /// Like [`Data::begin`], but copies the command only if it has to be queued.
     pub(super) fn begin_command(&mut self, id: RequestId, call: Call<'_>) {
         let dispatched = self.dispatch(id, |data, client| {
             client.check_order(id.sequence)?;
@@ -65,7 +66,7 @@ impl Data {
         }
     }
 
-    /// Dispatches or holds a new request.
+    /// Dispatches a new request, or queues it if it cannot run yet.
     pub(super) fn begin(&mut self, id: RequestId, request: ClientRequest) {
         let mut held = HeldRequest { id, request, counted: None };
         if self.attempt(&mut held).is_err() {
@@ -73,7 +74,8 @@ impl Data {
         }
     }
 
-    /// Dispatches a request that is not in any queue. On error, the caller must hold it.
+    /// Tries to dispatch a request that is not in any queue. On error, the caller must queue it for
+    /// a retry.
     pub(super) fn attempt(&mut self, held: &mut HeldRequest) -> Result<(), Hold> {
         self.collect_watches(held);
         let (id, request) = (held.id, &mut held.request);

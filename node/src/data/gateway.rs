@@ -23,8 +23,7 @@ const INVALID: &str = "ERR GATEWAY is only for `paxosctl gateway`";
 /// uses several times its encoded length in memory.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// The fields of the status reported to gateways, other than those that come from the consensus
-/// side.
+/// The status fields reported to gateways, except those that come from the consensus thread.
 #[derive(Clone, Debug, Default)]
 pub struct Profile {
     pub cluster_uuid: String,

@@ -1,5 +1,5 @@
-//! Retries held requests, and rejects those that cannot be executed in time. When a request is
-//! rejected, so are the requests held behind it.
+//! Retries *held* requests (those queued until they can run), and rejects those that cannot be
+//! executed in time. When a request is rejected, so are the requests queued behind it.
 
 use paxos::Now;
 use store::UsersError;
@@ -12,7 +12,7 @@ use super::hold::Hold;
 use super::route::{Route, unconfirmed_hold_reason};
 
 impl Data {
-    /// Routes the held requests again, one connection at a time.
+    /// Retries the held (waiting) requests, one connection at a time.
     pub(super) fn retry_held(&mut self) {
         for _ in 0..self.clients.holding_count() {
             if self.batches.is_full() {
@@ -38,22 +38,22 @@ impl Data {
         self.reject_connections(|data, first| data.overdue_reason(now, first));
     }
 
-    /// Returns the hold reason if the request is overdue. Routes the request again, because the
-    /// reason may have changed since the last retry.
+    /// If a queued request is overdue, returns why it is still waiting. Routes the request again,
+    /// because the reason may have changed since the last retry.
     fn overdue_reason(&mut self, now: Now, held: &mut HeldRequest) -> Option<Hold> {
         self.collect_watches(held);
         let (client, hold_us) =
             (self.clients.table.get(held.id.client_id)?, self.behaviour.hold_ms * 1_000);
         let arrived_us = client.pending_request(held.id.sequence).arrived_us;
         // Skip the routing if possible: no request is overdue before `hold_us` has passed, whatever
-        // its hold reason.
+        // it is waiting for.
         if now.mono_us < arrived_us + hold_us {
             return None;
         }
         let reason = match self.route(held.id, client, &mut held.request) {
             Err(reason) => reason,
-            // The read is routable, so it is still held either because the leader did not confirm
-            // it in time, or because the batch was full and it was not retried.
+            // The read is routable, so it is still waiting either because the leader did not
+            // confirm it in time, or because the batch was full and it was not retried.
             Ok(Route::Read(_)) => match unconfirmed_hold_reason(held.id, client) {
                 Hold::NoLeader if self.batches.is_full() => Hold::FullBatch,
                 reason => reason,
@@ -64,8 +64,8 @@ impl Data {
         (reason.deadline_us(arrived_us, self.served_us, hold_us)? <= now.mono_us).then_some(reason)
     }
 
-    /// Rejects all held requests of a connection if `reason_for` returns a reason for the first
-    /// one. Skips connections whose earlier requests are still executing.
+    /// Rejects all of a connection's held (waiting) requests if `reason_for` returns a reason for
+    /// the first one. Skips connections whose earlier requests are still executing.
     fn reject_connections(
         &mut self,
         reason_for: impl Fn(&mut Data, &mut HeldRequest) -> Option<Hold>,
@@ -87,7 +87,7 @@ impl Data {
         }
     }
 
-    /// Rejects a held request with `reply`, which states that it was not executed.
+    /// Rejects a held (waiting) request with `reply`, which states that it was not executed.
     fn reject_held(&mut self, held: &HeldRequest, reply: &Reply) {
         let HeldRequest { id, request, .. } = held;
         if self.blocking.sleep_instead_of_rejecting(&mut self.clients, &self.store, *id) {
@@ -160,7 +160,8 @@ impl Data {
         self.reject_batched(requests);
     }
 
-    /// Rejects requests that are guaranteed not to be executed, and the requests held behind them.
+    /// Rejects requests that are guaranteed not to be executed, and the requests queued behind
+    /// them.
     fn reject_batched(&mut self, requests: Vec<BatchedRequest>) {
         let reply = Hold::NoLeader.rejection(self.consensus_status.service);
         for request in requests {

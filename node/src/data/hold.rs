@@ -1,5 +1,5 @@
-//! The reasons for holding a request. The reason determines the deadline, the error and the metrics
-//! label.
+//! Why a request is *held* (queued until it can run). The reason determines the deadline, the error
+//! and the metrics label.
 
 use store::resp::Reply;
 
@@ -9,7 +9,7 @@ use crate::exchange::Service;
 pub enum Hold {
     /// This node cannot serve, or its leader is not responding.
     NoLeader,
-    /// An earlier request on the connection is held, or must complete first.
+    /// An earlier request on the connection is still waiting, or must complete first.
     EarlierRequest,
     /// An earlier read on the connection must not see this write.
     EarlierRead,
@@ -83,7 +83,7 @@ impl Hold {
         }
     }
 
-    /// Returns the error for a request that is rejected while held for this reason.
+    /// Returns the error for a request that is rejected while waiting for this reason.
     pub(super) fn rejection(self, service: Service) -> Reply {
         const OVERLOADED: &str = "TRYAGAIN The cluster is overloaded, the command was not executed";
         let why = match service.not_ready_reason() {

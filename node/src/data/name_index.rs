@@ -10,7 +10,7 @@ use super::clients::ClientId;
 
 pub(super) type Name = Arc<[u8]>;
 
-/// A set of *entries*, each of which is a pair of a client and a name.
+/// A set of *entries*, each a (client, name) pair.
 #[derive(Debug, Default)]
 pub(super) struct NameIndex {
     by_name: BTreeMap<Name, BTreeSet<ClientId>>,
@@ -114,7 +114,7 @@ impl NameIndex {
         self.remove_from_name(id, name);
     }
 
-    /// Removes all entries of a client, and returns their names.
+    /// Removes all of a client's entries, and returns their names.
     pub(super) fn remove_client(&mut self, id: ClientId) -> BTreeSet<Name> {
         let names = self.by_client.remove(&id).unwrap_or_default().names;
         for name in &names {

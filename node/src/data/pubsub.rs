@@ -39,8 +39,8 @@ use crate::log::batch::Mode;
 /// per lease period.
 const RENEWAL_US: u64 = SubscriberUpdate::LEASE_MS * 1_000 / 3;
 const LEASE_EXPIRED: &str = "the cluster has not heard from this node for too long";
-/// Maximum length of an update to the subscriber counts. Updates are not split into parts, so each
-/// must fit in one log entry.
+/// Maximum length of a subscriber-count update. Updates are never split, so each must fit in one
+/// log entry.
 const UPDATE_BYTES_MAX: usize = crate::wire::VALUE_BYTES_MAX / 2;
 
 #[derive(Debug, Default)]
@@ -117,9 +117,9 @@ impl PubSub {
         (subscribers.clients().len(), subscribers.name_counts())
     }
 
-    /// Handles a command such as `SUBSCRIBE` by adding an update of the subscriber counts to the
-    /// open batch. Replies immediately if no update is needed or allowed. `bytes_max` limits the
-    /// memory used by the client's subscriptions.
+    /// Handles a command such as `SUBSCRIBE` by adding a subscriber-count update to the open batch.
+    /// Replies immediately if no update is needed or allowed. `bytes_max` limits the memory used by
+    /// the client's subscriptions.
     pub(super) fn request(
         &mut self,
         clients: &mut Clients,
@@ -204,8 +204,8 @@ impl PubSub {
         self.last_update_us = clients.now_us;
     }
 
-    /// Proposes an update that removes the subscriptions that ended without an unsubscribe command,
-    /// and renews the lease.
+    /// Proposes a subscriber-count update that renews this node's lease and removes subscriptions
+    /// that ended without an unsubscribe command.
     pub(super) fn propose_node_update(&mut self, clients: &ClientTable, batches: &mut Batches) {
         let is_old = clients.now_us >= self.last_update_us + RENEWAL_US;
         let is_due = self.has_stale_counts
@@ -223,8 +223,9 @@ impl PubSub {
         self.log_update(clients, batches, NO_CLIENT, &update, UpdateCause::Node);
     }
 
-    /// Call this when the store has applied an update of the subscriber counts. `request` is `None`
-    /// if the update was proposed by another node, or by this node before it restarted.
+    /// Completes the request behind a subscriber-count update, once the store has applied that
+    /// update. `request` is `None` if the update was proposed by another node, or by this node
+    /// before it restarted.
     pub(super) fn finish_update(
         &mut self,
         clients: &mut Clients,
@@ -327,7 +328,8 @@ impl PubSub {
         self.count_subscriptions(clients, id);
     }
 
-    /// Call this for an update that will not be applied on this node.
+    /// Disconnects all subscribers because a subscriber-count update will not be applied on this
+    /// node. Ignores updates from earlier epochs.
     pub(super) fn abandon_update(&mut self, clients: &mut ClientTable, update: &Update) {
         if rule!(LostUpdateClosesSubscribers, update.epoch == self.epoch) {
             self.close_subscribers(clients, "this node could not reach a leader");
@@ -357,7 +359,8 @@ impl PubSub {
         }
     }
 
-    /// `text` is `<master name> <old host> <old port> <new host> <new port>`.
+    /// Sends Sentinel's `+switch-master` message. `text` is
+    /// `<master name> <old host> <old port> <new host> <new port>`.
     pub(super) fn announce_master(&self, clients: &mut ClientTable, text: &str) {
         let message = sentinel::switch_master(text);
         self.subscribers.deliver(&message, None, clients);
@@ -400,15 +403,15 @@ impl PubSub {
         }
     }
 
-    /// Call this after each slot. It delivers all remaining messages, because a message carried
-    /// over to the next slot would be missing from a snapshot.
+    /// Delivers all remaining messages. Call this after each slot, because a message carried over
+    /// to the next slot would be missing from a snapshot.
     pub(super) fn end_slot(&mut self, clients: &mut ClientTable, store: &mut Store, slot: Slot) {
         self.deliver(clients, store);
         self.ring.begin_slot(slot.next());
     }
 
-    /// Call this when the store has been replaced by a snapshot that covers the slots before
-    /// `below`.
+    /// Discards the retained messages. Call this when the store has been replaced by a snapshot
+    /// that covers the slots before `below`.
     pub(super) fn skip_to(&mut self, below: Slot) {
         self.ring.begin_slot(below);
         rule!(SnapshotIsGap, self.ring.clear());

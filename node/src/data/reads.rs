@@ -43,7 +43,7 @@ impl PendingReads {
         self.in_rounds.keys().next().map_or(self.last_round, |oldest| oldest - 1)
     }
 
-    /// Removes the reads of a closed connection. This can leave a round without reads.
+    /// Removes a closed connection's reads. This can leave a confirmation round without reads.
     pub(super) fn forget(&mut self, id: ClientId) {
         for reads in self.in_rounds.values_mut().chain([&mut self.waiting]) {
             reads.retain(|read| read.id.client_id != id);
@@ -88,8 +88,7 @@ impl PendingReads {
         });
     }
 
-    /// Whether all unconfirmed reads are barriers, which only wait for an up-to-date copy of the
-    /// users.
+    /// Whether all unconfirmed reads are barriers, which only wait for up-to-date user accounts.
     pub(super) fn are_only_barriers(&self) -> bool {
         self.waiting.iter().all(|read| read.command.is_none())
     }
@@ -97,8 +96,8 @@ impl PendingReads {
     /// Confirms the waiting reads using the lease, or else starts a new round for all of them and
     /// returns its number.
     ///
-    /// `now` is later than the arrival of the reads. If the lease is valid at that time, no newer
-    /// leader can have chosen a value before they arrived (PITFALLS 29).
+    /// `now` is later than the reads' arrival. If the lease is valid at that time, no newer leader
+    /// can have chosen a value before they arrived (PITFALLS 29).
     pub(super) fn confirm_waiting(&mut self, now: Now, lease: Option<Lease>) -> Option<u64> {
         for read in &mut self.waiting {
             read.accepted_us = now.mono_us;

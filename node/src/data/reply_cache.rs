@@ -60,7 +60,7 @@ impl CacheEntry {
     }
 }
 
-/// The replies of the chunk being applied.
+/// The replies to the gateway chunk being applied.
 pub(super) struct ChunkReplies {
     head: ChunkHead,
     short: Vec<u8>,
@@ -102,8 +102,8 @@ impl ReplyCache {
     }
 
     /// Returns the size limit for one chunk's frames, which is also the size that an eviction
-    /// reduces the cache to. The largest value fits, because it uses at most a quarter of the
-    /// client memory limit.
+    /// reduces the cache to. Even the largest stored value fits, because it uses at most a quarter
+    /// of the client memory limit.
     fn bytes_max(&self, memory: &MemoryLimit) -> usize {
         self.unused_bytes.saturating_add(memory.bytes_max() / 3)
     }
@@ -134,7 +134,7 @@ impl ReplyCache {
         Some(pieces)
     }
 
-    /// Replaces a session's frames. Call [`ReplyCache::limit`] afterward.
+    /// Replaces a session's cached reply frames. Call [`ReplyCache::limit`] afterward.
     pub(super) fn insert(&mut self, replies: ChunkReplies, memory: &MemoryLimit) {
         let id = replies.head.id;
         assert!(
@@ -162,7 +162,8 @@ impl ReplyCache {
         }
     }
 
-    /// Call this on each tick while the node is serving.
+    /// Expires old replies and enforces the size limit. Call this on each tick while the node is
+    /// serving.
     pub(super) fn tick(&mut self, now_us: u64, memory: &mut MemoryLimit) {
         if now_us >= self.next_second_us {
             self.next_second_us = now_us + 1_000_000;

@@ -37,7 +37,8 @@ impl Data {
         self.process(now, id, command, rule!(RejectionWaitsForCurrentUsers, true))
     }
 
-    /// Like [`Data::command`], for a command that was deferred until the users were up to date.
+    /// Like [`Data::command`], for a command that was deferred until this node's user accounts were
+    /// up to date.
     pub fn resume(&mut self, now: Now, deferred: &Deferred) -> Option<&'static Spec> {
         let (id, command) = (deferred.id, deferred.command.as_command());
         if let Some(failure) = &deferred.failure {

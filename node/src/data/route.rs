@@ -63,7 +63,7 @@ pub(super) enum Route<'a> {
     Reject(Limit, Reply),
 }
 
-/// A route, or the reason for holding the request. If several reasons apply, this is the one with
+/// A route, or the reason why the request must wait. If several reasons apply, this is the one with
 /// the latest deadline.
 pub(super) type Routed<'a> = Result<Route<'a>, Hold>;
 
@@ -72,7 +72,7 @@ fn hold_if(condition: bool, reason: Hold) -> Result<(), Hold> {
 }
 
 impl Data {
-    /// Routes a new request, or a held one that the caller has removed from its queue.
+    /// Routes a new request, or a held (waiting) one that the caller has removed from its queue.
     pub(super) fn route<'a>(
         &self,
         id: RequestId,
@@ -110,7 +110,7 @@ impl Data {
         }
     }
 
-    /// Call [`Client::check_order`] first.
+    /// Routes a single Redis command. Call [`Client::check_order`] first.
     pub(super) fn route_command<'a>(
         &self,
         id: RequestId,
@@ -272,8 +272,8 @@ impl Data {
     }
 }
 
-/// Returns the hold reason for a read that no leader has confirmed. The cause may be the client's
-/// unread replies rather than a missing leader.
+/// Returns why an unconfirmed read is still waiting. The cause may be the client's unread replies
+/// rather than a missing leader.
 pub(super) fn unconfirmed_hold_reason(id: RequestId, client: &Client) -> Hold {
     if client.has_room_for_reply(id.sequence) { Hold::NoLeader } else { Hold::UnreadReplies }
 }

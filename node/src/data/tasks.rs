@@ -16,7 +16,7 @@ pub struct BackgroundTask(Ticket, Work);
 pub struct FinishedTask(Ticket, Outcome);
 
 enum Outcome {
-    /// The read saw the state after all slots before the given one.
+    /// The read was executed on the state after all slots before the given one.
     Read(Slot, Result<ReplyWriter, PastDeadline>, Box<CallLog>),
     DryRun(Result<u64, Limit>),
 }
@@ -62,7 +62,8 @@ impl Data {
         }))
     }
 
-    /// Returns `None` if there is no memory for the reply. The read then waits for the next tick.
+    /// Prepares a long read to run on a copy of the store. Returns `None` if there is no memory for
+    /// the reply. The read then waits for the next tick.
     fn prepare_read(&mut self, Ticket { id, cancel, .. }: &Ticket) -> Option<Work> {
         if !self.clients.table.admit_long_reply(*id) {
             let reads = self.reads.confirmed.remove(id.client_id);

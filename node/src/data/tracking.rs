@@ -79,7 +79,8 @@ impl Trackers {
         }
     }
 
-    /// Call this when a connection's [`Tracking`] may have changed, or the connection was removed.
+    /// Registers or unregisters a tracking client. Call this when a connection's [`Tracking`] may
+    /// have changed, or the connection was removed.
     pub(super) fn update(&mut self, clients: &mut ClientTable, id: ClientId) {
         match tracking_of(clients, id).map(|tracking| tracking.prefixes.clone()) {
             Some(prefixes) => {
@@ -127,9 +128,9 @@ impl Trackers {
         clients.update(id, |client| client.tracked_bytes = bytes);
     }
 
-    /// Call this right after a reply, with the keys that its client may cache. If the store has
-    /// changed since the read, `old` holds the current store and the first slot that the read did
-    /// not see.
+    /// Starts tracking the keys that a client has read and may cache. Call this right after the
+    /// reply. If the store has changed since the read, `old` holds the current store and the first
+    /// slot that the read did not see.
     pub(super) fn track(
         &mut self,
         clients: &mut ClientTable,
@@ -201,7 +202,8 @@ impl Trackers {
         }
     }
 
-    /// The `skipped` client keeps tracking the key, because it may cache the value that it wrote.
+    /// Sends an invalidation to each client that tracks this key. The `skipped` client gets none
+    /// and keeps tracking the key, because it may cache the value that it wrote.
     fn invalidate_key(
         &mut self,
         clients: &mut ClientTable,

@@ -23,12 +23,13 @@ use super::clients::{Client, ClientId, NO_CLIENT, RequestId};
 use crate::exchange::UsersReply;
 use crate::log::batch::Mode;
 
-/// A command that was deferred until the users were up to date, and can now continue. Pass it to
-/// [`Data::resume`] before reading from its connection again.
+/// A command that was deferred until this node's user accounts were up to date, and can now
+/// continue. Pass it to [`Data::resume`] before reading from its connection again.
 pub struct Deferred {
     pub id: ClientId,
     pub command: CommandBuf,
-    /// The error for the client if the node could not confirm that its users are up to date.
+    /// The error for the client if the node could not confirm that its user accounts are up to
+    /// date.
     pub(super) failure: Option<Reply>,
 }
 
@@ -53,8 +54,8 @@ impl Data {
         );
     }
 
-    /// Call this when the store has applied an operator's request. `request` is `None` if it was
-    /// proposed by another node, or by this node before it restarted.
+    /// Replies to an operator's user management request once the store has applied it. `request` is
+    /// `None` if it was proposed by another node, or by this node before it restarted.
     pub(super) fn finish_users_request(
         &mut self,
         outcome: Result<(), UsersError>,
@@ -77,8 +78,8 @@ impl Data {
         counts
     }
 
-    /// Adopts the store's users, and closes the connections affected by any change. Call this when
-    /// the users may have changed.
+    /// Copies the user accounts from the store, and closes the connections affected by any change.
+    /// Call this whenever the accounts may have changed.
     pub(super) fn adopt_users(&mut self) {
         let previous = std::mem::replace(&mut self.users, Arc::clone(self.store.users()));
         let must_close =

@@ -523,7 +523,7 @@ impl DataThread {
     }
 
     /// Closes a connection immediately, without waiting for its replies to be read. Otherwise its
-    /// held requests could be executed at any later time, whenever the client resumes reading.
+    /// queued requests could be executed at any later time, whenever the client resumes reading.
     pub(super) fn kill(&mut self, id: ClientId) {
         self.data.clients.table.dismiss_now(id);
         self.flush_replies(id);

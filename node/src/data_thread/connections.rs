@@ -172,8 +172,8 @@ impl Connections {
         });
     }
 
-    /// The log line omits the user name, because a client may have sent its password in that
-    /// position.
+    /// Logs a failed authentication. The line omits the user name, because a client may have sent
+    /// its password in that position.
     pub(super) fn log_failed_auth(&self, id: ClientId) {
         let Some(socket) = self.sockets.get(&id) else { return };
         self.auth_log_limiter.log(socket.address.to_string(), |more| {
@@ -181,7 +181,8 @@ impl Connections {
         });
     }
 
-    /// Call this when a client authenticates, and when it logs out with `RESET`.
+    /// Applies or lifts the limits for unauthenticated clients. Call this when a client
+    /// authenticates, and when it logs out with `RESET`.
     pub(super) fn set_unauthenticated(&mut self, id: ClientId, is_unauthenticated: bool) {
         if is_unauthenticated {
             self.make_room(None);

@@ -8,8 +8,8 @@ use paxos::{Ballot, NodeId, Record, Slot, Value};
 pub(super) enum Evidence {
     /// A node accepted the value in this ballot. It may or may not be chosen.
     Accepted(Ballot),
-    /// The value is chosen, but its record comes from a corrupt journal. The corrupt part may have
-    /// held a new configuration.
+    /// The value is chosen, but its record comes from a corrupt journal. The corrupt region may
+    /// have contained a new configuration.
     Salvaged(AcceptedIn),
     /// The value is chosen.
     Chosen,

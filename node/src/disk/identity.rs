@@ -49,7 +49,7 @@ const ALLOWED_NAMES: [&str; 2] = ["trace", super::ADMIN_SOCKET];
 const ALLOWED_PREFIXES: [&str; 2] = [super::BACKUP_PREFIX, super::SET_ASIDE_PREFIX];
 const ALLOWED_SUFFIXES: [&str; 4] = [".toml", ".log", ".pid", ".out"];
 
-/// The identity of one node, including its private key.
+/// A node's identity, including its private key.
 #[derive(Debug)]
 pub struct Identity {
     pub cluster: ClusterUuid,
@@ -82,7 +82,7 @@ pub struct Process {
     pub starts: u64,
     /// Random number that distinguishes this process from one running on a copy of the directory.
     pub nonce: u64,
-    /// The nonces of the node's previous runs, newest first. Unused entries are 0.
+    /// Nonces from the node's previous runs, newest first. Unused entries are 0.
     pub previous: [u64; PREVIOUS_COUNT],
 }
 

@@ -1,4 +1,4 @@
-//! The file that holds the error that the node last exited with. It is removed once the node starts
+//! The file that stores the node's last exit error. It is removed once the node starts
 //! successfully.
 
 use std::fs;

@@ -1,4 +1,4 @@
-//! The file that holds the number of leader changes, so that the metric survives a restart. Only
+//! The file that stores the leader change count, so that the metric survives a restart. Only
 //! monitoring needs it, so it is not fsynced. Without a valid file, a node gets the number from its
 //! peers.
 
@@ -13,15 +13,16 @@ use crate::wire::LeaderChanges;
 
 const NAME: &str = "leader_changes";
 
-/// Returns the stored count, or 0 if the file is missing, corrupt or from another cluster.
+/// Returns the stored leader change count, or 0 if the file is missing, corrupt or from another
+/// cluster.
 pub fn read(data_dir: &Path, cluster_uuid: &str) -> LeaderChanges {
     let bytes = fs::read(data_dir.join(NAME)).unwrap_or_default();
     let (changes, _checksum): (LeaderChanges, u32) = borsh::from_slice(&bytes).unwrap_or_default();
     if bytes == encode(changes, cluster_uuid) { changes } else { LeaderChanges::default() }
 }
 
-/// Starts a thread that writes each count it receives, so that an election never waits for this
-/// file.
+/// Starts a thread that writes each leader change count it receives, so that an election never
+/// waits for this file.
 pub fn start_writer(data_dir: &Path, cluster_uuid: String) -> io::Result<Sender<LeaderChanges>> {
     let (sender, received) = mpsc::channel();
     let held = HeldDir::open(data_dir)?;
@@ -48,8 +49,8 @@ fn write(data_dir: &Path, cluster_uuid: &str, changes: LeaderChanges) -> io::Res
     file.set_len(bytes.len() as u64)
 }
 
-/// Encodes the count with a checksum. The checksum also covers the cluster id, because a count from
-/// another cluster would spread to all peers permanently.
+/// Encodes the leader change count with a checksum. The checksum also covers the cluster id,
+/// because a count from another cluster would spread to all peers permanently.
 fn encode(changes: LeaderChanges, cluster_uuid: &str) -> Vec<u8> {
     let checked = borsh::to_vec(&(changes, cluster_uuid)).expect("writing to a Vec cannot fail");
     borsh::to_vec(&(changes, crc32fast::hash(&checked))).expect("writing to a Vec cannot fail")

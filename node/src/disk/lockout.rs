@@ -16,9 +16,9 @@ use crate::os::binary::RELEASE;
 
 const TOMBSTONE: SmallFile = SmallFile { name: "tombstone", version: 2 };
 const DIVERGED: SmallFile = SmallFile { name: "outvoted", version: 1 };
-/// The fence reuses the file name of `DIVERGED` with a higher version. After a rollback, release
-/// 0.2 would ignore a file with a new name, but an unknown version of this file makes it refuse to
-/// start.
+/// The file that marks a node as fenced reuses `DIVERGED`'s file name, with a higher version. After
+/// a rollback, release 0.2 would ignore a file with a new name, but an unknown version of this file
+/// makes it refuse to start.
 const FENCED: SmallFile = SmallFile { version: 2, ..DIVERGED };
 
 /// Why a node stops or refuses to start.
@@ -53,8 +53,8 @@ pub enum LockoutError {
     Disputed { name: String, data_dir: PathBuf, contradiction: String },
 }
 
-/// Returns an error if a file forbids this release from starting, or if such a file cannot be read.
-/// Returns `Some` if the node diverged under a different release.
+/// Returns an error if a lockout file forbids this release from starting, or if such a file cannot
+/// be read. Returns `Some` if the node diverged under a different release.
 pub fn ensure_may_start(data_dir: &Path, name: &str) -> Result<Option<Diverged>> {
     ensure_not_removed(data_dir)?;
     if let Some(fenced) = rules::rule!(FenceSurvivesRestart, fenced(data_dir, name)) {

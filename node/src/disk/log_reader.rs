@@ -98,8 +98,8 @@ impl LogReader {
         (LogReader { reads, finished, waiting: BTreeSet::new() }, worker)
     }
 
-    /// Starts a read, unless one is already in progress for the same node. In that case the replica
-    /// asks again later.
+    /// Starts a journal read, unless one is already in progress for the same node. In that case the
+    /// replica asks again later.
     pub fn begin(&mut self, read: JournalRead) {
         if self.waiting.insert(read.node) {
             // Sending fails only if the node is stopping.
@@ -107,7 +107,7 @@ impl LogReader {
         }
     }
 
-    /// Passes the results of finished reads to the replica.
+    /// Passes completed journal reads to the replica.
     pub fn finish(&mut self, now: Now, consensus: &mut Consensus) {
         let (replica, output) = consensus.replica_mut();
         for (read, result) in self.finished.try_iter() {

@@ -98,8 +98,8 @@ impl SyncState {
         match message {
             Message::Accept { .. } | Message::Chosen { .. } if self.is_blocked() => false,
             Message::AcceptHeld { .. } => !self.is_blocked() && !self.is_behind(),
-            // A `Prepare` needs memory too: its reply contains log entries, and is held until the
-            // promise is fsynced. A `Promise` carries log entries that this node must write.
+            // A `Prepare` needs memory too: its reply contains log entries, and stays queued until
+            // the promise is fsynced. A `Promise` carries log entries that this node must write.
             Message::Accept { .. }
             | Message::Chosen { .. }
             | Message::Prepare { .. }

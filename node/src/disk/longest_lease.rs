@@ -1,5 +1,5 @@
-//! The file that holds the duration of the longest lease that this node may ever have granted.
-//! After a restart, a node must honor the leases that it granted before.
+//! The file that stores the longest lease duration this node may ever have granted. After a
+//! restart, a node must honor the leases that it granted before.
 
 use std::path::Path;
 
@@ -10,8 +10,8 @@ use super::small_file::SmallFile;
 
 pub(crate) const LONGEST_LEASE: SmallFile = SmallFile { name: "longest_lease_us", version: 2 };
 
-/// Returns the duration of the longest lease that this node may have granted in an earlier run or
-/// may grant now, and persists that duration. `lease_us` is the current lease duration.
+/// Persists and returns the longest lease duration this node may have granted in an earlier run, or
+/// may grant now. `lease_us` is the current lease duration.
 ///
 /// The disk does not record when a lease was granted, so after startup the node acts as if it had
 /// just granted a lease of the returned duration.
@@ -29,8 +29,8 @@ pub fn longest_lease_us(data_dir: &Path, lease_us: u64) -> Result<u64> {
     Ok(lease_us.max(previous_us))
 }
 
-/// Like [`longest_lease_us`], but replaces a corrupt file and also returns whether it did. If the
-/// file was corrupt, the node must assume that it granted the longest possible lease.
+/// Like [`longest_lease_us`], but replaces a corrupt file and also returns whether it was corrupt.
+/// If the file was corrupt, the node must assume that it granted the longest possible lease.
 pub(crate) fn repaired_longest_lease_us(data_dir: &Path, lease_us: u64) -> Result<(u64, bool)> {
     match longest_lease_us(data_dir, lease_us) {
         Err(error) if error.is::<DataDirError>() => {

@@ -140,7 +140,7 @@ impl Outline {
 #[derive(Default)]
 struct Tail {
     bytes_max: u64,
-    /// Slot and size of the newest records, and the sum of these sizes.
+    /// The newest records' slots and sizes, and the sum of those sizes.
     newest: VecDeque<(Slot, u64)>,
     bytes: u64,
     /// All records that came before those in `newest` are for slots below this one.

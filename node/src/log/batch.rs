@@ -82,7 +82,7 @@ impl BatchBuilder {
         self.push_encoded(Mode::default(), &[command.as_command().encoded()], may_grow);
     }
 
-    /// Adds a command that is [encoded](Command::encoded) in one or more parts.
+    /// Adds a command whose [encoding](Command::encoded) is the concatenation of `parts`.
     pub fn push_encoded(&mut self, mode: Mode, parts: &[&[u8]], may_grow: bool) {
         let len_bytes = parts.iter().map(|part| part.len()).sum();
         self.bytes.reserve(size_of::<u32>() + Mode::LEN + len_bytes);

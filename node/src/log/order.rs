@@ -64,16 +64,16 @@ impl Order {
         self.next.get(&node).copied()
     }
 
-    /// Starts applying an entry proposed by the leader of `ballot`. Returns false if the entry is
-    /// void, that is, it must be skipped because an earlier entry had a higher ballot.
+    /// Starts applying an entry proposed by the leader of `ballot`. Returns false if the entry must
+    /// be skipped (is *void*) because an earlier entry had a higher ballot.
     pub fn enter(&mut self, ballot: Ballot) -> bool {
         let is_current = required!(OlderBallotIsVoid, ballot >= self.ballot);
         self.ballot = self.ballot.max(ballot);
         is_current
     }
 
-    /// Records a batch as executed. Returns false, without changing anything, if the batch is void,
-    /// that is, not the next one in its node's sequence.
+    /// Records a batch as executed. Returns false, without changing anything, if the batch must be
+    /// skipped (is *void*) because it is not the next one in its node's sequence.
     pub fn take(&mut self, name: BatchName) -> bool {
         if let Some(found) = &mut self.found_after_gap
             && self.next.get(&name.node).is_none_or(|next| name >= *next)

@@ -21,7 +21,7 @@ pub fn position(slot: u64, batch: BatchName, index: u64) -> Position {
     Position { slot, node: node.0.into(), start: process.start, batch: number, index }
 }
 
-/// Replaces the `skipped` requests in a journal record.
+/// Replaces each `skipped` request in a journal record with a command that clears all sessions.
 pub fn replace_skipped(record: &mut Record, skipped: &[Position]) {
     let (Record::Accepted { slot, value, .. } | Record::Chosen { slot, value }) = record else {
         return;

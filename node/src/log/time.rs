@@ -11,11 +11,11 @@
 //! elapsed.
 //!
 //! **Wall time** is for commands that take an absolute time: `PXAT` and `EXPIREAT`. It is the log
-//! time plus `behind_ms`, an offset stored in each entry. A new leader accounts for the leaderless
-//! period using the lower median of the wall clocks in its phase 1 quorum. Later, it corrects
-//! `behind_ms` if the clocks of a quorum all differ from the wall time in the same direction. Phase
-//! 1 promises wait for an fsync, so their clock readings are slightly old and the first correction
-//! follows immediately.
+//! time plus `behind_ms`, an offset stored in each entry. A new leader adds the leaderless period
+//! to this offset, based on the lower median of the wall clocks in its phase 1 quorum. Later, it
+//! corrects `behind_ms` if the clocks of a quorum all differ from the wall time in the same
+//! direction. Phase 1 promises wait for an fsync, so their clock readings are slightly old and the
+//! first correction follows immediately.
 //!
 //! A new leader needs to know when the previous leader stopped. It cannot derive this from the wall
 //! clocks, because the log may have been started with a clock that was off by a year (PITFALLS
@@ -84,8 +84,8 @@ pub struct LogClock {
     start: LogTimeSample,
     /// Wall time minus log time.
     pub behind_ms: i64,
-    /// The leaderless period before this clock started, if its length was implausible and that has
-    /// not been reported yet.
+    /// The leaderless period before this clock started, if it had an implausible length and has not
+    /// been reported yet.
     pub uncounted: Option<UncountedOutage>,
 }
 

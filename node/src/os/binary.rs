@@ -33,7 +33,7 @@ static SETTINGS_FILE: OnceLock<PathBuf> = OnceLock::new();
 static DATA_DIR: OnceLock<PathBuf> = OnceLock::new();
 
 /// Detects whether `paxosctl` installed this node. Call this before the first use of [`BUILD`].
-/// Detection is based on the path of the settings file, because a modified binary can run from any
+/// Detection is based on the settings file's path, because a modified binary can run from any
 /// directory.
 pub(crate) fn find_installation(config_path: &Path, data_dir: &Path) {
     SETTINGS_FILE.get_or_init(|| config_path.to_owned());

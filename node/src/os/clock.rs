@@ -18,7 +18,7 @@ pub fn mono_us() -> u64 {
     micros(clock_gettime(ClockId::Boottime))
 }
 
-/// Returns the CPU time of this thread.
+/// Returns this thread's CPU time.
 pub(crate) fn thread_cpu_us() -> u64 {
     micros(clock_gettime(ClockId::ThreadCPUTime))
 }

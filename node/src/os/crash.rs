@@ -47,7 +47,7 @@ const _: () = assert!(cfg!(target_endian = "little"), "the record format is litt
 struct Recorder {
     page: &'static Page,
     file: File,
-    /// The slot of the request that the node was applying when it last crashed.
+    /// The slot that the node was applying when it last crashed.
     crashed_slot: u64,
     /// The previous action for each of [`SIGNALS`]. Rust's own handler reports stack overflows.
     previous_actions: [libc::sigaction; SIGNALS.len()],
@@ -78,7 +78,7 @@ fn recorder() -> Option<&'static Recorder> {
 pub(crate) struct Applying(&'static Page);
 
 impl Applying {
-    /// `time_ms` is the wall time of the log entry.
+    /// Marks a request as in progress in the crash file. `time_ms` is the log entry's wall time.
     pub(crate) fn begin(position: Position, time_ms: u64, command: &[u8]) -> Option<Applying> {
         let page = recorder()?.page;
         APPLIES_REQUESTS.set(true);
@@ -106,7 +106,8 @@ impl Drop for Applying {
     }
 }
 
-/// Call this once `slot` is applied to the store, before any client can observe its effects.
+/// Records in the crash file that `slot` has been applied to the store. Call this before any client
+/// can observe its effects.
 pub(crate) fn note_applied(slot: u64) {
     let Some(Recorder { page, file, crashed_slot, .. }) = recorder() else { return };
     if slot > page.applied_slot.load(Relaxed) {
@@ -155,7 +156,7 @@ pub(crate) fn start(data_dir: &Path, is_first_start: bool, skipped: &[Position])
     }
 }
 
-/// Reads the crash report of a running or stopped node.
+/// Reads a running or stopped node's crash report.
 pub(crate) fn report(data_dir: &Path, skipped: Vec<Position>) -> CrashReport {
     read(&data_dir.join(FILE), false, machine()).report(skipped)
 }

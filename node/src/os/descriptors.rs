@@ -40,7 +40,7 @@ pub(crate) fn limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(1 << 30)
 }
 
-/// Call this whenever the number of peers changes.
+/// Reserves file descriptors for `count` peers. Call this whenever the number of peers changes.
 pub(crate) fn reserve_for_peers(count: usize) {
     RESERVED_FOR_MORE_PEERS
         .store(count.saturating_sub(PEERS_RESERVED) as u64 * FILES_PER_PEER, Relaxed);

@@ -75,8 +75,8 @@ pub fn assign_shares(behaviour: &mut Behaviour, available_bytes: Option<u64>) ->
     }
     behaviour.connections_max = behaviour.connections_max.min(available / BYTES_PER_CONNECTION);
     let (clients, window) = (behaviour.clients_bytes_max, behaviour.window_bytes);
-    // A large write is reassembled in the store. In the meantime, only a few of its parts are in
-    // flight.
+    // A large write is reassembled in the store. In the meantime, only a few of its batch-sized
+    // parts are in flight.
     let in_transit = (4 * window).max(window + command_bytes);
     let others = BASELINE_BYTES + available / 8 + log + clients.min(clients_most) + in_transit;
     let rest = available.saturating_sub(others);

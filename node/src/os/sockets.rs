@@ -118,7 +118,7 @@ pub(crate) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Occupies the port of `address` for the other IP version until the returned socket is dropped. A
+/// Binds the same port as `address` on the other IP version until the returned socket is dropped. A
 /// host name often resolves to both an IPv4 and an IPv6 address. Another user could listen on the
 /// unused one to capture client passwords and keep members from connecting.
 pub(crate) fn block_other_ip_version(address: SocketAddr) -> Option<socket2::Socket> {
@@ -180,7 +180,7 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
 
 /// Returns the index of the connection to evict in favor of a new one: the oldest connection from
 /// the busiest IP address in the busiest subnet. A sender that opens many connections thus evicts
-/// its own. `all` holds each connection's address and open time, oldest first.
+/// its own. `all` lists each connection's address and open time, oldest first.
 ///
 /// New connections are spared if there are older ones, because otherwise an application that opens
 /// many connections at once would evict its own. However, if more than a quarter of the connections

@@ -14,8 +14,8 @@ pub struct KnownPeer<'a> {
     pub other_process: Option<String>,
 }
 
-/// Verifies that the sender of `hello` is the member `known`, running on its original disk. Returns
-/// the frame version for the connection.
+/// Verifies that the sender of `hello` is the member that `known` describes, running on its
+/// original disk. Returns the frame version for the connection.
 pub fn admit(
     me: &Hello,
     known: Option<KnownPeer<'_>>,

@@ -46,7 +46,7 @@ impl PeerCounters {
     }
 
     /// If one node rejects the other's disk, returns the reason and, if known, which disk is stale.
-    /// Returns `None` during the first few seconds of a rejection.
+    /// Returns `None` during a rejection's first few seconds.
     pub fn disk_rejection(&self) -> Option<(String, Option<StaleDisk>)> {
         let last_error = self.last_error.borrow();
         let last_error = last_error.as_ref()?;

@@ -93,8 +93,8 @@ impl DiskHistory {
     }
 }
 
-/// Returns the records of the peers' disks that the caller must write to the journal, and marks
-/// them as written.
+/// Returns the peer disk records that the caller must write to the journal, and marks them as
+/// written.
 pub fn for_journal<'a>(disks: impl Iterator<Item = ((NodeId, u64), &'a DiskHistory)>) -> PeerDisks {
     let mut found = PeerDisks::default();
     for ((node, incarnation), disk) in disks {

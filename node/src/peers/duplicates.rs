@@ -33,8 +33,8 @@ use crate::wire::{Frame, Pulse, Rejection, RejectionCode};
 const NUMBER_SHIFT: u32 = 16;
 /// How many of its own pulses a process remembers: the last 33 seconds' worth.
 const OWN_PULSES_MAX: usize = 512;
-/// Once a member has sent no heartbeat for this long, its pulse is no longer relayed to other
-/// members.
+/// Once a member has sent no heartbeat for this long, its pulse (process identity token) is no
+/// longer relayed to other members.
 const SILENT_US: u64 = 300_000;
 /// A received pulse expires after this long.
 const PULSE_EXPIRY_US: u64 = 1_000_000;
@@ -69,8 +69,9 @@ impl DuplicateCheck {
         self.own[self.own.len() - 1]
     }
 
-    /// Returns the pulses for a heartbeat to member `to`: this process's own, and those received
-    /// from others. `entropy` must be random and must differ between clones.
+    /// Returns the pulses (process identity tokens) for a heartbeat to member `to`: this process's
+    /// own, and those received from others. `entropy` must be random and must differ between
+    /// clones.
     fn report(&mut self, now_us: u64, to: NodeId, entropy: u64) -> (Pulse, Vec<Pulse>) {
         let (last, number) = (self.newest(), now_us >> NUMBER_SHIFT);
         if number > last.number {
@@ -86,7 +87,7 @@ impl DuplicateCheck {
         (self.newest(), heard.map(|(_, seen)| seen.pulse).collect())
     }
 
-    /// Handles the pulses in a heartbeat from member `from`.
+    /// Records the pulses (process identity tokens) in a heartbeat from member `from`.
     fn on_pulses(&mut self, at_us: u64, from: NodeId, own: Pulse, heard: &[Pulse]) {
         let me = self.newest().node;
         for ((_, witness), seen) in &mut self.observations {
@@ -156,8 +157,8 @@ impl Shared {
         Frame::Pulse { own, heard }
     }
 
-    /// Handles a peer's pulses. Closes all connections if they show that this node is running
-    /// twice.
+    /// Handles a peer's pulses (process identity tokens). Closes all connections if they show that
+    /// this node is running twice.
     pub(super) fn handle_pulses(
         &self,
         from: NodeId,

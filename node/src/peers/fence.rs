@@ -35,7 +35,8 @@ impl Fence {
         self.welcomed_by.insert(member);
     }
 
-    /// The caller must have verified that `rejection` came from a current member.
+    /// Fences this node (bars it from voting) if `rejection` reports that its disk is stale. The
+    /// caller must have verified that `rejection` came from a current member.
     pub fn on_rejection(&mut self, member: NodeId, rejection: &Rejection) {
         // Only a stale disk fences the node. Even an ordinary restart can cause other kinds of
         // rejection, such as `SecondProcess`.

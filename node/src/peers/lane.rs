@@ -51,7 +51,7 @@ pub struct HandshakeInfo {
 }
 
 impl Connection {
-    /// `welcome` is the peer's handshake reply.
+    /// Wraps a stream that has completed the handshake. `welcome` is the peer's handshake reply.
     pub(super) fn new(stream: Pin<Box<dyn Stream>>, welcome: &Hello, version: u8) -> Connection {
         let now_us = clock::mono_us() as i64;
         let handshake_info = HandshakeInfo {
@@ -92,7 +92,8 @@ impl OutLane {
         self.connection.borrow().is_some()
     }
 
-    /// Applies `value` to the connection. Returns `None` if there is no connection.
+    /// Calls `value` with the connection and returns its result, or `None` if there is no
+    /// connection.
     pub(super) fn get<T>(&self, value: impl FnOnce(&Connection) -> T) -> Option<T> {
         self.connection.borrow().as_ref().map(value)
     }

@@ -187,7 +187,8 @@ impl Peer {
 }
 
 impl Shared {
-    /// Returns the new peers. The caller must connect to them.
+    /// Replaces the member list, and returns the newly added peers. The caller must connect to
+    /// them.
     pub(super) fn replace_members(&self, members: BTreeMap<NodeId, Member>) -> Vec<Rc<Peer>> {
         if let Some(tls) = &self.tls {
             tls.replace_members(members.values().filter_map(|member| member.key).collect());
@@ -238,7 +239,7 @@ impl Shared {
     }
 }
 
-/// Returns the members with a valid key and address, and the error of the first invalid member.
+/// Returns the members with a valid key and address, and an error for the first invalid member.
 pub(super) fn read(
     configuration: &Configuration,
     security: PeerSecurity,
@@ -302,8 +303,8 @@ pub fn check_own(
     )
 }
 
-/// Without TLS, `address` must be `localhost` or a loopback IP address. Other host names are not
-/// resolved, because their addresses may change later.
+/// Fails if TLS is disabled, unless `address` is `localhost` or a loopback IP address. Other host
+/// names are not resolved, because their addresses may change later.
 pub(super) fn require_tls_unless_loopback(
     security: PeerSecurity,
     who: &str,

@@ -107,8 +107,8 @@ pub fn open_checked(snapshot_dir: &Path, owner: Owner, below: Slot) -> Result<(F
     Ok((file, facts))
 }
 
-/// Writes one line of JSON, the data, and a line with the SHA-256 digest of the data. `paxosctl`
-/// reads this format. The JSON must contain the field `bytes`, the length of the data.
+/// Writes one line of JSON, the data, and a line with the data's SHA-256 digest. `paxosctl` reads
+/// this format. The JSON must contain the field `bytes`, the length of the data.
 pub fn stream(
     head: &impl Serialize,
     bytes: u64,
@@ -162,7 +162,7 @@ fn write_state(state: RestoredState, disk: &Arc<dyn Disk>) -> io::Result<u64> {
     writer.finish()
 }
 
-/// Returns the name of the backup in the data directory of a new node.
+/// Returns the backup file's name, if a new node's data directory contains one.
 fn name_in(data_dir: &Path) -> Result<Option<String>> {
     let names = RealDisk::open_to_read(data_dir)?.list();
     let names = names.with_context(|| format!("cannot list {}", data_dir.display()))?;
@@ -212,8 +212,7 @@ pub fn install(
         .context("cannot initialize the journal for the restored backup")?;
     let (_, RestoredState { below, order: _order, mut store, .. }) =
         file::read(&source, name, store::Loader::new)?;
-    // Raise the store version, because this release may no longer support the version of an old
-    // backup.
+    // Raise the store version, because this release may no longer support an old backup's version.
     store.set_version(store.version().max(initial.store_version));
     let configuration = Configuration { store_version: store.version(), ..initial.clone() };
     // Remove the gateway sessions. The backup lacks the writes that those sessions made later, so
@@ -233,7 +232,8 @@ pub fn install(
     Ok(())
 }
 
-/// Returns an error if there is a backup in the data directory of a node that has run before.
+/// Returns an error if the data directory contains a backup. Call this for a node that has run
+/// before.
 pub(crate) fn ensure_absent(data_dir: &Path) -> Result<()> {
     let Some(name) = name_in(data_dir)? else { return Ok(()) };
     bail!(

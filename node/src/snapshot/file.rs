@@ -75,7 +75,7 @@ pub(super) fn name_of(below: Slot) -> String {
     format!("{PREFIX}{:020}", below.0)
 }
 
-/// Returns the slot in the name of a complete snapshot file. `None` for all other files.
+/// Parses the slot from a complete snapshot's file name. Returns `None` for all other files.
 fn slot_of(name: &str) -> Option<Slot> {
     name.strip_prefix(PREFIX)?.parse().ok().map(Slot)
 }

@@ -26,7 +26,7 @@ const STEPS_AHEAD: u64 = 5;
 const STALLED_US: u64 = 10_000_000;
 /// A peer that has been silent for this long no longer causes writes to be throttled.
 const SILENT_US: u64 = 2_000_000;
-/// If this many bytes are queued for the peer, a snapshot part or a log entry may be stuck behind
+/// If this many bytes are queued for the peer, snapshot data or a log entry may be stuck behind
 /// them.
 const QUEUED_BYTES_LONG: usize = 64 << 10;
 
@@ -40,13 +40,12 @@ pub(super) struct LaggingPeer {
     lag_bytes_max: u64,
     /// Above this lag, the log is no longer retained for the peer.
     abandon_lag_bytes: u64,
-    /// How much each transferred byte of the file raises `lag_bytes_max`. Below 1 if memory is
-    /// scarce.
+    /// How much each transferred snapshot byte raises `lag_bytes_max`. Below 1 if memory is scarce.
     lag_per_byte: f64,
     progress_us: u64,
     heard_us: u64,
     is_installed: bool,
-    /// Whether this node retains the log and the file for the peer.
+    /// Whether this node retains the log and the snapshot file for the peer.
     is_log_retained: bool,
     /// While this peer causes writes to be throttled: how many more bytes clients may write.
     room_bytes: Option<u64>,
@@ -137,8 +136,8 @@ impl LaggingPeer {
             self.lag_bytes_max = self.lag_bytes_max.max(lag_bytes);
         }
         let room_bytes = self.lag_bytes_max.saturating_sub(lag_bytes);
-        // Use a higher threshold to stop throttling than to start it. Each received part of the
-        // file raises the limit a little, which would otherwise toggle the throttle.
+        // Use a higher threshold to stop throttling than to start it. Each received piece of the
+        // snapshot raises the limit a little, which would otherwise toggle the throttle.
         let was_slowed = self.room_bytes.is_some();
         let plenty = share.step_bytes() * (1 + u64::from(was_slowed));
         let slows = rule!(WritersAreThrottledForPeer, may_slow && room_bytes < plenty);

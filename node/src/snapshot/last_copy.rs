@@ -29,8 +29,7 @@ use crate::consensus::{AcceptedTail, Consensus};
 use crate::disk::stale_peers;
 use crate::wire::FileId;
 
-/// Interval at which the node checks whether the operator has deleted the backup file that holds
-/// its previous state.
+/// How often the node checks whether the operator has deleted the backup of its previous state.
 const LIST_INTERVAL_US: u64 = 1_000_000;
 
 #[derive(Default)]
@@ -66,8 +65,8 @@ enum Work {
     Idle,
     /// The data thread is copying the store.
     Copying(Target, Box<AcceptedTail>),
-    /// The snapshot thread is writing a backup of this node's state, and the installation of the
-    /// received snapshot is waiting for it.
+    /// The snapshot thread is writing a backup of this node's state, which must finish before the
+    /// received snapshot is installed.
     Saving,
     /// The snapshot thread is running any other task.
     Running,
@@ -86,8 +85,8 @@ impl LastCopy {
         }
     }
 
-    /// Whether the next copy of the store from the data thread is for a backup of this node's state
-    /// rather than for a regular snapshot.
+    /// Whether the data thread's next store copy is for a backup of this node's state rather than
+    /// for a regular snapshot.
     pub(super) fn awaits_store(&self) -> bool {
         matches!(self.work, Work::Copying(..))
     }
@@ -96,8 +95,9 @@ impl LastCopy {
         self.received = Some((file, from));
     }
 
-    /// Returns the task that either promotes the provisional backup to a reported one or deletes
-    /// it, once it is known whether the unreachable voters have stale disks.
+    /// Returns the action to take on the provisional backup, once it is known whether the
+    /// unreachable voters have stale disks: either keep it and show it in the node's status, or
+    /// delete it.
     fn resolve_provisional(&self, consensus: &Consensus) -> Option<Action> {
         let provisional = self.files.provisional.as_ref()?;
         // A removed member counts as suspect too, because its disk can never be checked.
@@ -130,8 +130,8 @@ impl LastCopy {
         if let Some(action) = self.resolve_provisional(consensus) {
             return Some(action);
         }
-        // Use only hashes confirmed since startup. Those from the journal may have been confirmed
-        // before the fork.
+        // Use only state hashes confirmed since startup. Those from the journal may have been
+        // confirmed before the fork.
         let confirmed = consensus.divergence.confirmed().map(|(slot, _)| slot);
         if let Some(action) = self.forget_stale_peers(|slot| slot.is_some() && confirmed > slot) {
             return Some(action);
@@ -223,8 +223,7 @@ impl Snapshots {
         self.submit(SnapshotTask::LastCopy(Task(action)));
     }
 
-    /// Lets the installation of a received snapshot proceed, or first starts a backup of this
-    /// node's current state.
+    /// Lets a received snapshot be installed, or first starts backing up this node's current state.
     fn process_received(
         &mut self,
         now: Now,
@@ -284,7 +283,8 @@ impl Snapshots {
         has_data && (!self.last_copy.stale_peers.is_empty() || contradicts())
     }
 
-    /// Aborts the transfer. The received file stays on disk, and a later offer resumes from it.
+    /// Aborts the snapshot transfer. The received file stays on disk, and a later offer resumes
+    /// from it.
     fn block_install(
         &mut self,
         now: Now,

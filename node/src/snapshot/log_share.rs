@@ -31,7 +31,7 @@ pub struct LogMemoryBudget {
     bytes: u64,
     /// Bytes of records waiting for the disk.
     unsynced_bytes: u64,
-    /// Current memory use of this node's clients.
+    /// Memory currently used by this node's clients.
     client_bytes: u64,
     /// The value of `bytes` when the current snapshot started.
     bytes_at_start: u64,

@@ -38,8 +38,8 @@ impl PartialFile {
         Ok(PartialFile { file, here: SequentialFile::new(disk, name, handle, have, None) })
     }
 
-    /// Appends a part if it starts exactly where the received data ends, and ignores it otherwise.
-    /// Returns how many bytes of the file are now on disk.
+    /// Appends a received piece of the file if it starts exactly where the received data ends, and
+    /// ignores it otherwise. Returns how many bytes of the file are now on disk.
     pub(super) fn take(&mut self, offset: u64, bytes: &[u8]) -> io::Result<u64> {
         if offset == self.here.length && bytes.len() as u64 <= self.file.bytes - offset {
             self.here.append(bytes)?;

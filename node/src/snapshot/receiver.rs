@@ -16,11 +16,12 @@ use super::{PART_BYTES_MAX, PartSender, SnapshotTask, Snapshots};
 use crate::status::metrics::SnapshotKind;
 use crate::wire::{FileId, TransferMessage};
 
-/// Size of the first part of a snapshot transfer. The size then adapts so that a part takes about a
-/// second at most. A larger part would delay other messages too much.
+/// Size of the first piece requested in a snapshot transfer. The size then adapts so that each
+/// piece takes about a second at most. Larger pieces would delay other messages too much.
 const PART_BYTES_MIN: u64 = 8 << 10;
 const REPORT_US: u64 = 250_000;
-/// A requested part is considered overdue after this time. The timeout grows on a slow link.
+/// A requested piece of the snapshot is considered overdue after this time. The timeout grows on a
+/// slow link.
 const TIMEOUT_US_MIN: u64 = 1_000_000;
 const TIMEOUT_US_MAX: u64 = 4_000_000;
 /// During a transfer, offers of a different snapshot file are ignored for this long, because after
@@ -49,9 +50,9 @@ pub(super) struct Incoming {
 enum Stage {
     /// The snapshot thread is checking how much of the file is left from an earlier transfer.
     Opening,
-    /// Waiting for the next part, which was first and last requested at these times.
+    /// Waiting for the next piece of the file, which was first and last requested at these times.
     Requested { first_us: u64, last_us: u64 },
-    /// The snapshot thread is writing a part.
+    /// The snapshot thread is writing a received piece of the file.
     Writing,
     /// The whole file has arrived. The node backs up its current state if necessary
     /// (`last_copy.rs`), then verifies and loads the file.
@@ -64,7 +65,8 @@ impl Incoming {
             .send(peer, TransferMessage::Fetch { file: self.file, offset: self.have, length });
     }
 
-    /// Handles an offer of the current file. If a part is overdue, asks this peer for it.
+    /// Handles a peer's offer of the snapshot that is already being fetched. If the next piece is
+    /// overdue, requests it from this peer.
     fn on_same_offer(&mut self, now_us: u64, from: NodeId, connections: &dyn PartSender) {
         self.other_since_us = None;
         if let Stage::Requested { first_us, last_us } = self.stage
@@ -77,7 +79,8 @@ impl Incoming {
         }
     }
 
-    /// Handles an offer of a different file. Returns true if this node should switch to it.
+    /// Handles an offer of a different snapshot file. Returns true if this node should switch to
+    /// it.
     fn should_switch(&mut self, now_us: u64) -> bool {
         matches!(self.stage, Stage::Requested { .. })
             && now_us >= *self.other_since_us.get_or_insert(now_us) + OTHER_FILE_US
@@ -158,7 +161,8 @@ impl Snapshots {
         self.submit(SnapshotTask::Receive { file, offset, bytes });
     }
 
-    /// Aborts the transfer if its sender no longer has the file. The partial file stays on disk.
+    /// Aborts the snapshot transfer if its sender no longer has the file. The partial file stays on
+    /// disk.
     pub(super) fn on_gone(&mut self, from: NodeId, file: FileId) {
         self.incoming.take_if(|incoming| {
             (incoming.from, incoming.file) == (from, file) && incoming.stage != Stage::Loading
@@ -180,7 +184,7 @@ impl Snapshots {
                 tracing::info!(%peer, %below, bytes, have, "fetching a snapshot");
             }
             Stage::Writing => {}
-            // This report belongs to an earlier transfer of the same file.
+            // This result belongs to an earlier transfer of the same file.
             Stage::Requested { .. } | Stage::Loading => return,
         }
         incoming.have = have;
@@ -193,7 +197,8 @@ impl Snapshots {
         incoming.fetch(incoming.from, incoming.part_bytes, connections);
     }
 
-    /// Reports progress to all members. Aborts the transfer if this node no longer needs the file.
+    /// Reports the snapshot transfer's progress to all members. Aborts the transfer if this node no
+    /// longer needs the file.
     pub(super) fn tick_incoming(
         &mut self,
         now: Now,
@@ -224,8 +229,8 @@ impl Snapshots {
         Some(incoming.from)
     }
 
-    /// Ends a failed transfer. `bad` is true if the file's content is corrupt, and false if this
-    /// node could not write the file.
+    /// Ends a failed snapshot transfer. `bad` is true if the file's content is corrupt, and false
+    /// if this node could not write the file.
     pub(super) fn on_receive_failed(
         &mut self,
         now: Now,

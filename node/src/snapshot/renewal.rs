@@ -13,7 +13,8 @@ impl Snapshots {
         newest.chain(&self.unreadable).map(|below| name_of(*below)).collect()
     }
 
-    /// Returns the names of the files that the node failed to read and has not replaced yet.
+    /// Returns the names of the snapshot files that the node failed to read and has not replaced
+    /// yet.
     pub(crate) fn unreadable_files(&self) -> impl Iterator<Item = String> {
         self.unreadable.iter().map(|below| name_of(*below))
     }

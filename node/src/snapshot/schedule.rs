@@ -5,7 +5,7 @@
 
 use journal::Disk;
 
-/// The sizes on which the schedule depends, in bytes.
+/// The inputs to the snapshot schedule, in bytes.
 #[derive(Clone, Copy)]
 pub(super) struct Sizes {
     /// The data's size in memory. A snapshot of it is slightly smaller.

@@ -47,7 +47,8 @@ impl Snapshots {
         }
     }
 
-    /// Offers the file for slot `below` if this node has it. The snapshot thread verifies it first.
+    /// Offers the snapshot file for slot `below` if this node has it. The snapshot thread verifies
+    /// it first.
     fn offer(
         &mut self,
         peer: NodeId,
@@ -71,7 +72,8 @@ impl Snapshots {
         }
     }
 
-    /// Offers a file as soon as it is verified, because under heavy load it may soon be too old.
+    /// Offers a snapshot file as soon as it is verified, because under heavy load it may soon be
+    /// too old.
     pub(super) fn on_checked(
         &mut self,
         file: FileId,
@@ -124,7 +126,8 @@ impl Snapshots {
     fn read_part(&self, below: Slot, offset: u64, length: u64) -> io::Result<Vec<u8>> {
         let (file, mut bytes) = (self.disk.open(&name_of(below))?, vec![0; length as usize]);
         file.read_at(offset, &mut bytes)?;
-        // Read ahead, so that the event loop does not block on the disk for the next part.
+        // Read ahead, so that the event loop does not block on the disk when the next piece is
+        // requested.
         file.read_ahead(offset + length, PART_BYTES_MAX);
         Ok(bytes)
     }

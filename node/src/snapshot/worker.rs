@@ -24,7 +24,7 @@ pub struct NewSnapshot {
     /// The state to write. Its store is a copy.
     pub state: RestoredState,
     pub started_us: u64,
-    /// Bytes written so far. `usize::MAX` once the copy of the store is dropped.
+    /// Bytes written so far. `usize::MAX` once the store copy is dropped.
     pub written_bytes: Arc<AtomicUsize>,
 }
 
@@ -40,8 +40,8 @@ pub enum SnapshotTask {
     /// Free disk space: remove the spare file (an old snapshot kept for its disk space) and, if
     /// given, the snapshot file for slot `below`.
     Remove { below: Option<Slot> },
-    /// Append a received part to the partial file. If the part is empty, only report how much of
-    /// the file this node already has.
+    /// Append received bytes to the partial snapshot file. If `bytes` is empty, only report how
+    /// much of the file this node already has.
     Receive { file: FileId, offset: u64, bytes: Bytes },
     /// Verify this fully received file, and give it its final name if it is valid.
     Verify(FileId),
@@ -251,8 +251,8 @@ impl Files {
         failure_result(error, |error| Done::ReceiveFailed { file, error, bad: false })
     }
 
-    /// Appends a part to the incoming file. Ignores the part if `offset` is not the current end of
-    /// the file. Returns how many bytes of the file are on disk now.
+    /// Appends received bytes to the incoming snapshot file, or ignores them if `offset` is not the
+    /// file's current end. Returns how many bytes of the file are now on disk.
     fn take(&mut self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<u64> {
         let known = self.incoming.take().filter(|incoming| incoming.file == file);
         let incoming = known.map_or_else(|| PartialFile::open(&self.disk, file), Ok)?;

@@ -1,4 +1,5 @@
-//! The backup job's files. The job writes a report, which the node exposes in its status.
+//! The backup job's files. The job writes a report on its latest backups, which the node exposes in
+//! its status.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -47,7 +48,8 @@ impl JobFiles<'_> {
         self.data_dir.join(HOME)
     }
 
-    /// A missing or corrupt report is treated as empty, so that backups continue.
+    /// Reads the backup job's report. A missing or corrupt report is treated as empty, so that
+    /// backups continue.
     pub(crate) fn report(&self, settings: &Settings) -> Report {
         let json = fs::read_to_string(self.report_path()).unwrap_or_default();
         let mut report: Report = serde_json::from_str(&json).unwrap_or_default();
@@ -66,7 +68,8 @@ impl JobFiles<'_> {
     }
 }
 
-/// Returns the report for the running node's status. `None` if this host does not run backups.
+/// Returns the backup report for the running node's status. `None` if this host does not run
+/// backups.
 pub(crate) fn installed_report() -> Option<Report> {
     let (deploy_dir, data_dir) = crate::os::binary::installed_dirs()?;
     let files = JobFiles { deploy_dir, data_dir };

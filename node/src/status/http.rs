@@ -125,8 +125,8 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Endpo
     }
 }
 
-/// All loopback addresses count as one sender, because any user on this machine can use any of
-/// them.
+/// Returns the address that connection limits apply to. All loopback addresses count as one,
+/// because any user on this machine can use any of them.
 fn sender(from: IpAddr) -> IpAddr {
     if from.to_canonical().is_loopback() { Ipv4Addr::LOCALHOST.into() } else { from }
 }

@@ -45,7 +45,7 @@ pub struct RequestCounts {
 }
 
 impl RequestCounts {
-    /// `took_us` is the time from reading a command until its reply is ready.
+    /// Records one request. `took_us` is the time from reading a command until its reply is ready.
     pub fn observe(&self, op: Op, code: Code, took_us: u64) {
         self.requests[op as usize * table::CODES.len() + code as usize].inc();
         self.seconds[op as usize].observe(seconds(took_us));

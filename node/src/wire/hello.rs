@@ -30,7 +30,7 @@ config::words!(Lane { Control = "control", Bulk = "bulk" });
 pub struct LeaderActivity {
     /// The log time (see `log/time.rs`) when the cluster last had an active leader.
     pub log_ms: u64,
-    /// Microseconds from the last activity of a leader until this message was sent.
+    /// Microseconds between the last leader activity and the sending of this message.
     pub ago_us: u64,
 }
 

@@ -31,10 +31,10 @@ pub struct PeerDisk {
 /// journal.
 #[derive(Debug, Default)]
 pub struct PeerDisks {
-    /// Reports that are not in the journal yet.
+    /// Peer disk states that are not in the journal yet.
     pub changed: Vec<PeerDisk>,
-    /// The latest report from each peer. Every new journal segment starts with all of them, because
-    /// older segments are eventually deleted.
+    /// Each peer's latest reported disk state. Every new journal segment starts with all of them,
+    /// because older segments are eventually deleted.
     pub all: Vec<PeerDisk>,
 }
 

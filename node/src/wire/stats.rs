@@ -33,7 +33,7 @@ impl LeaderChanges {
         LeaderChanges { ballot: newer.ballot, count }
     }
 
-    /// Records that the node of `ballot` is the leader.
+    /// Records that the node that owns `ballot` is the leader.
     pub fn with_leader(self, ballot: Ballot) -> LeaderChanges {
         self.merge(LeaderChanges { ballot, count: 0 })
     }

@@ -29,7 +29,7 @@ pub struct Activity {
     pub is_monitored: bool,
     monitor_lines: Vec<u8>,
     has_dropped_lines: bool,
-    /// The clock that times commands.
+    /// The clock used to measure command execution times.
     clock_us: fn() -> u64,
     /// The timestamp for new `SLOWLOG` entries and `MONITOR` lines.
     unix_ms: u64,
@@ -111,7 +111,8 @@ impl Activity {
         }
     }
 
-    /// Call this at least once a second, and before executing requests.
+    /// Sets the current time and updates the calls-per-second rate. Call this at least once a
+    /// second, and before executing requests.
     pub fn set_time(&mut self, unix_ms: u64) {
         self.unix_ms = unix_ms;
         let (began_ms, calls_before) = self.rate_window_start;
@@ -129,7 +130,7 @@ impl Activity {
         CallLog::new(self.clock_us, keep_threshold_us)
     }
 
-    /// Whether the combined time of a request's commands reaches the `SLOWLOG` threshold.
+    /// Whether a request's total execution time reaches the `SLOWLOG` threshold.
     #[inline]
     pub fn is_slow(&self, log: &CallLog) -> bool {
         log.took_us() >= self.slow_log.threshold_us()

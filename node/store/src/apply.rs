@@ -23,9 +23,9 @@ use crate::state::{
     UsersError,
 };
 
-/// The store prefetches the keys of this many commands at a time.
+/// How many upcoming commands have their keys prefetched at a time.
 pub const PREFETCH_BATCH_SIZE: usize = 32;
-/// The length of the longest null reply. Every non-null reply to a pop command is longer.
+/// The length of the longest RESP null reply. Every non-null reply to a pop command is longer.
 pub const NULL_BYTES_MAX: usize = b"*-1\r\n".len();
 
 /// The metadata that the leader writes into a log entry alongside its commands.
@@ -51,11 +51,11 @@ pub struct Origin {
     pub protocol: Protocol,
 }
 
-/// Where a step writes its reply. These fields differ between nodes, and none of them affects the
-/// state.
+/// Where [`Run::step`] writes a command's reply. These fields differ between nodes, and none of
+/// them affects the state.
 pub struct Output<'a> {
     pub reply: &'a mut ReplyWriter,
-    /// The maximum number of bytes of a write's reply that this node has memory to buffer.
+    /// The longest write reply, in bytes, that this node has memory to buffer.
     pub reply_bytes_max: usize,
     /// For a transaction from a client that does not use a gateway: the replies that the node
     /// computed without the store, such as the reply to `PING`.
@@ -63,12 +63,12 @@ pub struct Output<'a> {
     pub log: &'a CallLog,
 }
 
-/// The result of one step, and what the node must do next.
+/// The result of one [`Run::step`], and what the node must do next.
 #[derive(Debug)]
 pub enum Applied<'a> {
     /// A write or a transaction was executed. Send its reply.
     Write(Command<'a>, Cost),
-    /// A read in a chunk was executed. Send its reply.
+    /// A read in a gateway's chunk of commands was executed. Send its reply.
     Read,
     /// Like `Write`, for a transaction that follows the first command of a chunk. Send
     /// [`queueing_replies`] before its reply.
@@ -83,11 +83,12 @@ pub enum Applied<'a> {
     /// The blocking command at the start of a chunk found no data. Block the client. The chunk's
     /// sequence number is not consumed, so a retry can reuse it.
     EmptyAttempt(Command<'a>),
-    /// The write exceeded its step budget and was rolled back. Dry-run it with this random seed,
+    /// The write exceeded its work budget and was rolled back. Dry-run it with this random seed,
     /// and propose it again if the dry run completes. If it came in a chunk, the chunk's sequence
     /// number is not consumed.
     Postponed(Command<'a>, u64),
-    /// The chunk is finished. Retain its replies, because its gateway may request them.
+    /// The gateway's chunk of commands is finished. Retain its replies, because its gateway may
+    /// request them.
     ChunkEnded,
     /// The chunk ended without executing any command. Its sequence number is not consumed.
     DeclinedChunk,
@@ -125,7 +126,7 @@ enum Next<'a> {
     Ended,
 }
 
-/// The remainder of a chunk whose first command has been executed.
+/// The remaining commands in a gateway's chunk, once its first command has been executed.
 struct RestOfChunk<'a> {
     subsequent: Args<'a>,
     /// The number of commands executed so far, not counting the chunk's first command.
@@ -148,7 +149,8 @@ pub fn queueing_replies(queued_count: usize) -> impl Iterator<Item = &'static st
 }
 
 impl Store {
-    /// Sets the time and the limits for an entry's commands, and removes some expired keys.
+    /// Starts applying a log entry: sets the time and the resource limits for its commands, and
+    /// removes some expired keys.
     pub fn begin_entry(&mut self, entry: EntryMetadata) -> Applying {
         let EntryMetadata { slot, stamp_ms, behind_ms, seed, limits } = entry;
         let applying = Applying { slot, time_ms: stamp_ms.max(self.time_ms()), seed };
@@ -158,8 +160,9 @@ impl Store {
         applying
     }
 
-    /// Executes a read in a chunk, producing the same reply on all nodes. Returns the steps used,
-    /// or `None` if the read needs more than `steps_max` or its reply is too long for a chunk.
+    /// Executes a read that is part of a gateway's chunk of commands, producing the same reply on
+    /// all nodes. Returns the work used, in budget steps. Returns `None` if the read needs more
+    /// than `steps_max`, or if its reply is too long for a chunk.
     pub fn read_in_log(
         &mut self,
         origin: Origin,
@@ -180,14 +183,14 @@ impl<'a> Run<'a> {
         Run { origin, next: Next::Begin(command), postponed_seed: None }
     }
 
-    /// If the chunk ended early because a command after its first was postponed for needing too
-    /// many steps, returns that command's random seed.
+    /// If the chunk ended early because a command after its first was postponed for exceeding its
+    /// work budget, returns that command's random seed.
     pub fn postponed_seed(&self) -> Option<u64> {
         self.postponed_seed
     }
 
-    /// Returns the name of the command that the next step executes, or `None` if the run has
-    /// finished.
+    /// Returns the name of the command that the next [`Run::step`] will execute, or `None` if the
+    /// run has finished.
     #[inline]
     pub fn next_name(&self) -> Option<&'a [u8]> {
         Some(match &self.next {
@@ -277,8 +280,9 @@ impl<'a> Run<'a> {
         )
     }
 
-    /// Executes a write, or returns `None` if it needs too many steps and is postponed. Postponing
-    /// is only safe if the log contains no later write from the same client.
+    /// Executes a write, or returns `None` if it exceeds its work budget and is postponed until
+    /// after a dry run. Postponing is only safe if the log contains no later write from the same
+    /// client.
     #[inline]
     fn write_or_postpone(
         &mut self,
@@ -315,8 +319,8 @@ impl<'a> Run<'a> {
         Applied::Postponed(write, self.postponed_seed.take().expect("the write was postponed"))
     }
 
-    /// Executes the first command of a chunk, unless the chunk's sequence number has already been
-    /// used.
+    /// Executes the first command in a gateway's chunk of commands, unless the chunk's sequence
+    /// number has already been used.
     fn begin_chunk(
         &mut self,
         store: &mut Store,
@@ -364,8 +368,8 @@ impl<'a> Run<'a> {
         Applied::Write(first, cost)
     }
 
-    /// Executes the next command of a chunk. Returns `None`, without executing anything, if the
-    /// chunk ends here.
+    /// Executes the next command in a gateway's chunk of commands. Returns `None`, without
+    /// executing anything, if the chunk ends here.
     fn continue_chunk(
         &mut self,
         store: &mut Store,
@@ -387,8 +391,8 @@ impl<'a> Run<'a> {
         self.execute_block(store, command, rest, output)
     }
 
-    /// Executes one [`Block`](commands::Block) of a chunk (a single command or a transaction).
-    /// Returns `None` if the chunk must end instead.
+    /// Executes one [`Block`](commands::Block) (a single command or a transaction) from a gateway's
+    /// chunk of commands. Returns `None` if the chunk must end instead.
     #[inline]
     fn execute_block(
         &mut self,

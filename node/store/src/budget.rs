@@ -1,9 +1,9 @@
 //! Meters the work and the memory of one *request*: a command, a transaction or a script.
 //!
 //! Both numbers depend only on the state and the request, so all nodes abort at the same point. The
-//! store charges for each modification before making it. A command accounts only for its own loops
-//! ([`Budget::spend`]) and temporary lists ([`Budget::push`]). `tests/limits/memory.rs` compares
-//! each command's accounted memory with its actual allocations.
+//! store charges for each modification before making it. A command has to charge only for its own
+//! loops ([`Budget::spend`]) and temporary lists ([`Budget::push`]). `tests/limits/memory.rs`
+//! compares each command's accounted memory with its actual allocations.
 
 use std::cell::Cell;
 
@@ -29,7 +29,7 @@ pub enum Limit {
     /// The request needs too much working memory.
     Memory,
     Steps,
-    /// The request exhausted a step budget that was reduced because an earlier request in the same
+    /// The request exhausted a work budget that was reduced because an earlier request in the same
     /// log entry ran too long.
     Busy,
     /// A request or a value would be too long.
@@ -80,14 +80,15 @@ impl<A: Counted, B: Counted> Counted for (A, B) {
 
 pub(crate) struct Budget {
     steps_left: Cell<usize>,
-    /// The part of the step limit that is held in reserve until [`Budget::refill`] releases it.
+    /// The part of the work budget, in steps, that is held in reserve until [`Budget::refill`]
+    /// releases it.
     withheld_steps: Cell<usize>,
     cancel: Option<Cancel>,
     bytes_max: usize,
-    /// The memory of new data, and of old values kept for undo. It is charged until the request
+    /// Memory used by new data, and by old values kept for undo. It stays charged until the request
     /// ends.
     changed_bytes: Cell<usize>,
-    /// The temporary memory of the currently running commands.
+    /// Temporary memory used by the currently running commands.
     held_bytes: Cell<usize>,
     peak_bytes: Cell<usize>,
 }
@@ -119,14 +120,16 @@ impl Budget {
         self.cancel.clone()
     }
 
-    /// Caps the available steps at `steps`, and holds the rest in reserve for [`Budget::refill`].
+    /// Caps the available work budget at `steps`, and holds the rest in reserve for
+    /// [`Budget::refill`].
     pub(crate) fn withhold_above(&self, steps: usize) {
         let withheld = self.steps_left().saturating_sub(steps);
         self.steps_left.update(|left| left - withheld);
         self.withheld_steps.set(withheld);
     }
 
-    /// Releases withheld steps until `steps` are available.
+    /// Tops up the available work budget to `steps`, drawing on the reserve set aside by
+    /// [`Budget::withhold_above`].
     pub(crate) fn refill(&self, steps: usize) {
         let released = steps.saturating_sub(self.steps_left()).min(self.withheld_steps());
         self.steps_left.update(|left| left + released);
@@ -164,12 +167,12 @@ impl Budget {
         self.check_memory()
     }
 
-    /// Charges for a new entry in a temporary map or set.
+    /// Charges the memory for a new entry in a temporary map or set.
     pub(crate) fn hold_map_entry(&self) -> Result<(), Limit> {
         self.hold(MAP_ENTRY_BYTES)
     }
 
-    /// Charges for a list of `count` items.
+    /// Charges the memory for a temporary list of `count` items.
     pub(crate) fn hold_items<T: Counted>(&self, count: usize) -> Result<(), Limit> {
         self.hold(count.saturating_mul(T::BYTES))
     }
@@ -201,8 +204,8 @@ impl Budget {
         result
     }
 
-    /// Charges the steps and the memory for one modification of a tree. Call this beforehand, with
-    /// an estimate of the bytes that it allocates.
+    /// Charges the work and memory for one tree modification. Call this beforehand, with an
+    /// estimate of the bytes that it will allocate.
     pub(crate) fn change(&self, bytes: usize) -> Result<(), Limit> {
         self.spend(TREE_STEPS + bytes / WRITTEN_BYTES_PER_STEP)?;
         self.reconcile(self.changed_bytes.get().saturating_add(bytes))

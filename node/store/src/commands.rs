@@ -116,8 +116,8 @@ pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
 
 /// Maximum number of arguments for a local command (one that does not access the store).
 const LOCAL_ARGUMENTS_MAX: usize = 1_024;
-/// The maximum number of comparisons that a local command (one that does not access the store) may
-/// spend on pattern matching: about one millisecond of work.
+/// Maximum pattern-matching comparisons for a local command (one that does not access the store):
+/// about one millisecond of work.
 const PATTERN_STEPS: usize = 1 << 19;
 const LOOKUP_BUCKETS: usize = 2_048;
 

@@ -68,7 +68,7 @@ pub(crate) struct Keyspace {
     pub(crate) effects: Effects,
     /// The number of changes to records and elements since this store was created or loaded.
     pub(crate) change_count: u64,
-    /// The memory of overwritten or deleted values that may still be allocated because a copy of
+    /// Memory used by overwritten or deleted values that may still be allocated because a copy of
     /// the store (such as a snapshot) references them.
     pub(crate) retained_by_copies_bytes: u64,
 }
@@ -103,11 +103,11 @@ impl Keyspace {
         &self.databases[..DATABASES.into()]
     }
 
-    /// The memory of the records and indexes, as computed by the store's own accounting. Commands
+    /// Memory used by the records and indexes, as computed by the store's own accounting. Commands
     /// are rejected based on this number, so it must depend only on the state, not on the build or
     /// on the order of earlier changes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        /// The `WATCH` table of one database, plus its copy for a snapshot.
+        /// One database's `WATCH` table, plus its copy for a snapshot.
         const KEY_VERSIONS: usize = 1 << 20;
         let data = self.used_below(USERS).map(|db| self.database(db).memory_bytes());
         data.sum::<usize>() + KEY_VERSIONS
@@ -195,7 +195,7 @@ impl Keyspace {
         }
     }
 
-    /// Sets the deadline of an existing key. Returns the old deadline.
+    /// Sets an existing key's expiration deadline, and returns the old one.
     pub(crate) fn set_expires(&mut self, db: u8, key: &[u8], expires: ExpiresAt) -> ExpiresAt {
         let position = self.secret.position_of_key(key);
         let old = self.set_expires_at(db, position, key, expires);
@@ -203,7 +203,8 @@ impl Keyspace {
         old
     }
 
-    /// Returns the old deadline.
+    /// Sets a key's expiration deadline without recording the change in the undo log. Returns the
+    /// old deadline.
     fn set_expires_at(
         &mut self,
         db: u8,
@@ -238,7 +239,7 @@ impl Keyspace {
         self.changed(db, position, change);
     }
 
-    /// Modifies the elements of a collection. Creates the key when the first element is added, and
+    /// Modifies a collection's elements. Creates the key when the first element is added, and
     /// deletes it when the last one is removed.
     pub(crate) fn edit<T>(
         &mut self,

@@ -11,7 +11,7 @@ use crate::budget::{Budget, Limit};
 use crate::resp::glob;
 
 const RULES_BYTES_MAX: usize = 4 << 10;
-/// The request is charged one step per this many comparisons (of bytes or of rules).
+/// The request is charged one budget step per this many comparisons (of bytes or of rules).
 const COMPARISONS_PER_STEP: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -169,7 +169,8 @@ impl Permissions {
         self.commands.iter().filter(|rule| rule.category.is_none()).map(|rule| rule.name.as_str())
     }
 
-    /// A rule for a command such as `client` also matches its subcommands.
+    /// Whether the rules allow this Redis command. A rule for a command such as `client` also
+    /// matches its subcommands.
     pub(crate) fn allow_command(
         &self,
         name: &str,
@@ -190,7 +191,8 @@ impl Permissions {
             .map_or(self.allows_other_commands, |rule| rule.allows))
     }
 
-    /// As in Redis, a single pattern must grant all the access that the command requires.
+    /// Whether the rules allow the `needed` access to `key`. As in Redis, a single pattern must
+    /// grant all the access that the command requires.
     pub(crate) fn allow_key(
         &self,
         key: &[u8],
@@ -216,7 +218,8 @@ impl Permissions {
         Ok(self.has_all_channels)
     }
 
-    /// As in Redis, a `PSUBSCRIBE` pattern must be literally equal to a rule's pattern.
+    /// Whether the rules allow subscribing to `pattern`. As in Redis, a `PSUBSCRIBE` pattern must
+    /// be literally equal to a rule's pattern.
     pub(crate) fn allow_channel_pattern(
         &self,
         pattern: &[u8],

@@ -107,7 +107,7 @@ pub struct PastDeadline;
 pub enum Unfinished {
     /// See [`PastDeadline`].
     PastDeadline,
-    /// The read exceeded its step budget.
+    /// The read exceeded its work budget.
     OutOfSteps,
 }
 
@@ -147,7 +147,7 @@ pub struct ScriptCounts {
 
 impl StoreStats {
     /// Returns an upper estimate of the memory that is retained only by a copy of the store. `self`
-    /// holds the store's current statistics, and `copy` holds those of the copy.
+    /// holds the store's current statistics, and `copy` holds the copy's.
     pub fn retained_by_copy_bytes(&self, copy: &StoreStats) -> u64 {
         /// The memory that copy-on-write duplicates per change: one leaf of records, and possibly
         /// one leaf of deadlines. Branch nodes are too few to matter.
@@ -172,7 +172,7 @@ pub struct Store {
     /// The number of commands applied so far in this entry. Used to derive a distinct random seed
     /// for each command.
     command_count: u64,
-    /// The number of requests in the current log entry that exhausted their step budget.
+    /// The number of requests in the current log entry that exhausted their work budget.
     pub(crate) exhausted_count: u32,
     /// The number of requests in the current log entry that were postponed until after a dry run.
     pub(crate) postponed_count: u32,
@@ -292,9 +292,9 @@ impl Store {
         self.behind_ms
     }
 
-    /// Sets the offset (wall time minus log time). A decrease is ignored while expired keys are
-    /// still in memory, because it could make them unexpired again. Every entry carries the offset,
-    /// so a later entry eventually applies the decrease.
+    /// Sets the clock offset (wall time minus log time). A decrease is ignored while expired keys
+    /// are still in memory, because it could make them unexpired again. Every entry carries the
+    /// offset, so a later entry eventually applies the decrease.
     pub fn set_behind_ms(&mut self, behind_ms: i64) {
         if behind_ms >= self.behind_ms || !rule!(ExpiredKeyNeverReturns, self.has_expired_keys()) {
             self.behind_ms = behind_ms;
@@ -384,7 +384,7 @@ impl Store {
         Reading { seed: self.begin_command(applying), clock_ms: self.time_ms }
     }
 
-    /// Advances log time to that of a new entry, and removes some expired keys.
+    /// Advances log time to a new entry's timestamp, and removes some expired keys.
     fn advance(&mut self, applying: Applying) {
         // The first log entry provides the hash secret, before any key exists.
         if self.keyspace.secret == Secret::default() {

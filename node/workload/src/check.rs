@@ -68,7 +68,8 @@ impl Default for Limits {
     }
 }
 
-/// Checks each object in turn and stops at the first violation.
+/// Checks the history for linearizability, one object (a key, or keys linked by transactions) at a
+/// time. Stops at the first violation.
 pub fn linearizable(history: &History, limits: Limits) -> Verdict {
     let deadline = Instant::now() + limits.time;
     // Ignore failed operations: the server must not have executed them. If it did execute one and a
@@ -93,7 +94,8 @@ pub fn linearizable(history: &History, limits: Limits) -> Verdict {
     verdict
 }
 
-/// Groups the operations by object. Returns the keys of each object and the operations on them.
+/// Groups the operations by object: a key, or several keys linked by transactions. Returns each
+/// object's keys and operations.
 fn objects(operations: Vec<&Operation>) -> Vec<(Vec<&Bytes>, Vec<&Operation>)> {
     // A union-find structure: each key points to a smaller key of its object, or to itself.
     let mut smaller: BTreeMap<&Bytes, &Bytes> = BTreeMap::new();

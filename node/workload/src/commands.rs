@@ -8,7 +8,8 @@ use redis_client::resp::Reply;
 use crate::encodings;
 use crate::history::{Action, Response};
 
-/// Returns the command for an action. Panics for [`Action::All`], which is not a single command.
+/// Returns the Redis command for an action. Panics for [`Action::All`], which is not a single
+/// command.
 pub fn command(key: &Bytes, action: &Action) -> Command {
     if let Some(encoding) = encodings::of(key) {
         return encoding.command(key, action);

@@ -151,7 +151,7 @@ impl Round {
 #[derive(Clone, Debug)]
 struct Publish {
     channel: &'static str,
-    /// The result is the number of subscribers.
+    /// The `PUBLISH` request. Its result is the subscriber count.
     request: Attempt<usize>,
 }
 

@@ -34,8 +34,8 @@ const fn counter(suffix: &'static str, incr: Template, get: Template) -> Encodin
     Encoding { suffix, commands: Commands::Counter { incr, get } }
 }
 
-/// The key suffix of a counter whose increment script costs so many steps that the nodes postpone
-/// it until after a dry run.
+/// The key suffix of a counter whose increment script costs so many steps (units of work) that the
+/// nodes postpone it until after a dry run.
 pub const LONG: &str = "@long";
 
 pub const COUNTERS: &[Encoding] = &[
@@ -94,9 +94,9 @@ const PENDING: &str =
     "return redis.call('EXISTS', KEYS[1]) == 1 and redis.call('XPENDING', KEYS[1], 'g')[1]";
 const INCR_IN_9: &str = "redis.call('SELECT', 9) return redis.call('INCR', KEYS[1])";
 const GET_IN_9: &str = "redis.call('SELECT', 9) return redis.call('GET', KEYS[1])";
-/// An increment that costs 4.7 million steps but takes less than a millisecond: `loadstring` is
-/// charged for every byte of its input, but fails on the first byte. The `INCR` comes first, so
-/// postponing the script must roll it back.
+/// An increment that costs 4.7 million steps (units of work) but takes less than a millisecond:
+/// `loadstring` is charged for every byte of its input, but fails on the first byte. The `INCR`
+/// comes first, so postponing the script must roll it back.
 const INCR_WITH_MANY_STEPS: &str = "local count = redis.call('INCR', KEYS[1])
     local text = string.rep(string.rep(')', 256), 256)
     for i = 1, 72 do loadstring(text, '') end
@@ -117,8 +117,8 @@ pub fn of(key: &[u8]) -> Option<&'static Encoding> {
 }
 
 impl Encoding {
-    /// Returns the command for an action. Panics if this encoding's model (counter or register)
-    /// does not support the action.
+    /// Returns the Redis command for an action. Panics if this encoding's model (counter or
+    /// register) does not support the action.
     pub(crate) fn command(&self, key: &Bytes, action: &Action) -> Command {
         let none = &Bytes::new();
         let (template, expected, value): (Template, _, _) = match (&self.commands, action) {

@@ -52,7 +52,7 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// Returns the key and the action of each command of a transaction, or of this single command.
+    /// Returns each command's key and action: several for a transaction, otherwise one.
     pub fn steps(&self) -> Vec<(&Bytes, &Action)> {
         match &self.action {
             Action::All(actions) => actions.iter().map(|(key, action)| (key, action)).collect(),

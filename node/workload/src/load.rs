@@ -140,7 +140,7 @@ impl Load {
         &self.stats
     }
 
-    /// Lets the clients finish their last commands, and returns the results of all clients.
+    /// Lets the clients finish their last commands, and returns their combined results.
     pub async fn stop(self) -> Finished {
         self.stopping.store(true, Ordering::SeqCst);
         let (mut ledger, mut history) = (Ledger::default(), History::default());
@@ -262,7 +262,8 @@ impl Worker {
         };
         let latency = Duration::from_nanos(returned_ns - invoked_ns);
         self.stats.count(self.index, action != Action::Get, latency, &outcome, &error);
-        // The ledger covers the keys that are not in the history, and all counters.
+        // The ledger (the record of expected final values) covers the keys that are not in the
+        // history, and all counters.
         if action == Action::Incr || !is_recorded && action != Action::Get {
             self.ledger.record(&key, &action, number, &outcome);
         }

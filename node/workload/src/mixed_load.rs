@@ -132,7 +132,7 @@ fn is_caused_by_fault(word: &str) -> bool {
         || matches!(word, "CLOSED" | "TIMEOUT" | "BROKEN" | "BUSY" | "EXECABORT" | ABORTED)
 }
 
-/// Returns the value of a counter.
+/// Parses a counter's value from a command result. A missing key counts as 0.
 fn number(result: &CommandResult) -> Option<i64> {
     match result {
         CommandResult::Done(Reply::Nil) => Some(0),
@@ -317,7 +317,7 @@ impl Worker {
         format!("{family}:{}:{number}", self.shared.key_generation()).into()
     }
 
-    /// Returns a new value. No value is written twice.
+    /// Returns a unique value to write.
     fn value(&mut self) -> Bytes {
         self.values += 1;
         format!("{}.{}", self.index, self.values).into()
@@ -466,7 +466,8 @@ impl Worker {
         self.record(Bytes::new(), Action::All(actions), invoked_ns, result);
     }
 
-    /// Tallies a result for this client's route.
+    /// Records a command result in the statistics for this client's route (direct or gateway), as a
+    /// reply or an incident.
     fn note(&self, result: &CommandResult, invoked_ns: u64) {
         let (incident_kind, word) = match result {
             CommandResult::Unknown(HUNG_UP) => return,

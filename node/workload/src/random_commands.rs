@@ -122,7 +122,7 @@ impl CommandGenerator {
             (Expect::SuccessOr(allowed), Some(word)) if word == allowed => false,
             (Expect::Error(expected), Some(word)) if word == expected => true,
             // An earlier request in the same log entry ran too long, which reduced this request's
-            // step budget.
+            // budget of steps (units of work).
             (_, Some("BUSY")) => false,
             _ => return Err(format!("`{}` got the reply {reply:?}", row.name())),
         };
@@ -143,7 +143,7 @@ impl CommandGenerator {
         self.effects.iter().sum()
     }
 
-    /// Lists the rows of the table that have had no effect yet.
+    /// Lists the command table rows whose requests have had no effect yet.
     pub fn missing(&self) -> Vec<String> {
         self.rows_without_effect().map(|row| ROWS[row].name()).collect()
     }

@@ -109,8 +109,8 @@ struct Notes {
 }
 
 impl Routes {
-    /// The client timeout in `gateway` must be longer than the gateway needs to reroute a client.
-    /// All timestamps in a run come from `clock`.
+    /// Creates the direct and gateway routes. The client timeout in `gateway` must exceed the time
+    /// it takes to reroute a client. All timestamps in a run come from `clock`.
     pub fn new(direct: Target, gateway: Target, clock: Arc<Stats>) -> Arc<Routes> {
         Arc::new(Routes { targets: [direct, gateway], clock, notes: Mutex::default() })
     }

@@ -111,7 +111,7 @@ pub struct Measured {
 /// The error explains why a measurement failed.
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// Runs `work` and its tasks on this thread, which must not belong to a runtime.
+/// Runs `work` and any tasks it spawns on this thread, which must not belong to a Tokio runtime.
 pub fn block_on<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     tokio::task::LocalSet::new().block_on(&runtime.expect("the runtime can be created"), work)

@@ -70,7 +70,7 @@ impl Stats {
         self.started.elapsed()
     }
 
-    /// Counts an operation of a client. `error` is the error code, if any.
+    /// Counts one client operation. `error` is its error code, if any.
     pub fn count(
         &self,
         client: usize,

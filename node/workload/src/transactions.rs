@@ -24,8 +24,8 @@ pub async fn run(client: &mut Client, commands: &[Command]) -> CommandResult {
     guarded(client, None, |_| commands.to_vec()).await.1
 }
 
-/// Executes a transaction that may depend on the value of a key. Reads the value of the key
-/// `watched`, passes it to `plan`, and executes the commands that `plan` returns. If another client
+/// Executes a transaction that may depend on a key's value. Watches and reads the key `watched`,
+/// passes its value to `plan`, and executes the commands that `plan` returns. If another client
 /// changes the key before `EXEC`, no command is executed, and [`CommandResult::Done`] holds nil.
 /// Returns the value, if it was read, and the result.
 pub async fn guarded(

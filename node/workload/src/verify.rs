@@ -30,8 +30,9 @@ pub struct Verification {
 }
 
 impl Finished {
-    /// Runs all checks. Reads the keys from the cluster for at most `timeout`. If some keys cannot
-    /// be read, the verdict is *unknown*.
+    /// Checks the finished workload for lost writes and linearizability violations. Reads the keys
+    /// from the cluster for at most `timeout`. If some keys cannot be read, the verdict is
+    /// *unknown*.
     pub async fn verify(
         &mut self,
         target: &Target,

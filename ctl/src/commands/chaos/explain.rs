@@ -8,7 +8,8 @@ use workload::verify::{READER, Verification};
 
 use super::report::Problem;
 
-/// Describes what the final check found: contradictory replies, and the first few wrong values.
+/// Describes what the final consistency check found: contradictory replies, and the first few wrong
+/// values.
 pub fn errors_in_data(verification: &Verification, finished: &Finished) -> Vec<Problem> {
     let mut problems = Vec::new();
     let contradicting = match verification.verdict {
@@ -94,7 +95,7 @@ fn conclusion(operations: &[Operation]) -> &'static str {
     }
 }
 
-/// Describes in one sentence what the client sent in this operation and which reply it received.
+/// Describes an operation's request and reply in one sentence.
 fn sentence(operation: &Operation) -> String {
     let who = match operation.client {
         READER => "The final check".to_owned(),
@@ -113,7 +114,7 @@ fn sentence(operation: &Operation) -> String {
     format!("{who}{together} {}.", steps.join(", and "))
 }
 
-/// Describes one step of an operation, as a phrase whose subject is the client.
+/// Describes a single-key action and its reply, as a phrase whose subject is the client.
 fn step(key: &[u8], action: &Action, reply: &Response) -> String {
     let key = text(key);
     match (action, reply) {

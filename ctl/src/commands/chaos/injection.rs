@@ -119,7 +119,7 @@ impl Injection {
     }
 }
 
-/// Corrupts one byte in the first record group of the oldest journal segment. The node would need
+/// Corrupts one byte in the oldest journal segment's first group of records. The node would need
 /// that data at its next startup.
 fn corrupt_journal(directory: &Path) -> io::Result<()> {
     let names = fs::read_dir(directory)?.flatten().map(|entry| entry.file_name());

@@ -36,7 +36,7 @@ pub struct Step {
     pub first_follower: usize,
 }
 
-/// An endless sequence of steps.
+/// An endless sequence of scheduled faults.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     rng: SmallRng,

@@ -18,7 +18,7 @@ use crate::files;
 use crate::job::Context;
 use crate::ui::{Cell, Style};
 
-/// The ssh key of a node's host, or of a jump host on the route to it.
+/// The ssh host key of a node, or of a jump host on the route to it.
 struct NodeKey {
     node: String,
     /// The file to which new keys are added.

@@ -72,10 +72,10 @@ fn merge(logs: Vec<(String, Vec<Entry>)>) -> Vec<(Entry, Vec<String>)> {
     merged
 }
 
-/// Returns true if the command of `entry` was killed before it could write its result. The caller
-/// reads the audit log, then the operator lock, then the log again. `started` holds the entry ids
-/// from the first read, `holders` the ids of the commands that held the lock, and `entry` comes
-/// from the second read.
+/// Returns true if the `paxosctl` command that wrote `entry` was killed before it could write its
+/// result. The caller reads the audit log, then the operator lock, then the log again. `started`
+/// holds the entry ids from the first read, `holders` the ids of the commands that held the lock,
+/// and `entry` comes from the second read.
 ///
 /// A command acquires the lock before it writes its first entry, and releases it after writing its
 /// result. A command that has started and does not hold the lock must therefore have exited.
@@ -83,7 +83,8 @@ fn was_killed(entry: &Entry, started: &[String], holders: &[String]) -> bool {
     entry.result == audit::RUNNING && started.contains(&entry.id) && !holders.contains(&entry.id)
 }
 
-/// Returns the table row of an audit entry. A command without a result has no duration.
+/// Formats an audit entry as a table row. No duration is shown for a command that is still running
+/// or was killed.
 fn row(entry: &Entry, hosts: &[String]) -> Vec<Cell> {
     let took = format!("{:.1}s", entry.duration_ms as f64 / 1000.0);
     let (style, took) = match entry.result.as_str() {

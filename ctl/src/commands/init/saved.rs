@@ -20,7 +20,7 @@ use crate::error::file_error;
 use crate::error::{Error, Kind, Result};
 use crate::job::Context;
 
-/// The name of the node settings file, both on the hosts and next to the new inventory.
+/// The node settings file's name, both on the hosts and next to the new inventory.
 const PRESET: &str = "preset.toml";
 const FILE_BYTES_MAX: usize = 64 << 10;
 
@@ -88,8 +88,8 @@ pub(super) async fn print(
     Ok(())
 }
 
-/// Adds the ssh options from the command line to the inventory. `named` holds the hosts listed on
-/// the command line. Any other host gets the options of the first listed host.
+/// Adds the ssh options from the command line to the inventory. Hosts that are not in `named` (the
+/// command line's hosts) get the first named host's options.
 fn add_logins(inventory: &mut Table, named: &[Destination]) {
     for host in tables_with_ssh(inventory).filter(|table| table.contains_key("address")) {
         let address = host.get("address").and_then(Value::as_str);
@@ -129,7 +129,8 @@ fn destination(location: &str, identity_file: Option<PathBuf>) -> Result<Destina
     let (login, directory) =
         location.find('/').map_or((location, "/opt/paxos"), |at| location.split_at(at));
     let SshAddress { user, address, port } = ssh_address(login)?;
-    // There is no inventory with a known_hosts file yet, so only the default files of `ssh` apply.
+    // There is no inventory with a known_hosts file yet, so only ssh's default known_hosts files
+    // apply.
     let ssh = Ssh::new("/dev/null".into());
     let ssh = Ssh { port, user: user.map(str::to_owned), identity_file, ..ssh };
     let (name, address) = (address.to_owned(), address.to_owned());

@@ -21,8 +21,8 @@ pub(super) struct Edit {
     id: u32,
 }
 
-/// Returns the inventory with host `name` assigned the id of its rebuilt node, and the edit to save
-/// to the file. The edit is `None` if the file already has that id.
+/// Assigns a new node id to the host `name` that is being rebuilt. Returns the updated inventory
+/// and the pending file edit, which is `None` if the file already has that id.
 pub(super) async fn with_new_id(
     context: &Context,
     mut inventory: Inventory,

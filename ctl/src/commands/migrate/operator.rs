@@ -59,7 +59,7 @@ impl<'a> Terminal<'a> {
         self.prompt_error.take()
     }
 
-    /// Adds hints to `error` about the state in which the migration left the source and the target.
+    /// Adds hints to `error` that explain what state the source and target were left in.
     pub(super) fn with_state(&self, mut error: Error) -> Error {
         if self.has_written.get() {
             error = error.and_hint(
@@ -170,8 +170,9 @@ impl Operator for Terminal<'_> {
         self.prompt_error.borrow().is_none()
     }
 
-    /// Returns whether the source should reject writes from the cutover on. If only some keys are
-    /// migrated, there is no prompt, and `--block-source` alone decides.
+    /// Returns whether the source should reject writes after the cutover (when applications switch
+    /// to the target). If only some keys are migrated, there is no prompt, and `--block-source`
+    /// alone decides.
     fn wants_source_blocked(&self, is_partial: bool) -> bool {
         if is_partial {
             if self.blocks_source {

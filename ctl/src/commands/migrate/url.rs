@@ -1,4 +1,4 @@
-//! The URL and TLS options of the Redis server in a migration.
+//! The Redis server's URL and TLS options for a migration.
 
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;

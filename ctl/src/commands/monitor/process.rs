@@ -20,7 +20,7 @@ pub(super) struct Detached {
 }
 
 impl Detached {
-    /// Returns the directories that a running process called `name` was started for.
+    /// Returns the monitoring directories that have a running process called `name`.
     pub(super) fn directories(name: &str) -> impl Iterator<Item = PathBuf> + use<> {
         markers::directories(&marker_name(name), name).into_iter()
     }
@@ -53,8 +53,8 @@ impl Detached {
         let _ = kill_process(self.pid, Signal::HUP);
     }
 
-    /// Stops the process. Returns false if it had to be killed because it did not exit before the
-    /// timeout `within` expired.
+    /// Stops the process with SIGTERM. Returns false if it was still running after the timeout
+    /// `within` and had to be killed.
     pub(super) async fn stop(self, within: Duration) -> io::Result<bool> {
         match kill_process(self.pid, Signal::TERM) {
             Ok(()) | Err(Errno::SRCH) => {}

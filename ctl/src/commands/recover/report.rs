@@ -21,8 +21,8 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Describes the corruption or missing slots, if any, because of which the backup may lack more
-    /// than just the most recent writes.
+    /// Describes any disk corruption or missing log slots. Either means that the backup may lack
+    /// more than just the most recent writes.
     pub(super) fn corruption(&self) -> Option<String> {
         let corrupt = Vec::from_iter(self.corrupt_disks.iter().map(|(name, _)| name.as_str()));
         match self.merged.missing {

@@ -140,7 +140,8 @@ impl ClusterInfo {
     }
 }
 
-/// Returns the table row of a node. A node without a `status` is down, and has no numbers.
+/// Formats a node as a table row. If `status` is `None`, the node is down and the numeric columns
+/// are omitted.
 fn row(name: &str, listen: &Listen, status: Option<&NodeStatus>, reading: &Reading) -> Vec<Cell> {
     let state = match status.map(|status| status.role) {
         None => Cell::new("down", Style::Bad),
@@ -205,7 +206,8 @@ impl Reading<'_> {
         self.statuses.iter().flatten().map(|status| status.chosen_slot).max().unwrap_or(0)
     }
 
-    /// Returns how many slots the node is behind the highest chosen slot of all nodes.
+    /// Returns the node's lag: the number of log slots between its applied slot and the highest
+    /// chosen slot on any node.
     pub(super) fn lag(&self, of: &NodeStatus) -> u64 {
         self.chosen_slot().saturating_sub(of.applied_slot)
     }

@@ -1,11 +1,11 @@
-//! Extends the status with what the hosts know about a request that crashes their nodes.
+//! Adds the hosts' crash reports to the status when a client request keeps crashing the nodes.
 
 use deploy::discovery::crashes::{self, Advice};
 use deploy::discovery::facts::AllFacts;
 use hosts::Inventory;
 use monitoring::sample::{Failure, Sample};
 
-/// Marks the sample of each crashing node as `Failure::Crashing`, and returns advice for the
+/// Marks each crashing node's poll result as `Failure::Crashing`, and returns advice for the
 /// operator. `facts` covers only the hosts that were queried over ssh.
 pub(super) fn mark_crashing_nodes(
     inventory: &Inventory,

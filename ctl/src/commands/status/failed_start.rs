@@ -38,8 +38,8 @@ impl<'a> FailedStart<'a> {
         Some(FailedStart { host, hint, is_reported: failure.reason() == Some(Reason::Fenced) })
     }
 
-    /// Returns whether this start failure is the root cause of the problems with the host's
-    /// directories, which then need no hints of their own.
+    /// Returns true if this start failure explains the host's directory problems, so that they need
+    /// no separate hints.
     pub(super) fn explains_directories(&self) -> bool {
         !self.is_reported
     }

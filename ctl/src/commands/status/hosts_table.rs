@@ -62,8 +62,8 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
     })
 }
 
-/// Maps the name of a modified part of the installation to its name in the JSON output, which keeps
-/// the old names for compatibility.
+/// Maps a modified component's name to its JSON name. The JSON output keeps the old names for
+/// compatibility.
 fn json_name(part: &str) -> &str {
     match part {
         "binary" => "program",
@@ -72,7 +72,8 @@ fn json_name(part: &str) -> &str {
     }
 }
 
-/// Returns the cells of a host in the order of `COLUMNS`. `facts` is `None` if it could not be read.
+/// Formats a host as a table row, in `COLUMNS` order. `facts` is its observed state, or `None` if
+/// the host could not be read.
 fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
     let Some(facts) = facts else {
         return vec![(&host.name).into(), Cell::new("unreachable", Style::Bad)];

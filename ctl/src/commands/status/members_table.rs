@@ -25,7 +25,7 @@ pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Samp
         let text = "the members are unknown, because no node is responding\n".to_owned();
         return Details { json, text, hints: Vec::new() };
     };
-    // The table lists the hosts of the inventory, then the members that are not in the inventory.
+    // List the inventory's hosts first, then any members that are missing from the inventory.
     let hosts = inventory.hosts.iter().map(|host| (host.id, Some(host)));
     let unlisted = live.members.iter().filter(|member| inventory.host_by_id(member.id).is_none());
     let nodes = hosts.chain(unlisted.map(|member| (member.id, None)));
@@ -104,7 +104,8 @@ fn row(id: u32, host: Option<&Host>, live: &Configuration) -> (Value, Vec<Cell>)
     (json, cells.to_vec())
 }
 
-/// Returns a hint if one of the member's addresses in the log differs from the inventory.
+/// Returns a hint if one of the member's addresses in the replicated log differs from the
+/// inventory.
 fn address_mismatch_hint(host: &Host, member: &Member) -> Option<Message> {
     let in_inventory = [host.peer_endpoint(), host.client_endpoint(), host.http_endpoint()];
     let pairs = [&member.peer, &member.client, &member.http].into_iter().zip(in_inventory);

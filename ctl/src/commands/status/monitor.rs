@@ -47,8 +47,8 @@ pub(super) fn facts(status: &Status) -> Vec<Cell> {
     facts
 }
 
-/// Returns a hint for each problem of the monitor `name`. Strings that come from the monitor's host
-/// are truncated, because they are untrusted.
+/// Returns a hint for each problem that the monitor `name` reports. Strings from its host are
+/// untrusted, so they are truncated.
 pub(super) fn hints(name: &str, status: &Status) -> Vec<Message> {
     let mut hints = Vec::new();
     if status.problem.is_none() && status.down_target_count > 0 {

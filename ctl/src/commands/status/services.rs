@@ -175,7 +175,7 @@ fn rows(group: &[&Reading]) -> Vec<Vec<Cell>> {
     rows
 }
 
-/// Returns one row for gateways in the same state, with their total client count.
+/// Builds one table row for gateways that are in the same state, showing their total client count.
 fn row(group: &[&Reading]) -> Vec<Cell> {
     let first = group[0];
     let name =

@@ -11,8 +11,8 @@ use crate::error::Result;
 use crate::error::file_error;
 use crate::files;
 
-/// The parts of a saved plan that `up` reads. `pins` holds digests of the inventory, the binaries
-/// and the hosts. If any of them has changed, `up` rejects the plan.
+/// The parts of a saved plan that `up` reads. `pins` holds digests of the plan's inputs: the
+/// inventory, the binaries and the hosts. If any of them has changed, `up` rejects the plan.
 #[derive(Debug, Deserialize)]
 pub struct Saved {
     pub cluster_uuid: String,

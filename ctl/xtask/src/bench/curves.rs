@@ -17,7 +17,8 @@ pub(super) struct Curve {
     pub(super) title: &'static str,
     pub(super) text: &'static str,
     pub(super) x: (&'static str, Scale),
-    /// Returns the work for each session, given the duration of a standard measurement.
+    /// Returns each benchmark session's server and work, given the duration of a standard
+    /// measurement.
     work: fn(Duration) -> Vec<(Server, Vec<Work>)>,
     pub(super) panels: &'static [Panel],
 }

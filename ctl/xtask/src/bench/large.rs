@@ -15,8 +15,8 @@ const COLLECTIONS: &str = "large collections";
 const KEYS: &str = "ten million keys";
 const FEW_KEYS: u32 = 10_000;
 
-/// Returns the sessions for these tables. The data size scales down with `duration`, so short
-/// benchmark runs use less data.
+/// Returns the benchmark sessions for the large-data tables. The data size scales down with
+/// `duration`, so short benchmark runs use less data.
 pub(super) fn sessions(duration: Duration) -> Vec<Session> {
     let scaled = |size: f64| (size * (duration.as_secs_f64() / 2.0).clamp(0.01, 1.0)) as u32;
     let mut sessions = Vec::new();

@@ -21,8 +21,8 @@ pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sets up a gateway the way `paxosctl up` does, and returns the command that runs it. Its HTTP
-/// port is the `listen` port minus one. The settings are written as literal TOML because a
-/// `--baseline` binary of release 0.2.0 must be able to read them too.
+/// port is the `listen` port minus one. The settings are hard-coded TOML so that a 0.2.0
+/// `--baseline` binary can also read them.
 pub(super) fn installed_gateway(
     node: &Path,
     listen: SocketAddr,

@@ -20,8 +20,8 @@ const SCENARIOS: [(&str, Scenario); 7] = [
     ("message to 1000 subscribers", Scenario::Message),
 ];
 
-/// Returns the sessions for this table. Replicated Redis is omitted because its workers and
-/// subscribers do not wait for the replicas.
+/// Returns the benchmark sessions for the queue and Pub/Sub table. Replicated Redis is omitted
+/// because its workers and subscribers do not wait for the replicas.
 pub(super) fn sessions(duration: Duration) -> [Session; 2] {
     [PAXOS, REDIS].map(|server| {
         // Skip the idle-worker scenario on a single server: it measures only the growth of the

@@ -18,8 +18,8 @@ const VALUE_BYTES: usize = 4_000;
 /// This many values make the journal and snapshots about 2 GB in total.
 const KEYS: f64 = 260_000.0;
 
-/// Returns the session for the scrub table. The data size scales down with `duration`, so short
-/// benchmark runs use less data.
+/// Returns the benchmark session for the scrub table. The data size scales down with `duration`, so
+/// short benchmark runs use less data.
 pub(super) fn session(duration: Duration, rounds: u16) -> Session {
     let keys = (KEYS * (duration.as_secs_f64() / 2.0).clamp(0.01, 1.0)) as u32;
     // The measured workload writes only the first 1,000 keys, so most of the filled data stays on

@@ -92,16 +92,16 @@ pub(super) const ETCD: Server = Server::new("etcd", Product::Etcd, 3);
 /// A running server. Its processes are killed when this value is dropped.
 #[derive(Default)]
 pub(super) struct Running {
-    /// Client addresses, with the leader's first, as in `pids`. If there is a proxy, its address is
-    /// the only one.
+    /// Client addresses, leader first, as in `pids`. If there is a proxy, this holds only the
+    /// proxy's address.
     pub(super) addresses: Vec<String>,
     pub(super) pids: Vec<u32>,
     /// The commands (`WAIT`, `WAITAOF`) that a client can use to wait until its write has reached a
     /// majority of the processes. Empty except for replicated Redis and Valkey.
     pub(super) waits: Vec<Wait>,
-    /// The Paxos cluster, and the id of its leader.
+    /// The Paxos cluster and its leader's id.
     paxos: Option<(LocalCluster, u32)>,
-    /// The relays of a WAN cluster, with the leader's first.
+    /// The latency-injecting relays of a WAN cluster, leader first.
     relays: Vec<Relay>,
     _processes: Vec<ChildProcess>,
     /// The password of [`OWNER`]. Only set for Redis.
@@ -426,7 +426,8 @@ fn running(addresses: Vec<String>, processes: Vec<ChildProcess>) -> Running {
     Running { addresses, pids, _processes: processes, ..Running::default() }
 }
 
-/// Routes peer traffic through relays. The cluster must not have been started yet.
+/// Routes peer traffic through latency-injecting relays. The cluster must not have been started
+/// yet.
 async fn insert_relays(cluster: &LocalCluster) -> Result<Vec<Relay>> {
     let path = cluster.spec.dir.join("members.toml");
     let mut members = Members::load(&path).map_err(file_error("read", &path))?;

@@ -43,7 +43,7 @@ pub(super) struct Step {
 pub(super) enum Traffic {
     Jobs(jobs::Kind),
     Full(Workload),
-    /// Random arrivals at half the throughput of the first server in the run.
+    /// Random arrivals at half the throughput of the first server measured.
     Half(Workload),
 }
 
@@ -57,7 +57,7 @@ pub(super) enum Work {
     },
     /// Removes all keys, and loads the scripts. etcd ignores this.
     Reset,
-    /// Writes the keys with these numbers. etcd ignores this, because it would take too long.
+    /// Writes the keys in this index range. Skipped for etcd, where it would take too long.
     Fill(Range<u32>),
     /// Writes each key of this workload once.
     FillWith(Workload),
@@ -87,7 +87,7 @@ pub(super) enum Work {
     Queue(Scenario, Duration),
     /// Measures the CPU usage of an idle process, in percent of a core.
     Idle(Duration),
-    /// Measures the leader's resident memory, in MB.
+    /// Measures the leader's resident memory in MB.
     Memory,
 }
 
@@ -329,7 +329,7 @@ async fn measure(
     Ok(Load { is_overloaded, ..load })
 }
 
-/// Runs the clients in `work`, and records the server's resource usage during that time.
+/// Runs the benchmark clients in `work`, and records the server's resource usage while they run.
 async fn observe(
     name: &'static str,
     server: Server,

@@ -94,8 +94,8 @@ fn set_limits(spec: &mut Spec, nodes: Nodes) {
         Nodes::Reduced { store_mib } => {
             spec.behaviour.store_bytes_max = store_mib << 20;
             spec.behaviour.command_bytes_max = 8 << 20;
-            // Lower the step limit, but not so far that it reduces the number of steps that a
-            // request may use before it is postponed.
+            // Lower the per-request limit on steps (units of work), but not so far that requests
+            // are postponed any earlier.
             spec.behaviour.steps_max = 100_000_000;
         }
     }

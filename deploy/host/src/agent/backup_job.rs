@@ -22,7 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const RESTART_DELAY: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A handle to the thread that runs the backup jobs. Dropping it stops them.
+/// A handle to the thread that runs the backup jobs. Dropping the handle stops the thread and its
+/// job.
 pub(super) struct BackupJobs {
     stop: Sender<()>,
     /// This channel closes when the last job has exited.

@@ -26,8 +26,8 @@ pub(super) struct Node {
 /// A gateway's old processes. None of them is ever restarted.
 #[derive(Default)]
 pub(super) struct OldProcesses {
-    /// The process of the confirmed deployment, while an unconfirmed deployment runs alongside it.
-    /// It keeps accepting clients.
+    /// The confirmed deployment's process, while an unconfirmed deployment runs alongside it. It
+    /// keeps accepting clients.
     pub(super) predecessor: Option<Node>,
     /// The processes that were asked to drain or exit.
     pub(super) leaving: Vec<Node>,
@@ -92,7 +92,8 @@ impl OldProcesses {
         self.all().next().is_none()
     }
 
-    /// Returns the earliest kill deadline, or `None` if no process has been asked to exit.
+    /// Returns the earliest time at which an old process is due for SIGKILL, or `None` if none has
+    /// been asked to exit.
     pub(super) fn kill_at(&self) -> Option<Instant> {
         self.leaving.iter().filter_map(|node| node.kill_at).min()
     }

@@ -81,7 +81,7 @@ pub enum LogGap {
     Flood,
 }
 
-/// Reads the `paxosctl debug bundle` item with this file name.
+/// Reads one file for `paxosctl debug bundle`, by name.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReadItem(pub String);
 
@@ -172,7 +172,8 @@ pub struct RenewLock;
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReleaseLock;
 
-/// Forcibly releases another command's lock. The host rejects further changes from that command.
+/// Forcibly releases another `paxosctl` command's operator lock. The host rejects further changes
+/// from that command.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BreakLock;
 
@@ -188,9 +189,9 @@ pub struct Put {
 pub enum PutTarget {
     /// A node binary. The host runs it once to check that it works there.
     Release,
-    /// The initial data of a new node. The host verifies it with `paxos-node`.
+    /// A new node's initial data. The host verifies it with `paxos-node`.
     Backup,
-    /// The log of another node, for `recover`.
+    /// Another node's log, for `paxosctl recover`.
     RecoveredLog { id: u32 },
 }
 
@@ -201,7 +202,7 @@ pub struct WriteFile {
     pub text: Option<String>,
 }
 
-/// Stores the settings of a [`Deployment`] without activating them.
+/// Stores a [`Deployment`]'s settings file without activating it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WriteSettings(pub String);
 
@@ -230,7 +231,7 @@ pub enum BackupEnvironment {
     Replace(Secret),
 }
 
-/// Replaces or removes the secrets of a monitor's receivers. The monitor picks up the change
+/// Replaces or removes the secrets for a monitor's alert receivers. The monitor picks up the change
 /// automatically.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WriteAlertSecrets(pub Option<Secret>);
@@ -245,9 +246,9 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// Creates the node's account, and stores the responding `paxos-host` binary and its systemd unit
-/// for a [`Deployment`]. Registers the confirmed agent with systemd or cron to start at boot. A
-/// running node is not affected.
+/// Prepares the host for a [`Deployment`]: creates the node's account, and stores the `paxos-host`
+/// binary that handles this request, along with its systemd unit. Registers the confirmed agent
+/// with systemd or cron to start at boot. A running node is not affected.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SetUp(pub Setup);
 
@@ -312,10 +313,10 @@ pub struct Reboot {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Format;
 
-/// Makes a stopped node skip one request in its log.
+/// Makes a stopped node skip one client request in its replicated log.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SkipRequest {
-    /// The argument of `paxos-node skip`.
+    /// The client request's position in the log, as passed to `paxos-node skip`.
     pub position: String,
 }
 
@@ -336,7 +337,7 @@ pub struct SetAside {
     pub backup: Option<String>,
 }
 
-/// Removes the temporary files of `recover`.
+/// Removes `paxosctl recover`'s temporary files.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ClearRecovery {
     /// True before a recovery, which needs the directory to exist and be empty.

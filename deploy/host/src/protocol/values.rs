@@ -91,8 +91,8 @@ pub struct Survey {
     pub user: String,
     /// The name of the init process, for example systemd.
     pub init: String,
-    /// The digest-based name of the `paxos-host` binary that sent this response. `up` would install
-    /// this binary as the agent.
+    /// The digest prefix of the `paxos-host` binary that sent this response. `paxosctl up` would
+    /// install this binary as the agent.
     #[serde(rename = "offered_watcher")]
     pub offered_agent: String,
     /// The names of the intact releases, oldest first. A release is intact if its binary matches
@@ -106,7 +106,7 @@ pub struct Survey {
     /// The deployment that a rollback would select, with the contents of its settings file.
     #[serde(rename = "former")]
     pub previous: Option<(Deployment, String)>,
-    /// The store versions that the release of `previous` supports.
+    /// The store versions supported by the `previous` deployment's release.
     #[serde(rename = "former_store_versions")]
     pub previous_store_versions: Option<StoreVersions>,
     /// The store versions needed to load the node's snapshots. Omitted if the node responds to
@@ -119,7 +119,7 @@ pub struct Survey {
     pub history: Option<String>,
     /// The host's copy of the inventory. Omitted if the node is running.
     pub inventory: Option<String>,
-    /// The ids in `members.toml`.
+    /// The node ids listed in `members.toml`.
     #[serde(rename = "enrolled")]
     pub member_ids: Vec<u32>,
     pub process: Option<Process>,
@@ -231,9 +231,9 @@ pub struct DataDirectory {
     pub backup: Option<String>,
     /// The name of a backup that an interrupted run did not finish copying.
     pub missing_backup: Option<String>,
-    /// The names of the backups that were restored on this host in place of earlier data.
+    /// Names of the backups that replaced earlier data on this host.
     pub replaced_by: Vec<String>,
-    /// The paths of the directories that hold data of previous nodes.
+    /// Paths of the directories that hold previous nodes' data.
     pub old_data: Vec<String>,
     pub has_tombstone: bool,
 }
@@ -426,7 +426,7 @@ pub enum PortUse {
         pid: u32,
         name: String,
     },
-    /// A process of another account is listening on the port.
+    /// Another account's process is listening on the port.
     Unknown,
 }
 
@@ -454,7 +454,7 @@ pub enum Connection {
     Blocked,
 }
 
-/// The command that holds the operator lock.
+/// The `paxosctl` command that holds the operator lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
     /// The command's random id, which also appears in its audit log entries.

@@ -106,7 +106,7 @@ pub enum HandshakeFailure {
 }
 
 impl HandshakeFailure {
-    /// Classifies the error of a failed TLS handshake.
+    /// Classifies a TLS handshake error.
     pub fn of(error: &io::Error) -> HandshakeFailure {
         use CertificateError as Is;
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {

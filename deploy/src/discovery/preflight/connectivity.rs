@@ -80,7 +80,8 @@ pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> 
     findings
 }
 
-/// Returns only those findings of `check` that prevent the nodes from reaching each other.
+/// Runs only the part of `check` that detects blocked peer ports, which prevent the nodes from
+/// reaching each other.
 pub(crate) async fn blocked_peer_ports(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> {
     let targets = targets(inventory, fleet);
     let network = probe_from_hosts(&targets, fleet).await;
@@ -217,8 +218,8 @@ fn finding(node: &str, result: Outcome, message: String) -> Finding {
     Finding::new(node, "reach", result, message)
 }
 
-/// Lists the hosts that made `attempts`. If several did and `others` is empty, returns "the other
-/// hosts" instead, so that the message is the same for every target.
+/// Names the hosts that made these connection `attempts`. If several did and `others` is empty,
+/// returns "the other hosts" instead, so that the message is the same for every target.
 fn sources(attempts: &[&Attempt], others: &[&Attempt]) -> String {
     if attempts.len() > 1 && others.is_empty() {
         return "the other hosts".to_owned();
@@ -245,7 +246,7 @@ impl Network {
     }
 
     /// Reports the round-trip time between each pair of hosts. Only the slowest pair can get a
-    /// warning, because one inventory setting fixes all of them.
+    /// warning, because a single inventory setting (the `wan` preset) is the remedy for every pair.
     fn round_trips(&self, hosts: &[&Host], is_wan: bool) -> Vec<Finding> {
         let mut trips = Vec::new();
         for host in hosts {
@@ -267,7 +268,7 @@ impl Network {
         trips.into_iter().map(|(_, finding)| finding).collect()
     }
 
-    /// Returns a failure if another host cannot reach the peer port of `host`.
+    /// Returns a failure if another host cannot reach `host`'s peer port.
     fn peer_port(&self, host: &Host) -> Option<Finding> {
         let (reached, blocked) = self.reached_and_blocked(host, host.peer_port);
         let message = format!(
@@ -285,7 +286,7 @@ impl Network {
         attempts.map(|own| self.public_port(host, own)).collect()
     }
 
-    /// Evaluates this machine's attempt to reach the client or HTTP port of `host`.
+    /// Evaluates this machine's attempt to reach `host`'s client or HTTP port.
     fn public_port(&self, host: &Host, attempt: &LocalAttempt) -> Finding {
         let (name, users) = match attempt.port {
             Port::Client => ("client", "`call`, `bench`, `import` and Redis clients"),

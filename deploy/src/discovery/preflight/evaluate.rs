@@ -312,8 +312,9 @@ fn deploy_disk(host: &Host, probe: &Probe) -> Vec<CheckResult> {
     ))]
 }
 
-/// Splits the measurements into groups and returns the lowest 99th percentile among them. A slow
-/// disk is slow in every group, whereas a busy machine with a fast disk is slow only in some.
+/// Splits the fsync timings into consecutive groups and returns the lowest 99th percentile among
+/// them. A slow disk is slow in every group, whereas a busy machine with a fast disk is slow only
+/// in some.
 fn best_p99(times: &[f64]) -> f64 {
     let p99 = |part: &[f64]| sorted(part)[(part.len() - 1) * 99 / 100];
     times.chunks(SYNCS / SAMPLES).map(p99).min_by(f64::total_cmp).unwrap_or_default()
@@ -325,7 +326,7 @@ fn sorted(times: &[f64]) -> Vec<f64> {
     times
 }
 
-/// Checks the fsync latency of the data disk. Reports nothing if no disk was measured.
+/// Checks the data disk's fsync latency. Reports nothing if no disk was measured.
 fn sync_latency(host: &Host, facts: &Facts, probe: &Probe) -> Vec<CheckResult> {
     // On these file systems fsync never reaches a disk, so its latency is meaningless. The
     // `storage` check reports the problem.

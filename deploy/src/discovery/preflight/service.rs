@@ -1,4 +1,4 @@
-//! Preflight checks for the host of a gateway or monitor.
+//! Preflight checks for a gateway or monitor host.
 
 use hosts::{Host, Inventory, Monitor};
 use paxos_host::protocol::{Connect, Connection, FindProgram, RunProbe};
@@ -11,8 +11,7 @@ use crate::remote::fleet::Member;
 use crate::role;
 use crate::role::report::connect;
 
-/// Runs all checks on the host of a gateway or monitor. Fails if the host cannot be reached or
-/// queried.
+/// Runs all checks on a gateway or monitor host. Fails if the host cannot be reached or queried.
 pub async fn check_service(
     inventory: &Inventory,
     architectures: &[String],

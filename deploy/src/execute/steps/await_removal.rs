@@ -26,7 +26,8 @@ use crate::remote::fleet::Member;
 /// Timeout for the node to exit on its own, and for a quorum to report the new configuration.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Ensures that a removed node has stopped and that a tombstone prevents it from starting again.
+/// Ensures that a removed node has stopped and that a tombstone file on its disk prevents it from
+/// starting again.
 pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let poll = cluster_state::poll(STOP_TIMEOUT);
     let mut found = facts::read(member).await?;
@@ -52,8 +53,8 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Resu
     Ok(())
 }
 
-/// Waits until a quorum of the newest configuration's voters reports that configuration, and
-/// returns its number.
+/// Waits until a quorum of the newest configuration's voters reports having that configuration, and
+/// returns the configuration number.
 async fn await_configuration_on_quorum(run: &Run<'_>, leaving: &str) -> Result<u32> {
     let poll = cluster_state::poll(STOP_TIMEOUT);
     loop {
@@ -83,7 +84,7 @@ async fn await_configuration_on_quorum(run: &Run<'_>, leaving: &str) -> Result<u
     }
 }
 
-/// Returns the voters of the configuration `newest` that have not persisted it yet.
+/// Returns the names of the voters in the `newest` configuration that have not persisted it yet.
 fn unaware_voters<'a>(
     newest: &Configuration,
     statuses: impl Iterator<Item = &'a NodeStatus>,

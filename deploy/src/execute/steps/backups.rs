@@ -37,8 +37,8 @@ async fn write_with(run: &Run<'_>, member: &Member, test_id: Option<String>) -> 
     member.call("write the backup settings", request).await
 }
 
-/// Asks the host to send a backup now. The host agent starts the job, so this test runs in the same
-/// sandbox as all later backups.
+/// Asks the host to send a backup now. The host agent starts the backup job, so this test runs in
+/// the same sandbox as all later backups.
 pub(crate) async fn send_test_backup(
     run: &Run<'_>,
     member: &Member,
@@ -81,7 +81,7 @@ fn sandbox_hint(run: &Run<'_>, member: &Member) -> Message {
     )
 }
 
-/// Waits for the report of the backup `test_id`. Fails if no job is seen running for
+/// Waits for the result of the test backup `test_id`. Fails if no backup job is seen running for
 /// `START_TIMEOUT`.
 async fn await_completion(run: &Run<'_>, member: &Member, test_id: &str) -> Result<Report> {
     let poll = Poll::within(COMPLETION_TIMEOUT, POLL_INTERVAL);

@@ -14,7 +14,8 @@ use crate::plan::{HostPlan, Step};
 
 /// Interval between progress lines when the output is not a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// If the learner is seen stopped again this long after it was first seen stopped, the step fails.
+/// The step fails if the learner is found stopped more than this long after it was first found
+/// stopped.
 const DOWN_TIMEOUT: Duration = Duration::from_millis(250);
 /// A lost ssh connection is not reestablished, so the step fails if no poll succeeds for this long.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(10);

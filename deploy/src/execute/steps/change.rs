@@ -136,7 +136,8 @@ pub(crate) async fn promote(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     Ok(())
 }
 
-/// Promotes the node of `plan` to voter and removes the voter with id `old`, in a single change.
+/// Promotes `plan`'s node to voter and removes the voter with id `old`, in a single membership
+/// change.
 pub(crate) async fn replace_voter(
     run: &Run<'_>,
     plan: &HostPlan,

@@ -57,14 +57,14 @@ fn rank(host_id: u32, status: &NodeStatus) -> Option<(Option<Ballot>, u32)> {
     (status.id == host_id).then_some((ballot, status.configuration.number))
 }
 
-/// Returns whether a node needs the address of a current member. `newest` is the number of the
-/// newest configuration. If all other members have new addresses, the node may still hear from the
-/// leader but be unable to reply, in which case it reports that it is isolated.
+/// Returns whether a node needs to be sent a current member's address. `newest` is the newest
+/// configuration's number. If all other members have new addresses, the node may still hear from
+/// the leader but be unable to reply, in which case it reports that it is isolated.
 fn is_lost(status: &NodeStatus, newest: u32) -> bool {
     (status.leader.is_none() || status.isolation.is_some()) && status.configuration.number < newest
 }
 
-/// Sends each running node the new peer addresses of the others, until a leader is elected.
+/// Sends each running node the other nodes' new peer addresses, until a leader is elected.
 /// `new_addresses` maps node ids to those addresses.
 pub(super) async fn announce_addresses(
     run: &Run<'_>,
@@ -104,8 +104,8 @@ pub(super) async fn announce_addresses(
     }
 }
 
-/// Sends the `address` of `peer` to the node on the host `to`. Returns `Ok(Err(reason))` if the
-/// node rejects it.
+/// Tells the node on host `to` that `peer` is reachable at `address`. Returns `Ok(Err(reason))` if
+/// the node rejects the address.
 async fn introduce(to: &Member, peer: &MemberConfig, address: &str) -> Result<Result<(), String>> {
     let meet = Request::Meet(Node {
         id: peer.id,

@@ -26,8 +26,8 @@ pub(crate) async fn upload(run: &Run<'_>, member: &Member, plan: &HostPlan) -> R
         .await
 }
 
-/// Records the change in each host's history before it takes effect. This does not count as a
-/// completed step because it changes no node.
+/// Records the planned change in each host's history before it takes effect. This does not count as
+/// a completed step because it changes no node.
 pub(crate) async fn record(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let author = Author { who: audit::operator().into(), when: rfc3339(SystemTime::now()).into() };
     let plan_of = |host: &Host| hosts.iter().find(|plan| plan.id == host.id);

@@ -67,8 +67,8 @@ pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
 }
 
 /// Sends the reboot request to the first host. While a host is down, a `SuspendedSession` blocks
-/// other requests to that host. Returns once all hosts on the machine have booted and this command
-/// has reacquired their locks.
+/// other requests to that host. Returns once all hosts on the machine have booted and `paxosctl`
+/// has reacquired their operator locks.
 async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result<()> {
     let mut absences = join_all(hosts.iter().map(|host| host.member.session.suspend())).await;
     run.progress.step(&hosts[0].member.host.name, "rebooting");

@@ -151,7 +151,7 @@ fn memory_limit_error(plan: &HostPlan, status: &NodeStatus) -> Error {
         .hint("raise `store_bytes_max`, or delete keys first")
 }
 
-/// Restores a node's previous addresses in the log after a failed deployment.
+/// Restores a node's previous addresses in the replicated log after a failed deployment.
 async fn restore_addresses(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     let Some((previous, _)) = plan.new_addresses() else { return Ok(()) };
     let addresses = BTreeMap::from([(plan.id, previous.peer.clone())]);
@@ -221,7 +221,7 @@ fn deployment_to_confirm(plan: &HostPlan) -> UnconfirmedDeployment {
     unconfirmed.expect("a plan with a Confirm step has an unconfirmed deployment")
 }
 
-/// Confirms a deployment that an earlier start step began, or that an interrupted run left
+/// Confirms a deployment that an earlier `Start` step began, or that an interrupted run left
 /// unconfirmed. Rolls the deployment back instead if it appears to have pushed the node to its
 /// memory limit.
 pub(crate) async fn confirm_deployment(

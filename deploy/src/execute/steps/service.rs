@@ -40,7 +40,7 @@ pub(crate) async fn write_alert_secrets(
     }
 }
 
-/// Waits until the service has reported no problems for `steady_for`.
+/// Waits until the gateway or monitor has reported no problems for `steady_for`.
 pub(super) async fn wait(
     run: &Run<'_>,
     member: &Member,

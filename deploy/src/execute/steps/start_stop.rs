@@ -39,7 +39,7 @@ pub(crate) async fn stop(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     run.on_each(hosts, async |run, member, _| stop_node(run, member).await).await
 }
 
-/// Stops the process without a quorum check, and reports the outcome.
+/// Stops the node's process without a quorum check, and reports the outcome.
 pub(super) async fn stop_node(run: &Run<'_>, member: &Member) -> Result<()> {
     let doing = format!("stop the {}", run.plan.role);
     let Stopped { was_running, was_killed, is_recorded } = match run.plan.goal {

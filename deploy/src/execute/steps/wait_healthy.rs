@@ -123,8 +123,8 @@ async fn read(
     Ok(now.hosts)
 }
 
-/// Returns the reasons why the cluster is not healthy yet. `goal` is the chosen slot at the
-/// previous poll.
+/// Returns the reasons why the cluster is not healthy yet. `goal` is the log slot that each node
+/// must have applied: the highest slot chosen at the previous poll.
 fn unmet_conditions(readings: &[(Member, NodeReport)], goal: u64) -> Vec<String> {
     let mut unmet = Vec::new();
     for (member, report) in readings {

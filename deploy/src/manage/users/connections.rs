@@ -95,8 +95,8 @@ impl Connections {
         user.fingerprints.iter().map(count).collect()
     }
 
-    /// Returns the risk that a change locks clients out, which applies only to removing a user or a
-    /// password. If some node's connections could not be counted, that is also treated as a risk.
+    /// Returns a lockout risk if the change removes a user or password that clients are still
+    /// using. If some node's connections could not be counted, that is also treated as a risk.
     pub fn risk_of(&self, change: &Change) -> Option<Risk> {
         let (name, counts) = (&change.name, self.of(change.before.as_ref()?));
         let (count, credential, remedy) = match change.edit {

@@ -1,5 +1,5 @@
 //! Accesses a node over ssh. Each request runs in its own task, so that the connection to a slow
-//! host stays usable if the command stops waiting for the response.
+//! host stays usable if `paxosctl` stops waiting for the response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,9 +131,8 @@ impl Nodes<HostNode> {
         members.map(|member| member.name.clone()).collect()
     }
 
-    /// Writes an entry to the audit logs of the hosts that responded. Returns false if no host
-    /// wrote it. Once the required number of hosts has written it, waits at most `AUDIT_GRACE` for
-    /// the others.
+    /// Writes an entry to each responding host's audit log. Returns false if no host wrote it. Once
+    /// the required number of hosts has written it, waits at most `AUDIT_GRACE` for the others.
     pub async fn audit(&self, users: &Users, entry: &audit::Entry) -> bool {
         let write =
             async |node: &HostNode| audit::append_on(&node.login.member().await?, entry).await;

@@ -92,8 +92,8 @@ fn planner<'a>(
         .map_err(|error| with_no_quorum_hints(error, desired, facts))
 }
 
-/// Adds hints to `error` for the repairs that would bring voters back. Suggests `recover` only if
-/// there are no such repairs.
+/// Adds a hint to `error` for each repair that would bring a voter back. Suggests `recover` only if
+/// there is no such repair.
 fn with_no_quorum_hints(error: Error, desired: &DesiredState<'_>, facts: &AllFacts) -> Error {
     let mut repairs = replaced_data::repairs(desired.inventory, facts).into_iter();
     let error = error.hint(repairs.next().unwrap_or_else(|| NO_QUORUM_HINT.into()));
@@ -152,7 +152,7 @@ fn ensure_quorum_without(planner: &MembershipPlanner<'_>, name: &str, previous: 
     ))
 }
 
-/// Returns the host's facts as they will be after [`Step::SetAsidePrevious`].
+/// Predicts the host's state after [`Step::SetAsidePrevious`] has moved the old node's files aside.
 fn without_node(found: &Facts) -> Facts {
     let mut files = found.files.clone();
     files.retain(|name, _| ![SETTINGS, layout::ACCESS, layout::MEMBERS].contains(&name.as_str()));

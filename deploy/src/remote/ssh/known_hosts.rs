@@ -106,7 +106,8 @@ fn authoritative_lines<'a>(
     lines
 }
 
-/// Returns the keys of the jump hosts and of the host, in connection order. Records nothing.
+/// Fetches each jump host's key and the target host's key, in connection order, and compares them
+/// with the recorded keys. Records nothing.
 pub async fn examine(destination: &Destination) -> Result<Vec<HostKey>> {
     let inventory_file = &destination.ssh.known_hosts;
     let hops = hops(destination).await?;
@@ -135,7 +136,7 @@ pub async fn examine(destination: &Destination) -> Result<Vec<HostKey>> {
     Ok(keys)
 }
 
-/// Records the keys of a host and its jump hosts, if they are new. Implements
+/// Records the ssh host keys of a host and its jump hosts, if they are new. Implements
 /// `host_keys = "accept-new"`.
 pub(super) async fn record_new(destination: &Destination) -> Result<()> {
     let path = &destination.ssh.known_hosts;
@@ -160,9 +161,9 @@ pub(super) async fn record_new(destination: &Destination) -> Result<()> {
     Ok(())
 }
 
-/// Returns the keys that the hosts present, as known_hosts lines. Unlike ssh-keyscan, this works
-/// through a jump host. A failed login is not an error, because the host presents its key before
-/// authentication.
+/// Returns the ssh keys that the host and its jump hosts present, as known_hosts lines. Unlike
+/// ssh-keyscan, this works through a jump host. A failed login is not an error, because the host
+/// presents its key before authentication.
 async fn scan(destination: &Destination) -> Result<Vec<String>> {
     let directory = private_dir()?;
     let file = directory.path().join("known_hosts");
@@ -194,7 +195,8 @@ fn config_with_only(file: &Path) -> String {
     format!("UserKnownHostsFile {}\nGlobalKnownHostsFile /dev/null", file.display())
 }
 
-/// Returns the options of a host and of all its jump hosts. Each may have its own known_hosts files.
+/// Returns the ssh options for a host and for each of its jump hosts. Each may have its own
+/// known_hosts files.
 async fn hops(destination: &Destination) -> Result<Vec<Options>> {
     let mut waiting = vec![destination.clone()];
     let mut hops = Vec::new();
@@ -215,8 +217,8 @@ async fn hops(destination: &Destination) -> Result<Vec<Options>> {
     Ok(hops)
 }
 
-/// Returns the recorded lines for the host that presented the key in `line`. Returns an error if
-/// some keys cannot be read, because a changed key would then look like a new one.
+/// Returns the existing known_hosts lines for the host that presented the key in `line`. Returns an
+/// error if some keys cannot be read, because a changed key would then look like a new one.
 fn recorded(hops: &[Options], inventory_file: &Path, line: &str) -> Result<Vec<KnownHostsLine>> {
     let name = address(line);
     let cannot_tell =
@@ -248,7 +250,7 @@ fn recorded(hops: &[Options], inventory_file: &Path, line: &str) -> Result<Vec<K
     Ok(recorded)
 }
 
-/// Returns the lines in `files` for the host `name`.
+/// Returns the lines in the known_hosts `files` that match the host `name`.
 fn search(files: &[PathBuf], name: &str) -> Result<Vec<KnownHostsLine>, String> {
     let mut recorded = Vec::new();
     let without_port = name.strip_prefix('[').and_then(|name| Some(name.rsplit_once("]:")?.0));
@@ -299,8 +301,8 @@ fn lines_for(host: &str, file: &Path) -> io::Result<Vec<String>> {
     Ok(indexes.map(|index| lines[index].to_owned()).collect())
 }
 
-/// Returns the marker of a known_hosts line, and its other fields. Like ssh, splits only at spaces
-/// and tabs.
+/// Splits a known_hosts line into its marker (such as `@revoked`) and its other fields. Like ssh,
+/// splits only at spaces and tabs.
 fn fields(line: &str) -> (&str, impl Iterator<Item = &str>) {
     let mut fields = line.split([' ', '\t']).filter(|word| !word.is_empty()).peekable();
     (fields.next_if(|word| word.starts_with('@')).unwrap_or_default(), fields)
@@ -317,7 +319,7 @@ pub fn address(line: &str) -> &str {
     fields(line).1.next().unwrap_or("?")
 }
 
-/// Returns the type and the key of a known_hosts line, without the host and the comment.
+/// Returns a known_hosts line's key type and key, without the host and the comment.
 pub fn key(line: &str) -> (&str, &str) {
     let mut words = fields(line).1.skip(1);
     (words.next().unwrap_or("?"), words.next().unwrap_or_default())

@@ -24,7 +24,7 @@ use crate::error::{Error, Kind, Result};
 const SCRIPT: &str = include_str!("loader.sh");
 /// The script's exit code if it must be rerun with sudo.
 const NEEDS_ROOT: u8 = 77;
-/// Number of lines that a login profile may consume before our command.
+/// Number of stdin lines that a login profile may consume before our shell command.
 const LINES_FOR_PROFILE: usize = 8;
 /// Timeout for a response from the host. Some hosts take seconds to start a shell.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -189,7 +189,8 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         sent.map(drop).map_err(|_| self.timeout_error(within))
     }
 
-    /// Returns the next marked line with its marker stripped, or the greeting from `paxos-host`.
+    /// Returns the next output line that carries our random marker, with the marker stripped, or
+    /// the greeting from `paxos-host`.
     async fn next_response(&mut self) -> Result<String> {
         let deadline = Instant::now() + RESPONSE_TIMEOUT;
         loop {

@@ -108,7 +108,7 @@ pub(super) fn explain(destination: &Destination, output: &str) -> Error {
     }
 }
 
-/// Returns the lines of ssh's log that explain the failure.
+/// Returns the ssh log lines that explain the failure.
 fn useful_lines(output: &str) -> String {
     const NOISE: [&str; 3] = ["@@@", "debug", "Warning: Permanently added"];
     const CHANGED_KEY_LINES: [&str; 4] =

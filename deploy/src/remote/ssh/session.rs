@@ -77,7 +77,7 @@ impl SuspendedSession<'_> {
         Session::connect(&self.session.0.destination).await
     }
 
-    /// Resumes the session, using the connection of the session `new`.
+    /// Resumes this session, taking over the `new` session's connection.
     pub(crate) async fn resume(mut self, new: Session) {
         std::mem::swap(&mut *self.transport, &mut *new.0.transport.lock().await);
     }
@@ -131,14 +131,14 @@ impl Session {
         self.exchange(doing, request, None, &mut Collector::expecting_no_data()).await
     }
 
-    /// Returns the data that the host sends for a request.
+    /// Sends a request, and returns all data that the host streams back as one string.
     pub async fn collect(&self, doing: &str, request: impl Request) -> Result<String> {
         let mut collector = Collector::new(LONG_BYTES_MAX);
         self.exchange(doing, request, None, &mut collector).await?;
         Ok(String::from_utf8_lossy(&collector.bytes).into_owned())
     }
 
-    /// Passes the data that the host sends for a request to `on_line`, line by line.
+    /// Sends a request, and passes the data that the host streams back to `on_line`, line by line.
     pub async fn follow(
         &self,
         doing: &str,
@@ -271,7 +271,7 @@ impl Session {
     }
 }
 
-/// Adds the holder of the operator lock to `error`, along with what the operator can do.
+/// Extends `error` with who holds the operator lock and what the operator can do about it.
 fn locked(
     error: Error,
     Held { holder: Holder { who, what, since, .. }, is_ending }: Held,

@@ -26,7 +26,8 @@ struct Passwords {
     default_password: Option<String>,
     /// The password that sudo accepted, by host name.
     accepted: BTreeMap<String, String>,
-    /// The hosts that rejected their last password. No further passwords are sent to them.
+    /// The hosts that rejected the last password sent to them. No further passwords are sent to
+    /// them.
     rejected_by: BTreeSet<String>,
     /// True once the user has left a prompt unanswered.
     has_unanswered_prompt: bool,
@@ -38,8 +39,9 @@ pub fn set_prompt(prompt: Prompt) {
     let _ = PROMPT.set(prompt);
 }
 
-/// Waits for pending prompts, and returns whether the user has typed a password. If so, a command
-/// with a short timeout should start over, because typing may have used up that time.
+/// Waits for pending prompts, and returns whether the user has typed a password. If so, a
+/// `paxosctl` command with a short timeout should start over, because typing may have used up that
+/// time.
 pub async fn was_typed() -> bool {
     PASSWORDS.lock().await.default_password.is_some()
 }
@@ -122,7 +124,7 @@ pub(super) enum SudoFailure {
     WrongPassword,
     NotTried,
     NeedsTerminal,
-    /// Holds sudo's own message.
+    /// Any other failure, with sudo's own message.
     Other(String),
 }
 

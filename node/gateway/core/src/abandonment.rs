@@ -50,7 +50,7 @@ pub(crate) struct AbandonmentDetector {
     /// The interval during which the client waited for its last completed write.
     last_write_us: Option<RangeInclusive<u64>>,
     is_paused: bool,
-    /// Whether [`Event::LeftInDoubt`] was reported for this client.
+    /// Whether [`Event::LeftInDoubt`] has already been reported for this client.
     is_reported: bool,
 }
 
@@ -110,7 +110,8 @@ impl AbandonmentDetector {
         self.hung_up_us.is_some_and(|hung_up_us| hung_up_us >= time_us + TIMED_OUT_US)
     }
 
-    /// Call this for a write that was executed, or whose outcome remains unknown.
+    /// Records a write that was executed or whose outcome is unknown. Reports
+    /// [`Event::LeftInDoubt`] if the client may already have given up on it.
     pub(crate) fn note_write(&mut self, now_us: u64, sockets: &mut Sockets) {
         self.last_write_us = Some(self.waits_since_us.min(self.last_input_us)..=now_us);
         if self.has_timed_out() || self.may_have_left_in_stall {

@@ -38,8 +38,8 @@ pub(crate) struct Shared {
     pub(crate) stall: Stall,
     /// Whether memory usage is below half of the limit.
     pub(crate) has_spare_memory: bool,
-    /// The clients that have offered commands for batching on a shared upstream connection since
-    /// the last flush, each with the key of the connection that it needs.
+    /// Clients that have offered commands for batching on a shared upstream connection since the
+    /// last flush. Each is paired with the [`Key`] that selects a suitable connection.
     pub(crate) offers: Vec<(Key, Socket)>,
     pub(crate) reply_count: u64,
     /// Number of commands sent on shared upstream connections.
@@ -84,9 +84,9 @@ enum Phase {
     Open,
     /// The gateway accepts no new commands, but still executes those it has received.
     Draining,
-    /// The gateway sends no more commands. It only settles the in-flight chunk, which cancels the
-    /// chunk unless it was already executed. Otherwise an unreachable node could still pop a job
-    /// for a client that is gone.
+    /// The gateway sends no more commands. It only settles the in-flight chunk of commands, that
+    /// is, cancels it unless it has already been executed. Otherwise an unreachable node could
+    /// still pop a job for a client that is gone.
     Leaving,
     /// The upstream connection is closed. The gateway flushes the remaining replies and then closes
     /// the client.
@@ -159,9 +159,9 @@ impl Client {
     pub(crate) fn reroute_if_node_failed(&mut self, shared: &mut Shared) {
         let is_urgent = self.is_urgent() && self.state.can_reroute();
         let Some(upstream) = &self.upstream else { return };
-        // Keep a connection that is still delivering a chunk's replies, even if its node is
-        // shutting down. The replies may be too large for the other nodes to have cached, and would
-        // then be lost in a reroute.
+        // Keep a connection that is still delivering replies to in-flight writes, even if its node
+        // is shutting down. The replies may be too large for the other nodes to have cached, and
+        // would then be lost in a reroute.
         let is_active =
             upstream.input_tick.is_some_and(|tick| tick + 1 >= shared.nodes.current_tick());
         let gets_replies = is_active && self.chunk.is_some();
@@ -177,8 +177,8 @@ impl Client {
         let is_postponed = self.delay() == Some(Delay::Postponed);
         let is_idle = self.requests.is_empty() && self.chunk.is_none();
         // A client that timed out may send newer writes on another connection. Drop its old
-        // commands, which could otherwise run after those writes, once a node is serving again or
-        // the dry run of a postponed write completes.
+        // commands. Otherwise they could run after those writes, when a node starts serving again
+        // or a postponed write finishes its dry run.
         let is_too_late = (self.abandonment.has_timed_out()
             && self.has_no_serving_node(&shared.nodes))
             || (rule!(HangUpVoidsPostponedChunk, is_postponed)
@@ -211,8 +211,8 @@ impl Client {
         shared.sockets.set_may_read(self.socket, has_room || reads_ahead);
         self.abandonment.note_reading(has_room || reads_ahead, shared.now_us);
         if let Some(upstream) = &self.upstream {
-            // Never pause reading while a chunk is in flight. If the connection broke, we would
-            // need the nodes' cached copy of its replies, which they keep only briefly.
+            // Never pause reading while a chunk of commands is in flight. If the connection broke,
+            // we would need the nodes' cached copy of its replies, which they keep only briefly.
             let may_read = unread_bytes < PAUSE_BYTES || self.chunk.is_some();
             shared.sockets.set_may_read(upstream.socket, may_read);
         }
@@ -274,8 +274,8 @@ impl Client {
                 );
                 self.forward_reply(reply, shared);
             }
-            // The node declined the whole chunk, which it can do only before executing any part of
-            // it.
+            // The node declined the whole chunk of commands, which is only possible before any of
+            // them has been executed.
             (Some(Awaited::Chunk(Form::Blocks)), Frame::Reply(_))
                 if self.chunk.as_ref().is_some_and(|chunk| !chunk.was_executed()) =>
             {
@@ -379,8 +379,8 @@ impl Client {
         self.chunk.as_ref()?.delay
     }
 
-    /// Completes the in-flight chunk. Any of its commands that got no reply were not executed, so
-    /// they can be resent.
+    /// Completes the in-flight chunk (a numbered group of commands). Commands without a reply were
+    /// not executed, so they can be resent.
     fn end_chunk(&mut self, is_settled: bool, shared: &mut Shared) {
         let Some(chunk) = self.chunk.take() else { return };
         let was_executed = chunk.was_executed();
@@ -418,7 +418,7 @@ impl Client {
     }
 
     /// Disconnects from a node that cannot serve this client, so that another node is tried. Closes
-    /// the client if there is none left.
+    /// the client if no nodes remain.
     fn try_other_node(&mut self, error: &[u8], reason: Reason, shared: &mut Shared) {
         let node =
             self.upstream.as_ref().expect("the node replied on the upstream connection").node;
@@ -452,8 +452,8 @@ impl Client {
         self.close(Some(reason), shared);
     }
 
-    /// Closes the upstream connection and stops sending this client's commands. If a chunk is in
-    /// flight, the gateway still determines its outcome before closing the client.
+    /// Closes the upstream connection and stops sending this client's commands. If writes are in
+    /// flight, the gateway still determines their outcome before closing the client.
     pub(crate) fn leave(&mut self, shared: &mut Shared) {
         if let (Some(node), Phase::Leaving) = (self.close_upstream(shared), self.phase) {
             self.search.note_broken_upstream(node, &shared.nodes);
@@ -497,8 +497,8 @@ impl Client {
         if upstream.has_better_node(nodes) && self.state.takes_part_in_redirect() {
             return upstream.awaited.is_empty();
         }
-        // Reroute away from a lossy path, but let an in-flight write get its reply first, because
-        // the reply may be too large for the other nodes to have cached.
+        // Reroute away from a network path with packet loss, but let an in-flight write get its
+        // reply first, because the reply may be too large for the other nodes to have cached.
         rule!(WaitingClientLeavesLossyPath, upstream.has_become_lossy(nodes))
             && (self.chunk.is_none() || self.delay() == Some(Delay::Blocked))
             && self.state.can_reroute()

@@ -55,7 +55,7 @@ impl Clients {
         }
     }
 
-    /// Returns the sockets of the matching clients, oldest first.
+    /// Returns the matching clients' sockets, oldest first.
     pub(crate) fn sockets_where(&self, is_wanted: impl Fn(&Client) -> bool) -> Vec<Socket> {
         let wanted = self.by_socket.iter().filter(|(_, counted)| is_wanted(&counted.client));
         let mut sockets = Vec::from_iter(wanted.map(|(socket, _)| *socket));

@@ -27,7 +27,7 @@ pub enum Event {
     ClusterReplaced,
 }
 
-/// The state of the node at an address, according to its heartbeats.
+/// A node's state, according to its heartbeat replies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// The first heartbeat is still in flight.

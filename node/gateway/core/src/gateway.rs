@@ -24,8 +24,8 @@ pub struct Settings {
     pub seeds: Vec<String>,
     /// How long a client may wait for a node to become available before the gateway closes it.
     pub hold_us: u64,
-    /// Memory limit for the buffered commands and replies of all clients. When it is exceeded, the
-    /// client that uses the most memory is closed.
+    /// Memory limit for all clients' buffered commands and replies. When it is exceeded, the client
+    /// that uses the most memory is closed.
     pub memory_bytes_max: usize,
     /// An unguessable random number, generated at every startup. Session ids count up from it.
     pub secret: u128,
@@ -135,8 +135,8 @@ impl Gateway {
         matches!(self.shared.sockets.role(socket), Some(Role::Heartbeat))
     }
 
-    /// Whether an application is waiting on this upstream connection. The caller should connect it
-    /// before other new upstream connections.
+    /// Whether an application is waiting for a reply on this upstream connection. If so, the caller
+    /// should open it before other new upstream connections.
     pub fn is_urgent(&self, socket: Socket) -> bool {
         match self.shared.sockets.role(socket) {
             Some(Role::Upstream { client }) => {
@@ -279,7 +279,7 @@ impl Gateway {
         self.shared.nodes.cluster().map(|cluster| &cluster.cluster_name[..])
     }
 
-    /// Returns each address with its condition: seeds first, then discovered addresses.
+    /// Returns each node address with that node's state: seeds first, then discovered addresses.
     pub fn conditions(&self) -> impl Iterator<Item = (&str, &Condition)> {
         self.shared.nodes.conditions()
     }
@@ -289,7 +289,7 @@ impl Gateway {
         self.shared.nodes.serving_addresses()
     }
 
-    /// Returns the addresses that clients avoid because of packet loss.
+    /// Returns the node addresses that clients avoid because of packet loss.
     pub fn lossy_nodes(&self) -> impl Iterator<Item = &str> {
         self.shared.nodes.lossy_addresses()
     }

@@ -43,8 +43,8 @@ impl Losses {
         self.is_lossy
     }
 
-    /// Reevaluates whether the path is lossy, and returns true if that changed. `best_count` is the
-    /// lowest [`Losses::count`] of all paths.
+    /// Reevaluates whether this network path drops far more packets than the others, and returns
+    /// true if that changed. `best_count` is the lowest [`Losses::count`] of all paths.
     pub(crate) fn evaluate(&mut self, best_count: usize, tick: u64) -> bool {
         let best_count = rule!(LossOnAllPathsCausesNoReroute, best_count);
         let was_lossy = self.is_lossy;

@@ -1,5 +1,5 @@
-//! Selects and encodes the commands of a chunk, for both per-client and shared upstream
-//! connections. The node may still end the chunk early.
+//! Selects and encodes the commands in a chunk (a numbered group that runs at most once), for both
+//! per-client and shared upstream connections. The node may still end the chunk early.
 
 use bytes::BytesMut;
 use resp::Command;
@@ -7,7 +7,7 @@ use resp::gateway::{Chunk, Request, put_command};
 
 use crate::state::Effect;
 
-/// The request that carries a chunk.
+/// The request type used to send a chunk of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     /// [`Request::Chunk`]: the first command follows the request as an ordinary command, which the
@@ -18,14 +18,14 @@ pub(crate) enum Form {
     Blocks,
 }
 
-/// The encoded length of a command in [`Chunk::further`].
+/// Returns a command's encoded length in [`Chunk::further`].
 pub(crate) fn further_bytes(command: Command<'_>) -> usize {
     size_of::<u32>() + command.encoded().len()
 }
 
-/// Returns how many of the `unsent` commands can go into [`Chunk::further`]. A transaction is
-/// included entirely or not at all. Of the other commands that change connection state, only
-/// `SELECT` is allowed.
+/// Returns how many of the `unsent` commands fit into [`Chunk::further`], a chunk's list of
+/// pipelined commands. A transaction is included entirely or not at all. Of the other commands that
+/// change connection state, only `SELECT` is allowed.
 pub(crate) fn further_count<'a>(
     unsent: impl Iterator<Item = Command<'a>>,
     bytes_max: usize,

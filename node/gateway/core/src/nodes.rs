@@ -28,8 +28,8 @@ const LOST_TICKS: u64 = 3;
 /// because some libraries time out and retry a write after one second. It also lets these clients
 /// reconnect ahead of the many idle ones.
 const URGENT_LOST_TICKS: u64 = 1;
-/// How long a client waits for a failed node to come back, if no other node has the replies or
-/// Pub/Sub messages that the client missed.
+/// How long a client waits for a failed node to come back, if no other node has its missed replies
+/// or Pub/Sub messages.
 const RETURN_TICKS: u64 = 20;
 /// A heartbeat connection is replaced after this long without a reply. A new connection recovers
 /// sooner, because TCP doubles its timeout after each retransmission.
@@ -151,7 +151,7 @@ impl Nodes {
     fn evaluate_paths(&mut self, sockets: &mut Sockets) {
         let responding = self.by_key.values().filter(|node| node.condition.is_responding());
         let counts = Vec::from_iter(responding.map(|node| node.losses.count()));
-        // With only one path there is nothing to compare against.
+        // With only one responding node, there is no other network path to compare against.
         let Some(best_count) = counts.iter().min().filter(|_| counts.len() > 1) else { return };
         for Node { address, losses, .. } in self.by_key.values_mut() {
             if losses.evaluate(*best_count, self.tick) {
@@ -276,7 +276,7 @@ impl Nodes {
     }
 
     /// Forgets the cluster if it is down and its addresses now belong to another cluster with the
-    /// same name. Returns true if so.
+    /// same name. Returns whether the cluster was replaced.
     pub(crate) fn forget_replaced_cluster(&mut self) -> bool {
         let Some(ours) = self.cluster.as_ref().filter(|_| self.is_down()) else { return false };
         let successor = Condition::OtherCluster { name: ours.cluster_name.clone() };
@@ -321,14 +321,15 @@ impl Nodes {
         self.by_key.iter().filter(|(_, node)| node.condition.serves()).map(|(key, _)| *key)
     }
 
-    /// Sort key for nodes: those with lossy paths come last, and otherwise the leader comes first.
+    /// Sort key for nodes: those whose network path is losing packets come last, and otherwise the
+    /// leader comes first.
     fn rank(&self, key: NodeKey) -> (bool, bool) {
         (self.is_lossy(key), Some(key) != self.leader)
     }
 
-    /// Returns the node to which clients are rerouted between commands: the leader, unless the path
-    /// to it is lossy. Returns `None` if there is no leader, and clients then stay on their current
-    /// nodes.
+    /// Returns the node to which clients are rerouted between commands: the leader, unless its
+    /// network path is losing packets. Returns `None` if there is no leader, in which case clients
+    /// stay on their current nodes.
     pub(crate) fn preferred(&self) -> Option<NodeKey> {
         match self.leader? {
             leader if self.is_lossy(leader) => self.serving().min_by_key(|key| self.rank(*key)),
@@ -381,7 +382,7 @@ impl Nodes {
         self.by_key.get(&key).is_some_and(|node| node.condition.serves())
     }
 
-    /// Whether the node advertised these capabilities in its last status.
+    /// Whether the node advertised these capabilities in its last heartbeat reply.
     pub(crate) fn has(&self, key: NodeKey, capabilities: Capabilities) -> bool {
         self.by_key.get(&key).is_some_and(|node| node.capabilities >= capabilities)
     }
@@ -405,9 +406,8 @@ impl Nodes {
         self.cluster.as_ref()
     }
 
-    /// Returns the size limit for the commands that follow the first one in a chunk. They are
-    /// packed into a single argument, so their total must stay below the nodes' maximum command
-    /// length.
+    /// Returns the size limit for a chunk's pipelined commands (all but the first). They are packed
+    /// into a single argument, so their total must stay below the nodes' maximum command length.
     pub(crate) fn further_bytes_max(&self) -> usize {
         let half_command_bytes = self.cluster.as_ref().map_or(0, |it| it.command_bytes_max / 2);
         FURTHER_BYTES_MAX.min(half_command_bytes as usize)
@@ -417,18 +417,18 @@ impl Nodes {
         self.by_key.values().map(|node| (&node.address[..], &node.condition))
     }
 
-    /// Whether the command never writes or blocks, and is therefore safe to retry without a chunk.
-    /// See [`Status::repeatable`].
+    /// Whether the command never writes or blocks, and is therefore safe to retry without
+    /// deduplication. See [`Status::repeatable`].
     pub(crate) fn is_repeatable(&self, command: Command<'_>) -> bool {
         is_named(command, &self.repeatable)
     }
 
-    /// See [`Status::pops`].
+    /// Whether the command is a blocking pop that may be batched. See [`Status::pops`].
     pub(crate) fn is_pop(&self, command: Command<'_>) -> bool {
         is_named(command, &self.pops)
     }
 
-    /// See [`Status::shareable`].
+    /// Whether the command may be sent on a shared upstream connection. See [`Status::shareable`].
     pub(crate) fn is_shareable(&self, command: Command<'_>) -> bool {
         is_named(command, &self.shareable)
     }

@@ -20,7 +20,7 @@ pub(crate) const REPLY_BYTES_MAX: usize = 64 << 10;
 /// The properties that all commands on a shared connection must have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
-    /// The node to which the clients' dedicated upstream connections are connected.
+    /// The node that the clients' dedicated upstream connections go to.
     pub(crate) node: NodeKey,
     pub(crate) kind: Kind,
     pub(crate) mode: Arc<Mode>,
@@ -49,8 +49,8 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
-    /// Returns `None` unless all of the client's pending commands can be sent on a shared
-    /// connection to this node.
+    /// Describes the client's pending commands as a candidate for batching. Returns `None` unless
+    /// all of them can be sent on a shared connection to `node`.
     pub(crate) fn of(requests: &Requests, node: NodeKey, nodes: &Nodes) -> Option<Offer> {
         let (first, count) = (requests.get(0)?, requests.count());
         if count > COUNT_MAX {

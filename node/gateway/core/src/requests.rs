@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use resp::gateway::NAME;
 use resp::{Command, CommandBuf, ProtocolError, RequestLimits, RequestParser};
 
-/// Maximum memory that the parser of an idle client retains.
+/// Maximum memory retained by an idle client's parser.
 const PARSER_BYTES_KEPT: usize = 1 << 10;
 /// Queue capacity, in commands, that an idle client retains.
 const CAPACITY_KEPT: usize = 16;
@@ -17,7 +17,7 @@ pub(crate) struct Requests {
     pending_bytes: usize,
 }
 
-/// The memory that a buffered command uses.
+/// Returns a buffered command's memory usage.
 pub(crate) fn command_bytes(command: &CommandBuf) -> usize {
     command.memory_bytes() + 2 * size_of::<CommandBuf>()
 }

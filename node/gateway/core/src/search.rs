@@ -15,15 +15,15 @@ pub(crate) struct Search {
     since_tick: Option<u64>,
     /// The nodes whose upstream connections broke since the last tick.
     broken: Vec<NodeKey>,
-    /// The nodes that rejected the connection, or do not have the replies or messages that the
-    /// client needs.
+    /// The nodes that rejected the connection, or lack the client's missed replies or Pub/Sub
+    /// messages.
     ruled_out: Vec<NodeKey>,
     /// How many times the client has been rerouted because its node appeared to have failed.
     suspicion_count: u32,
 }
 
 impl Search {
-    /// Starts the search, unless it is already active.
+    /// Starts the client's search for a node, unless one is already under way.
     pub(crate) fn begin(&mut self, nodes: &Nodes) {
         self.since_tick.get_or_insert(nodes.current_tick());
     }

@@ -53,7 +53,8 @@ impl SentChunk {
         }
     }
 
-    /// A chunk shared by several clients, in which this client's commands are at `indexes`.
+    /// Creates the record of a chunk that several clients share. This client's commands are at
+    /// `indexes`.
     pub(crate) fn shared(id: ChunkId, indexes: Range<usize>) -> SentChunk {
         let Range { start, end } = indexes;
         SentChunk {
@@ -64,8 +65,8 @@ impl SentChunk {
         }
     }
 
-    /// Returns the request that asks a node whether this chunk was executed, and for its replies if
-    /// so.
+    /// Returns the request that asks a node whether this chunk of commands was executed and, if so,
+    /// to resend its replies.
     pub(crate) fn begin_settle(&mut self, node_settles_part: bool) -> Request {
         if rule!(ClientSettlesOnlyItsCommand, self.is_shared && node_settles_part) {
             self.next_index = self.handled_count;
@@ -100,12 +101,12 @@ impl SentChunk {
         self.is_shared && !(self.handled_count..self.command_count).contains(&self.next_index)
     }
 
-    /// Whether the client has the replies to all its commands.
+    /// Whether the client has received replies to all its commands in this chunk.
     pub(crate) fn is_complete(&self) -> bool {
         self.handled_count == self.command_count
     }
 
-    /// Whether any reply has arrived.
+    /// Whether the chunk is known to have been executed, because at least one reply has arrived.
     pub(crate) fn was_executed(&self) -> bool {
         self.was_executed
     }

@@ -50,7 +50,7 @@ pub(crate) struct SharedUpstreams {
     /// The clients whose commands are waiting to be batched, oldest first. Some of them may have
     /// withdrawn their commands since.
     offers: BTreeMap<Key, VecDeque<Socket>>,
-    /// The keys whose connection failed, each with the tick at which its backoff ends.
+    /// Tick at which the reconnect backoff ends, for each [`Key`] whose connection failed.
     paused: BTreeMap<Key, u64>,
     memory_bytes: usize,
 }
@@ -97,8 +97,8 @@ impl SharedUpstreams {
     /// Sends the commands that clients have offered for batching, or returns them to their clients.
     /// Commands that are waiting for a busy connection stay queued.
     pub(crate) fn flush(&mut self, clients: &mut Clients, shared: &mut Shared) {
-        // Close each connection whose postponed write no client is waiting for anymore. Closing it
-        // makes the node cancel the write's dry run.
+        // Close connections whose client has abandoned its postponed write (a long write awaiting a
+        // dry run). Closing makes the node cancel the dry run.
         let abandoned = self.upstreams.iter().filter(|(socket, upstream)| {
             upstream.is_postponed() && upstream.is_abandoned(**socket, clients)
         });
@@ -453,7 +453,8 @@ impl SharedUpstream {
         }
     }
 
-    /// Removes all clients from the batch except the first, whose write was postponed.
+    /// Removes all clients from the batch except the first, whose write the node postponed for a
+    /// dry run.
     fn postpone(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
         let first = self.clients.pop_front().expect("a chunk without a reply has a client");
         while !self.clients.is_empty() {

@@ -59,8 +59,8 @@ impl Buffer {
         }
     }
 
-    /// Calls `read` with the buffered bytes followed by `received`. `read` returns how many bytes
-    /// it consumed, and the rest stays buffered.
+    /// Calls the `read` callback with the buffered bytes followed by `received`. `read` returns how
+    /// many bytes it consumed, and the rest stays buffered.
     pub(crate) fn read_with(&mut self, received: &[u8], read: impl FnOnce(&[u8]) -> usize) {
         if self.bytes.is_empty() {
             self.bytes.extend_from_slice(&received[read(received)..]);

@@ -69,7 +69,7 @@ impl Effect {
 }
 
 /// A connection setting. The gateway keeps the last command for each setting, and replays these
-/// commands on a new upstream connection in this order.
+/// commands on a new upstream connection in variant order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Setting {
     LibraryName,
@@ -152,7 +152,8 @@ fn selects_database(command: Command<'_>) -> bool {
 }
 
 impl State {
-    /// Call this for every command when its reply is forwarded to the client.
+    /// Updates the connection state from a command and its reply. Call this for every reply that is
+    /// forwarded to the client.
     pub(crate) fn note(&mut self, command: CommandBuf, reply: &[u8]) -> Effect {
         let (effect, has_failed) = (Effect::of(command.as_command()), is_error(reply));
         let args = command.as_command().words_after(1);
@@ -313,8 +314,8 @@ impl State {
         }
     }
 
-    /// Records that the client has all messages before `position`, plus `count` more frames at
-    /// `position`.
+    /// Records that the client has received all Pub/Sub messages before `position`, plus `count`
+    /// more frames at `position`.
     pub(crate) fn note_position(&mut self, position: Position, count: u32) {
         match &mut self.position {
             Some((known, seen_count)) if *known == position => *seen_count += count,
@@ -334,13 +335,13 @@ impl State {
         !self.tracking.list.is_empty()
     }
 
-    /// Whether the client receives invalidations on this connection.
+    /// Whether the client receives client-side cache invalidations on this connection.
     fn has_cache(&self) -> bool {
         self.is_tracking() && self.settings.contains_key(&Setting::Resp3)
     }
 
-    /// Call this when the client may have missed invalidations. Returns the bytes to send to the
-    /// client.
+    /// Call this when the client may have missed client-side cache invalidations. Returns the bytes
+    /// to send to the client.
     pub(crate) fn invalidate_cache(&mut self) -> &'static [u8] {
         let is_needed =
             rule!(InvalidationWaitsForResp3, self.is_tracking(), instead_of = self.has_cache());
@@ -364,8 +365,8 @@ impl State {
         self.is_subscriber() || self.has_cache()
     }
 
-    /// Whether the client redirects its invalidations to another connection, or can be the target
-    /// of such a redirect.
+    /// Whether the client redirects its `CLIENT TRACKING` invalidations to another connection, or
+    /// can be the target of such a redirect.
     pub(crate) fn takes_part_in_redirect(&self) -> bool {
         self.has_redirect || self.names[0].contains(INVALIDATIONS)
     }
@@ -378,8 +379,8 @@ impl State {
 
     /// Whether the client can be rerouted without noticing anything but a new `CLIENT ID`.
     pub(crate) fn reroutes_transparently(&self) -> bool {
-        // Tracking counts even for a RESP2 client. The node tracks its reads too, because the
-        // client may switch to RESP3 with `HELLO 3` later.
+        // `CLIENT TRACKING` matters even for a RESP2 client. The node tracks its reads too, because
+        // the client may switch to RESP3 with `HELLO 3` later.
         let has_keys =
             rule!(TrackingClientUsesItsOwnUpstream, self.is_tracking()) || self.is_watching;
         self.can_reroute() && !self.listens() && !has_keys && !self.is_in_transaction()

@@ -18,8 +18,8 @@ pub(crate) struct Upstream {
     /// The preferred node at the time this connection was opened. Remembering it ensures that the
     /// client is rerouted at most once each time the preferred node changes.
     preferred: Option<NodeKey>,
-    /// Whether the path was already lossy when this connection was opened, which means that there
-    /// was no better node.
+    /// Whether the network path was already losing packets when this connection was opened, which
+    /// means that there was no better node.
     was_lossy: bool,
     /// The replies that the gateway expects from the node, oldest first.
     pub(crate) awaited: VecDeque<Awaited>,

@@ -158,8 +158,8 @@ unsafe extern "C" {
 }
 
 thread_local! {
-    /// Caches the result of `sandbox_limits`, because every step needs it and a call into C cannot
-    /// be inlined.
+    /// Caches the result of `sandbox_limits`, because every charge to the step budget needs it and
+    /// a call into C cannot be inlined.
     static LIMITS: Cell<*mut Limits> = const { Cell::new(ptr::null_mut()) };
 }
 

@@ -21,7 +21,7 @@ pub(crate) type Native = for<'a> fn(Lua<'a>) -> usize;
 pub(crate) struct Session<'h> {
     host: Cell<Option<&'h mut dyn Host>>,
     pub(super) cancel: Option<Cancel>,
-    /// The protocol of the replies to `redis.call`.
+    /// The RESP version for `redis.call` replies.
     pub(crate) protocol: Cell<Protocol>,
     /// The state of `math.random`.
     pub(crate) random: Cell<u64>,
@@ -384,7 +384,7 @@ impl<'a> Lua<'a> {
         self.pop();
     }
 
-    /// Calls the standard C function that the currently running Rust function replaces. That C
+    /// Calls the standard Lua library's C function that the running Rust function overrides. That C
     /// function must not have upvalues.
     pub(crate) fn call_original(self) -> usize {
         match unsafe { ffi::lua_tocfunction(self.state, ffi::SECOND_UPVALUE) } {
@@ -459,7 +459,7 @@ impl<'a> Lua<'a> {
         if status == 0 { Ok(self.pop()) } else { Err(self.pop()) }
     }
 
-    /// Stores the bytecode of a function in `target`.
+    /// Stores a function's bytecode in `target`.
     pub(crate) fn dump(self, function: Value<'a>, target: &mut Bytecode) {
         unsafe extern "C" fn append(
             _: *mut State,

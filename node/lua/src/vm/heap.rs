@@ -7,7 +7,7 @@
 
 use std::ptr;
 
-/// The offset of a cell in the block.
+/// A heap cell's offset in the memory block.
 type Cell = usize;
 
 // Field offsets within a cell. Each field is 32 bits.

@@ -26,11 +26,11 @@ pub struct Budget {
 /// every supported page size.
 const RESIDENT_BYTES: usize = 1 << 20;
 
-/// The cost of allocating or freeing an object.
+/// The steps charged to the budget for allocating or freeing an object.
 const ALLOCATION_STEPS: usize = 6;
 const MOVED_BYTES_PER_STEP: usize = 64;
-/// Fresh pages cost one step per this many bytes, because the kernel must fault them in and reclaim
-/// them after the script.
+/// Touching fresh pages costs one budget step per this many bytes, because the kernel must fault
+/// them in and reclaim them after the script.
 const FRESH_BYTES_PER_STEP: usize = 8;
 
 /// The string table in an image (memory snapshot) reserves one spare slot per object, up to this
@@ -63,7 +63,7 @@ pub(crate) struct Image {
     /// A copy of the start of the block. The rest was zero.
     content: Vec<u8>,
     heap: Heap,
-    /// The part of the content that counts toward [`Budget::memory_bytes`].
+    /// The number of bytes in `content` that count toward [`Budget::memory_bytes`].
     heap_bytes: usize,
     object_count: i64,
 }
@@ -116,7 +116,7 @@ impl Machine {
     }
 
     /// Calls `body` with a fresh Lua state. Returns the limit that aborted it, if any, and the
-    /// steps used.
+    /// steps charged to the budget.
     pub(crate) fn run(
         &mut self,
         session: &Session,
@@ -129,8 +129,8 @@ impl Machine {
         (end.stop, end.steps)
     }
 
-    /// Calls `load` with a fresh Lua state and no host, and returns an image of the resulting
-    /// state. Returns `None` if `load` hits a limit or returns no value.
+    /// Calls `load` with a fresh Lua state and no host, and returns an image (memory snapshot) of
+    /// the resulting state. Returns `None` if `load` hits a limit or returns no value.
     pub(crate) fn capture(
         &mut self,
         budget: Budget,
@@ -260,7 +260,8 @@ impl Machine {
         }
     }
 
-    /// Returns the pages beyond the resident part to the kernel. They read as zero afterwards.
+    /// Returns the pages beyond the block's resident prefix to the kernel. They read as zero
+    /// afterwards.
     fn release_pages(&mut self, touched_bytes: usize) {
         self.dirty_bytes = touched_bytes.min(RESIDENT_BYTES);
         if touched_bytes <= RESIDENT_BYTES {

@@ -8,7 +8,7 @@ use crate::configuration::Configuration;
 use crate::message::{Heartbeat, Pace};
 
 impl Election {
-    /// Returns `command_bytes_max` from each peer's last heartbeat.
+    /// Returns each peer's maximum command size, as reported in its last heartbeat.
     pub(crate) fn command_limits(&self) -> impl Iterator<Item = u64> {
         self.peers.values().map(|peer| peer.heartbeat.command_bytes_max)
     }
@@ -105,7 +105,8 @@ impl Election {
 
     /// Returns whether the leader needs nodes with nearly full disks for its quorum, according to
     /// its last heartbeat. Returns `None` if this is unknown: either no heartbeat for the leader's
-    /// ballot has arrived recently, or the leader has no quorum but has not asked for those nodes.
+    /// ballot has arrived recently, or the leader has no quorum but has not asked those nodes to
+    /// resume accepting.
     pub(crate) fn leader_needs_full_disks(&self, now_us: u64) -> Option<bool> {
         let (node, ballot) = self.followed()?;
         let heartbeat = &self.peers.get(&node)?.heartbeat;
@@ -124,10 +125,10 @@ impl Election {
         self.is_newly_elected(now_us) || self.is_quorum_connected(now_us, configuration)
     }
 
-    /// True if this leader can expect lease grants from a quorum, counting nodes that have leases
-    /// enabled and are sending heartbeats. Right after the election, a node whose first heartbeat
-    /// has not arrived yet counts too. If this is false, the leader must not wait for grants,
-    /// because they would never arrive.
+    /// True if this leader can expect lease grants from a quorum, counting the nodes that have
+    /// leases enabled and are sending heartbeats. Right after the election, a node whose first
+    /// heartbeat has not arrived yet counts too. If this is false, the leader must not wait for
+    /// grants, because they would never arrive.
     pub(crate) fn can_expect_grants(&self, now_us: u64, configuration: &Configuration) -> bool {
         let might_grant = |node: &NodeId| {
             let Some(peer) = self.peers.get(node) else { return self.is_newly_elected(now_us) };

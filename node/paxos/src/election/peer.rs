@@ -31,7 +31,7 @@ pub(crate) struct Peer {
     /// When the peer's last heartbeat arrived. Reset to `None` if the peer was the leader and its
     /// connection closed.
     pub(crate) received_us: Option<u64>,
-    /// The send time of the newest heartbeat from this node that the peer has echoed.
+    /// The send time of this node's newest heartbeat that the peer has echoed.
     pub(super) echoed_us: Option<u64>,
     pub(crate) round_trip_us: Option<u64>,
     /// The sum and count of the round-trip times measured in the current second.
@@ -41,14 +41,13 @@ pub(crate) struct Peer {
     /// set if, in that second, this node was slow and the peer's round-trip time to a quorum was
     /// much shorter.
     pub(super) faster_seconds: u8,
-    /// The first slot that the peer does not know to be chosen, according to the last message in
-    /// which it reported this.
+    /// The peer's first unchosen slot, as it last reported.
     pub(crate) first_unchosen: Slot,
     /// The last `Chosen` message sent to the peer. `content` is the first slot after its entries.
     pub(crate) sent_chosen: Option<Sent<Slot>>,
     /// The last Promise sent to the peer. `content` is the promised ballot.
     pub(crate) sent_promise: Option<Sent<Ballot>>,
-    /// The first slot that the peer has not trimmed, according to its last `Behind` message.
+    /// The peer's first untrimmed slot, according to its last `Behind` message.
     pub(crate) first_kept: Slot,
     /// When the event loop was last asked to send the peer a snapshot.
     pub(crate) snapshot_us: Option<u64>,

@@ -35,7 +35,7 @@ const EVALUATION_US: u64 = 10 * SECOND_US;
 /// slowness therefore causes fewer than N leadership transfers within this period.
 const RESIGNED_US: u64 = 3_600 * SECOND_US;
 
-/// The resources that a node's entire process has used.
+/// Resource usage of the node's entire process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ResourceUsage {
     pub cpu_us: u64,
@@ -90,7 +90,7 @@ impl Slowness {
 
 impl Election {
     /// Called on every tick. Once per second, compares this node's round-trip time to a quorum with
-    /// the one that each peer reports.
+    /// each peer's reported time.
     pub(crate) fn compare_round_trips(&mut self, now_us: u64, configuration: &Configuration) {
         if now_us < self.slowness.started_us + SECOND_US {
             return;

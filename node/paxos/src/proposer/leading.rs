@@ -294,7 +294,7 @@ impl Leading {
         })
     }
 
-    /// For the model checker: hashes which members have accepted each slot.
+    /// For the model checker: hashes which members have accepted each slot's value.
     pub(crate) fn hash_deliveries<H: Hasher>(&self, hasher: &mut H) {
         self.chosen.iter().for_each(|(slot, chosen)| (slot, &chosen.tally).hash(hasher));
         self.in_flight.iter().for_each(|(slot, proposal)| (slot, &proposal.tally).hash(hasher));

@@ -34,8 +34,7 @@ pub(crate) struct Preparing {
 /// Values above this size are considered large.
 const SMALL_VALUE_BYTES_MAX: usize = 64 << 10;
 
-/// The end slot of the last chunk of a Promise. That chunk is unbounded: it covers all higher
-/// slots.
+/// The end slot of a Promise's last chunk, which covers all higher slots.
 const END: Slot = Slot(u64::MAX);
 
 /// One acceptor's reply. Its Promise chunks may arrive out of order or more than once.
@@ -57,7 +56,7 @@ impl Reply {
 }
 
 impl Preparing {
-    /// Processes one chunk of a promise. The promise omits values that this node already has, and
+    /// Processes one chunk of a Promise. The Promise omits values that this node already has, and
     /// `own` looks them up in this node's log.
     pub(crate) fn on_promise(
         &mut self,

@@ -16,12 +16,12 @@ pub(super) struct CatchUp {
     /// When this node last learned that another slot is chosen.
     pub(super) progress_us: u64,
     pub(super) requested_us: u64,
-    /// The last request for a newer configuration: the peer it was sent to, and when.
+    /// The recipient and send time of the last request for a newer configuration.
     pub(super) requested_configuration: Option<(NodeId, u64)>,
 }
 
 impl Replica {
-    /// Records that `peer` knows all slots below `first_unchosen` to be chosen. A delayed report
+    /// Records that `peer` knows all slots below `first_unchosen` to be chosen. A delayed message
     /// with a lower slot is ignored.
     pub(super) fn record_peer_progress(&mut self, peer: NodeId, first_unchosen: Slot) {
         if peer != self.settings.id {

@@ -313,7 +313,7 @@ impl Replica {
         }
         // The peer has promised a higher ballot, so it no longer votes for this leader. That vote
         // may be needed if another voter fails, so abandon the current ballot. If this node holds a
-        // valid lease, it immediately starts a new ballot above the one that the peer promised.
+        // valid lease, it immediately starts a new ballot above the peer's promise.
         if self.leading().is_some_and(|ballot| promised > ballot) {
             self.on_preempted();
         }

@@ -46,9 +46,9 @@ impl Replica {
         (self.learner.has_store && evicted.contains(&first)).then_some(read)
     }
 
-    /// Completes the journal read `read`. `values` holds the values of its first slots, which may
-    /// be fewer than requested. They are sent to the peer that needs them, or delivered to this
-    /// node's store.
+    /// Completes the journal read `read`. `values` starts at the first requested slot, and may
+    /// cover fewer slots than requested. They are sent to the peer that needs them, or delivered to
+    /// this node's store.
     pub fn finish_journal_read(
         &mut self,
         now: Now,
@@ -71,9 +71,9 @@ impl Replica {
         });
     }
 
-    /// Handles a failed read. Returns false if the slots were trimmed in the meantime, which
-    /// explains the failure. Otherwise the journal is corrupt, and peers that need any evicted slot
-    /// get a snapshot from now on.
+    /// Handles a failed journal read. Returns false if the slots were trimmed in the meantime,
+    /// which explains the failure. Otherwise the journal is corrupt, and peers that need any
+    /// evicted slot get a snapshot from now on.
     pub fn fail_journal_read(&mut self, read: &JournalRead) -> bool {
         let is_corrupt = self.evicted.slots().contains(&read.slots.start);
         if is_corrupt {

@@ -63,7 +63,7 @@ impl Replica {
         })
     }
 
-    /// Discards all reads with an id up to and including `up_to`.
+    /// Discards all pending follower reads with an id up to and including `up_to`.
     pub fn forget_reads_at_follower(&mut self, up_to: ReadId) {
         self.follower_reads.requested.retain(|id, _| *id > up_to);
         self.follower_reads.indexed.retain(|(id, _)| *id > up_to);
@@ -124,8 +124,8 @@ impl Replica {
         }
     }
 
-    /// Resends requests that have no reply yet. Rejects a read if the leader changes or does not
-    /// reply in time.
+    /// Resends read index requests that have no reply yet. Rejects a read if the leader changes or
+    /// does not reply in time.
     pub(super) fn resend_read_requests(&mut self) {
         let (now_us, resend_us) = (self.now.mono_us, self.settings.timing.resend_us);
         let leader = self.working_leader(self.now);

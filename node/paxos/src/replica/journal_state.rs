@@ -15,12 +15,12 @@ use crate::output::{Output, Position, Record, Withheld};
 /// another node is waiting for records that are not durable yet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct JournalState {
-    /// The position of the last record that this replica produced.
+    /// The position of this replica's last journal record.
     pub(super) written: Position,
     pub(super) synced: Position,
-    /// The position of the record that holds the current promise.
+    /// The position of the journal record for the current promise.
     pub(super) promised_at: Position,
-    /// The position of the record that holds the current configuration.
+    /// The position of the journal record for the current configuration.
     pub(super) configured_at: Position,
     /// Messages that are waiting for an fsync, sorted by the position that must be durable.
     pub(super) withheld: VecDeque<Withheld>,
@@ -68,7 +68,7 @@ impl JournalState {
         position <= self.synced
     }
 
-    /// Removes and returns the next message whose records are durable.
+    /// Removes and returns the next message whose journal records are now durable.
     pub(super) fn take_sendable(&mut self) -> Option<(NodeId, Message)> {
         self.withheld.front().filter(|withheld| withheld.after <= self.synced)?;
         self.withheld.pop_front().map(|withheld| (withheld.to, withheld.message))

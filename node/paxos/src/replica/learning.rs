@@ -38,7 +38,7 @@ impl Replica {
         }
     }
 
-    /// Handles a report from the leader of `ballot` that all slots below `below` are chosen.
+    /// Handles an announcement from the leader of `ballot` that all slots below `below` are chosen.
     pub(super) fn on_chosen_below(&mut self, ballot: Ballot, below: Slot) {
         let first_unchosen = self.learner.first_unchosen;
         let count = self.acceptor.mark_chosen_below(ballot, below, first_unchosen);
@@ -49,9 +49,9 @@ impl Replica {
 
     /// Delivers chosen entries to the event loop in slot order.
     ///
-    /// A follower delivers only a limited number of entries per step. Otherwise, after a long
-    /// snapshot transfer, the event loop would process millions of entries at once and send no
-    /// heartbeats in the meantime. A leader or candidate needs all entries immediately.
+    /// A follower delivers only a limited number of entries per call into the replica. Otherwise,
+    /// after a long snapshot transfer, the event loop would process millions of entries at once and
+    /// send no heartbeats in the meantime. A leader or candidate needs all entries immediately.
     pub(super) fn deliver_chosen(&mut self) {
         let limits = match self.proposer {
             Proposer::Following => Some(self.settings.limits),
@@ -90,7 +90,8 @@ impl Replica {
         self.learner.has_store && self.acceptor.is_chosen(self.learner.first_unchosen)
     }
 
-    /// Delivers the next chosen entries. Call this once the previous ones have been applied.
+    /// Delivers the next chosen entries to the event loop, up to the per-call limit. Call this once
+    /// the previous ones have been applied.
     pub fn deliver_next_chunk(&mut self, now: Now, output: &mut Output) {
         self.call(now, output, |replica| {
             if replica.has_more_chosen() {

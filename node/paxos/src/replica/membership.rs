@@ -30,11 +30,11 @@ const LAG_WINDOWS_MAX: u64 = 16;
 pub(super) struct Membership {
     /// The previous configuration, if this process has seen a change.
     pub(super) previous: Option<Configuration>,
-    /// The newest store version that each connected peer supports, if it has reported one.
+    /// Each connected peer's newest supported store version, if it has reported one.
     pub(super) store_versions: BTreeMap<NodeId, Option<u32>>,
     pub(super) removal: Removal,
-    /// For each removed member, the slot of the earliest configuration seen by this process that no
-    /// longer includes the member. Members removed by the newest configuration are not listed.
+    /// For each removed member, the slot of the first configuration without it that this process
+    /// has seen. Members removed by the newest configuration are not listed.
     pub(super) removed_in: BTreeMap<NodeId, Slot>,
 }
 

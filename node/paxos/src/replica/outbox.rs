@@ -41,8 +41,8 @@ impl Replica {
         self.output.now.push(Envelope { from: self.settings.id, to, message });
     }
 
-    /// Sends `message` once all records up to `after` are durable. A message to this node itself
-    /// always waits at least until the end of the step.
+    /// Sends `message` once all journal records up to `after` are durable. A message to this node
+    /// itself always waits at least until the end of the current call into the replica.
     pub(super) fn withhold(&mut self, after: Position, to: NodeId, message: Message) {
         let is_own = to == self.settings.id;
         if !is_own && self.journal.is_synced(after) {

@@ -155,7 +155,7 @@ impl Replica {
         }
     }
 
-    /// Re-proposes the entries that the promises reported, fills the gaps with no-ops, and proposes
+    /// Re-proposes the entries reported in the promises, fills the gaps with no-ops, and proposes
     /// this leader's first new entry in `own_slot`. Returns the number of re-proposed entries and
     /// the number of gaps.
     fn propose_reported(

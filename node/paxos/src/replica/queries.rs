@@ -115,20 +115,21 @@ impl Replica {
         Some((clocks[clocks.len().checked_sub(quorum_size)?], clocks[quorum_size - 1]))
     }
 
-    /// Returns the connected nodes that want a [`Replica::report_chosen`] after each chosen slot.
+    /// Returns the connected peers that want to be notified of each chosen slot immediately,
+    /// through [`Replica::report_chosen`].
     pub fn peers_that_want_reports(&self, now: Now) -> impl Iterator<Item = NodeId> {
         let connected = self.election.connected(now.mono_us);
         connected.filter(|(_, peer)| peer.heartbeat.wants_reports).map(|(node, _)| node)
     }
 
-    /// Returns the lowest data size limit that any connected peer has reported.
+    /// Returns the lowest data size limit reported by any connected peer.
     pub fn data_bytes_max_of_others(&self, now: Now) -> Option<u64> {
         let connected = self.election.connected(now.mono_us);
         connected.map(|(_, peer)| peer.heartbeat.data_bytes_max).filter(|bytes| *bytes > 0).min()
     }
 
-    /// Returns the lowest command size limit that any other member has reported. Disconnected
-    /// members count too, because they will apply the log when they return.
+    /// Returns the lowest command size limit reported by any other member. Disconnected members
+    /// count too, because they will apply the log when they return.
     pub fn command_bytes_max_of_others(&self) -> Option<u64> {
         self.election.command_limits().filter(|bytes| *bytes > 0).min()
     }
@@ -190,8 +191,7 @@ impl Replica {
         })
     }
 
-    /// Returns the leader's first unchosen slot, as last reported by the leader that this node
-    /// follows.
+    /// Returns the current leader's first unchosen slot, as it last reported to this follower.
     pub fn leader_first_unchosen(&self) -> Slot {
         let leader = self.election.followed().and_then(|(node, _)| self.election.peers.get(&node));
         leader.map_or(Slot::ZERO, |leader| leader.first_unchosen)
@@ -255,7 +255,7 @@ impl Replica {
         self.acceptor.last_slot().max((!evicted.is_empty()).then(|| evicted.end.previous()))
     }
 
-    /// Returns the accepted or chosen value of a slot, if it is in memory.
+    /// Returns a slot's accepted or chosen value, if it is in memory.
     pub fn value_at(&self, slot: Slot) -> Option<&Value> {
         self.acceptor.entry(slot).map(|entry| &entry.value)
     }

@@ -49,7 +49,8 @@ impl Replica {
         }
     }
 
-    /// Handles a peer's report that it has all slots below `first_unchosen` on disk.
+    /// Handles a peer's `Learned` reply while this node waits for its own removal to be confirmed.
+    /// The peer has all slots below `first_unchosen` on disk.
     pub(super) fn on_removal_known(&mut self, from: NodeId, first_unchosen: Slot) {
         if !self.waits_for_removal() {
             return;

@@ -94,7 +94,7 @@ impl Interval {
 }
 
 impl Decimal {
-    /// `value` must be finite and greater than zero.
+    /// Converts a float to decimal digits. `value` must be finite and greater than zero.
     pub(super) fn of(value: f64) -> Decimal {
         let Interval { low, middle, high, fraction_bits, exponent } = Interval::around(value);
         let first_power = (high >> fraction_bits).ilog10();

@@ -29,8 +29,8 @@ use tokio::time::timeout;
 const SOCKET_PREFIX: &str = "process-";
 /// The response is a [`Report`] as JSON.
 const REQUEST_REPORT: u8 = b'r';
-/// The response is one byte that carries the file descriptors of the [`Ports`]. A draining process
-/// sends nothing.
+/// The response is one byte that carries the [`Ports`] file descriptors. A draining process sends
+/// nothing.
 const REQUEST_PORTS: u8 = b'p';
 const PORTS_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,7 +56,8 @@ pub(crate) struct Report {
     pub(crate) status: Status,
     #[serde(rename = "is_retired")]
     pub(super) is_draining: bool,
-    /// Set by the requesting process if its latest request failed, so this is an older report.
+    /// Whether the latest request to this process failed, so that the status and metrics are from
+    /// an earlier one. Set by the requesting process.
     #[serde(skip)]
     pub(super) is_stale: bool,
     /// The `/metrics` output of this process alone.
@@ -89,8 +90,8 @@ impl DataDir {
         let _ = fs::remove_file(self.socket(pid));
     }
 
-    /// Returns the pids of the other processes that have a socket here. Some of them may have
-    /// crashed.
+    /// Returns the pids of the other gateway processes that have a socket in this directory. Some
+    /// of them may have crashed.
     pub(super) fn other_pids(&self) -> Vec<u32> {
         let Ok(files) = fs::read_dir(self.short_path()) else { return Vec::new() };
         let pid_of = |file: fs::DirEntry| -> Option<u32> {
@@ -99,8 +100,8 @@ impl DataDir {
         files.flatten().filter_map(pid_of).filter(|pid| *pid != std::process::id()).collect()
     }
 
-    /// Removes the sockets of crashed processes, and starts the task that serves requests from
-    /// siblings.
+    /// Removes sockets left by crashed processes, and starts the task that serves requests from the
+    /// gateway's other processes.
     pub(super) async fn serve(
         &self,
         offer: watch::Receiver<Offer>,
@@ -140,8 +141,8 @@ impl DataDir {
         Ok(serde_json::from_slice(&json)?)
     }
 
-    /// Gets the listening sockets for these addresses from a sibling. Returns them with that
-    /// sibling's pid.
+    /// Gets the listening sockets for these addresses from another process of this gateway. Returns
+    /// them with that process's pid.
     pub(super) async fn copy_ports(
         &self,
         clients: SocketAddr,

@@ -26,7 +26,7 @@ impl Totals {
         }
     }
 
-    /// Sums the client gauges from the `/metrics` outputs of all siblings.
+    /// Sums the client gauges across the other gateway processes' `/metrics` outputs.
     pub(super) fn set_gauges<'a>(&mut self, outputs: impl Iterator<Item = &'a str>) {
         let samples = Vec::from_iter(outputs.flat_map(str::lines).filter_map(sample));
         for name in [CLIENTS.name, REROUTING_CLIENTS.name] {

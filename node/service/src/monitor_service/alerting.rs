@@ -21,7 +21,8 @@ const BLIND_ALERT_INTERVAL: Duration = Duration::from_secs(10);
 const BLIND_ALERT_DURATION: Duration = Duration::from_secs(45);
 
 /// Substitutes the secrets from the file next to `access_file` into the alert receivers' settings.
-/// A missing or corrupt file is treated as empty, so the error then names an undefined variable.
+/// A missing or corrupt file is treated as empty, so the error then names an undefined environment
+/// variable.
 pub(crate) fn resolve(access: &Access, access_file: &Path) -> Result<Resolved> {
     let text = fs::read_to_string(access_file.with_file_name(SECRETS_FILE)).unwrap_or_default();
     let secrets: Secrets = serde_json::from_str(&text).unwrap_or_default();
@@ -124,8 +125,8 @@ impl Alerting {
         status
     }
 
-    /// Requests the external heartbeat URL if that is due, but only while an outage would result in
-    /// a notification. Returns the reason if the heartbeat is withheld or fails.
+    /// Requests the external heartbeat URL if a heartbeat is due, but only while an outage would
+    /// result in a notification. Returns the reason if the heartbeat is withheld or fails.
     pub(super) fn send_heartbeat(
         &mut self,
         status: &AlertStatus,

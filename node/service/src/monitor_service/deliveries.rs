@@ -1,4 +1,4 @@
-//! Detects failed alert deliveries from the counters of Alertmanager and Prometheus.
+//! Detects failed alert deliveries from Alertmanager's and Prometheus's counters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +11,14 @@ pub(super) struct Attempts {
 /// Delivery attempts by receiver name.
 pub(super) type Counters = BTreeMap<String, Attempts>;
 
-/// Parses Alertmanager's `/metrics` output, which aggregates all receivers of the same kind.
+/// Parses delivery counters from Alertmanager's `/metrics` output, which aggregates all receivers
+/// of the same kind.
 pub(super) fn of_alertmanager(metrics: &str) -> Counters {
     let all = "alertmanager_notification_requests_total";
     counters(metrics, all, "alertmanager_notification_requests_failed_total")
 }
 
-/// Parses Prometheus' `/metrics` output. Its receivers are the URLs of the Alertmanagers.
+/// Parses delivery counters from Prometheus's `/metrics` output, keyed by Alertmanager URL.
 pub(super) fn of_prometheus(metrics: &str) -> Counters {
     counters(
         metrics,
@@ -40,7 +41,7 @@ fn counters(metrics: &str, all: &str, failed: &str) -> Counters {
     series(metrics, all).map(of_receiver).collect()
 }
 
-/// Returns the first label and the value of each series of a metric.
+/// Returns the first label value and the sample value for each of `metric`'s series.
 fn series<'a>(metrics: &'a str, metric: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
     metrics.lines().filter_map(move |line| {
         let rest = line.strip_prefix(metric).filter(|rest| rest.starts_with(['{', ' ']))?;

@@ -1,5 +1,5 @@
-//! Tasks that the monitor repeats in the background, so that a slow response does not delay its
-//! status updates.
+//! Periodic tasks that the monitor repeats in the background, so that a slow response does not
+//! delay its status updates.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ impl<T: Send + 'static> Periodic<T> {
         Periodic { every, due_at: Instant::now(), running: JoinSet::new(), latest: None }
     }
 
-    /// Starts `work` if it is due. Returns the result of the latest completed run.
+    /// Starts `work` if it is due. Returns the latest completed run's result.
     pub(super) fn run(&mut self, work: impl Future<Output = T> + Send + 'static) -> Option<&T> {
         if let Some(result) = self.running.try_join_next() {
             self.latest = result.ok();

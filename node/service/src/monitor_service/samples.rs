@@ -13,7 +13,7 @@ pub(super) struct Samples {
     /// True if Prometheus has recently scraped its targets, evaluated its rules, and stored both
     /// results.
     pub(super) are_current: bool,
-    /// The addresses of the targets that Prometheus is scraping successfully.
+    /// Addresses of the targets that Prometheus is scraping successfully.
     pub(super) scraped_targets: BTreeSet<String>,
     pub(super) critical_alerts: BTreeSet<String>,
 }
@@ -34,7 +34,7 @@ pub(super) async fn read(settings: &ComponentSettings) -> Option<Samples> {
     })
 }
 
-/// Returns the values of `label` in the result.
+/// Runs a PromQL query, and returns the values of `label` in its result.
 async fn query(settings: &ComponentSettings, query: &str, label: &str) -> Option<BTreeSet<String>> {
     let encoded = String::from_iter(query.bytes().map(|byte| format!("%{byte:02X}")));
     let body = read_local(settings.prometheus, &format!("/api/v1/query?query={encoded}")).await?;

@@ -20,7 +20,7 @@ pub(super) async fn post(url: String, json: String) -> Result<String> {
     request(Method::POST, &url, json).await
 }
 
-/// Fails unless the status is 2xx.
+/// Sends an HTTP request and returns the response body. Fails unless the status is 2xx.
 async fn request(method: Method, url: &str, body: String) -> Result<String> {
     let url: Uri = url.parse()?;
     let authority = url.authority().context("the URL has no host")?;

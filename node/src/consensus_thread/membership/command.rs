@@ -74,7 +74,7 @@ fn addresses(admin::Addresses { peer, client, http }: &admin::Addresses) -> Resu
     Ok(Addresses { peer: address(peer)?, client: address(client)?, http: address(http)? })
 }
 
-/// Validates the description of a node.
+/// Validates a node from an admin request, and converts it to a learner.
 fn new_member(node: admin::Node) -> Result<(NodeId, Member)> {
     let admin::Node { id, name, incarnation, public_key: key, .. } = node;
     let Addresses { peer, client, http } = addresses(&node.addresses)?;

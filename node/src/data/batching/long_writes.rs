@@ -25,9 +25,9 @@ impl Batches {
         bytes > self.bytes_max
     }
 
-    /// Whether the first parts of this request are already in batches. If so, the request must not
-    /// be held until its client reads earlier replies, because all other long writes are waiting
-    /// for it.
+    /// Whether this write was split and its first parts are already in batches. If so, it must not
+    /// wait for its client to read earlier replies, because all other long writes are waiting for
+    /// it.
     pub(in crate::data) fn has_begun(&self, id: RequestId) -> bool {
         self.long_write.is_some_and(|write| write.request == id)
     }
@@ -37,16 +37,16 @@ impl Batches {
         self.large_bytes() > 0 || self.long_writer(clients).is_some()
     }
 
-    /// Returns the request whose parts are being added; other long writes wait for it. Returns
-    /// `None` once that request is no longer held, because it was rejected or its connection
-    /// closed.
+    /// Returns the write that is currently being split across batches; other long writes wait for
+    /// it. Returns `None` if it was rejected or its connection closed in the meantime.
     pub(in crate::data) fn long_writer(&self, clients: &ClientTable) -> Option<RequestId> {
         self.long_write.map(|write| write.request).filter(|id| clients.holds_first(*id))
     }
 
-    /// Adds the `encoded` write, or its next part. Returns `Ok` once the whole write has been
-    /// added; the caller must then add the request to the batch. On `Err`, the caller must hold the
-    /// request and retry with the same bytes.
+    /// Adds the `encoded` write to the open batch, or only its next part if it is larger than a
+    /// batch. Returns `Ok` once the whole write has been added; the caller must then add the
+    /// request to the batch. On `Err`, the caller must queue the request and retry with the same
+    /// bytes.
     pub(in crate::data) fn add_write(
         &mut self,
         clients: &ClientTable,

@@ -1,5 +1,6 @@
 //! Timers for keys that become ready without a write: `XREADGROUP … CLAIM` waits until a pending
-//! entry has been idle long enough. Such a key has an *alarm*, expressed in log time.
+//! entry has been idle long enough. Such a key has an *alarm*: a wake-up timer, expressed in log
+//! time.
 //!
 //! An idle log gets no new timestamps, so the node estimates the log time with its own clock. If
 //! the estimate runs ahead, the woken command finds nothing, and its log entry corrects the
@@ -30,7 +31,7 @@ impl Alarms {
         self.observed_ms.saturating_add(now_us.saturating_sub(self.observed_at_us) / 1_000)
     }
 
-    /// Replaces or removes the alarm of a key.
+    /// Sets a key's wake-up timer, replacing any previous one. `None` cancels the timer.
     pub(super) fn set(&mut self, key: KeyId, alarm_ms: Option<u64>) {
         if let Some(old_ms) = self.by_key.remove(&key) {
             self.by_time.remove(&(old_ms, key));
@@ -41,13 +42,13 @@ impl Alarms {
         }
     }
 
-    /// Returns the monotonic time at which the first alarm is due.
+    /// Returns the monotonic time at which the earliest wake-up timer expires.
     pub(super) fn next_due_us(&self) -> Option<u64> {
         let left_ms = self.by_time.first()?.0.saturating_sub(self.observed_ms);
         Some(self.observed_at_us.saturating_add(left_ms.saturating_mul(1_000)))
     }
 
-    /// Removes an alarm that is due, and returns its key.
+    /// Removes one expired wake-up timer and returns its key.
     pub(super) fn take_due(&mut self, now_us: u64) -> Option<KeyId> {
         let &(alarm_ms, key) = self.by_time.first()?;
         if alarm_ms > self.log_ms(now_us) {

@@ -38,7 +38,9 @@ pub(super) struct Fairness {
 }
 
 impl Fairness {
-    /// Call this for each key of an applied pop. Returns true if this ends a delay.
+    /// Records whether a node's pop found the key empty (`has_lost`). Call this for each key of an
+    /// applied pop. Returns true if the key's waiters no longer have to wait for another node's
+    /// turn.
     pub(super) fn note_pop(&mut self, awaited: Awaited, origin: Origin, has_lost: bool) -> bool {
         if self.losers.len() >= LOSERS_MAX {
             self.forget_losers();
@@ -55,8 +57,8 @@ impl Fairness {
     /// keep sleeping because it is another node's turn. `write_us` is the latency of this node's
     /// last write.
     pub(super) fn delays_wake_up(&mut self, awaited: Awaited, now_us: u64, write_us: u64) -> bool {
-        // `ThisNode` sorts before all other nodes, so there is no delay if this node is a loser
-        // too.
+        // `ThisNode` sorts before all other nodes, so there is no delay if this node's last pop
+        // also found the key empty.
         let is_delayed = matches!(self.first_loser(awaited), Some(Origin::Other(_)));
         if is_delayed {
             let delay_us = (DELAY_WRITES * write_us).clamp(DELAY_US_MIN, DELAY_US_MAX);

@@ -104,12 +104,12 @@ impl Waiters {
         self.deadlines.first().copied()
     }
 
-    /// Whether a waiter woken by this client is still awake.
+    /// Whether a waiter that this client's write woke is still awake.
     pub(super) fn is_cause(&self, id: ClientId) -> bool {
         self.caused_counts.contains_key(&id)
     }
 
-    /// Adds a waiter to the queues of its keys. `store` must contain all writes that preceded the
+    /// Adds a waiter to its keys' wait queues. `store` must contain all writes that preceded the
     /// waiter's arrival.
     pub(super) fn enqueue(&mut self, id: ClientId, store: &Store) {
         let Some(waiter) = self.by_client.get_mut(&id) else { return };
@@ -186,7 +186,7 @@ impl Waiters {
         self.queues.keys().map(|(awaited, _)| awaited.key).collect()
     }
 
-    /// Returns the sleeping waiters that a key wakes: oldest first, and at most one per element.
+    /// Returns the sleeping waiters to wake for `key`: oldest first, and at most one per element.
     /// `is_delayed` is called for each queue that has elements for sleepers.
     pub(super) fn woken_by(
         &self,

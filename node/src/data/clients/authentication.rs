@@ -1,5 +1,5 @@
 //! The identities that a connection has authenticated as, and its *barrier*, which defers a command
-//! until this node has an up-to-date copy of the users (`data/users.rs`).
+//! until this node has up-to-date user accounts (`data/users.rs`).
 
 use store::commands::{self, ConnectionState};
 use store::resp::{Command, CommandBuf, Reply};
@@ -48,8 +48,8 @@ impl Clients {
         )
     }
 
-    /// Adds a barrier: an internal request that has no reply. `command` is deferred until the
-    /// barrier completes.
+    /// Adds a barrier: an internal request that waits for up-to-date user accounts and has no
+    /// reply. `command` is deferred until the barrier completes.
     pub(in crate::data) fn add_barrier(
         &mut self,
         client_id: ClientId,

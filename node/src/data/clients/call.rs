@@ -38,8 +38,8 @@ impl<'a> Call<'a> {
     }
 }
 
-/// How a request's commands may affect the size of the data. Each field is true if it applies to
-/// any of the commands.
+/// How a request's commands may affect the data set's size. Each field is true if it applies to any
+/// of the commands.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Growth {
     pub produces: bool,
@@ -63,7 +63,7 @@ impl Growth {
     }
 }
 
-/// A valid command that reads or writes keys, copied so that it can be held.
+/// A valid command that reads or writes keys, copied so that it can be queued.
 #[derive(Clone, Debug)]
 pub struct OwnedCommand {
     pub spec: &'static Spec,

@@ -25,13 +25,13 @@ impl Client {
         self.chunk.as_ref().filter(|it| it.sequence.is_none()).map(|it| &it.chunk)
     }
 
-    /// Returns the chunk that this request starts.
+    /// Returns the gateway chunk (group of commands) that begins with this request, if any.
     pub(in crate::data) fn chunk_of(&self, sequence: Sequence) -> Option<&Chunk> {
         self.chunk.as_ref().filter(|it| it.sequence == Some(sequence)).map(|it| &it.chunk)
     }
 
-    /// Attaches the announced chunk, if any, to this request. Call this for each new client
-    /// request.
+    /// Attaches the chunk (group of commands) that the gateway announced, if any, to this request.
+    /// Call this for each new client request.
     pub(super) fn begin_chunk(&mut self, sequence: Sequence) {
         if let Some(announced) = self.chunk.as_mut().filter(|it| it.sequence.is_none()) {
             announced.sequence = Some(sequence);
@@ -45,7 +45,7 @@ impl Client {
         self.chunk.take_if(|it| it.sequence == Some(sequence));
     }
 
-    /// Leaves only the first command in the chunk.
+    /// Drops all but the first command from the gateway's current chunk.
     pub(in crate::data) fn drop_further_commands(&mut self) {
         if let Some(UpstreamChunk { chunk, .. }) = &mut self.chunk {
             chunk.further = Vec::new();
@@ -71,7 +71,8 @@ impl Client {
 }
 
 impl Clients {
-    /// Like [`Clients::complete_or_close`], for one command of a chunk.
+    /// Like [`Clients::complete_or_close`], but sends the reply to a single command in a gateway's
+    /// chunk.
     pub(in crate::data) fn send_executed(
         &mut self,
         id: RequestId,
@@ -93,8 +94,8 @@ impl Clients {
         }
         if !reply.is_complete() || reply.len_bytes() > self.table.room_for_reply_bytes(id.client_id)
         {
-            // Close the connection. The gateway then settles the chunk, and gets the reply from the
-            // reply cache, which needs no additional memory.
+            // Close the connection. The gateway then asks for the chunk's outcome, and gets the
+            // reply from the reply cache, which needs no additional memory.
             return rule!(
                 UpstreamWithoutMemoryIsSettled,
                 self.table.close_upstream(id.client_id),
@@ -157,7 +158,7 @@ impl ClientTable {
         }
     }
 
-    /// Sends the cached frames of a settled chunk.
+    /// Sends an executed chunk's cached reply frames to the gateway that asked for its outcome.
     pub(in crate::data) fn send_cached(&mut self, id: RequestId, pieces: &[Arc<SharedBytes>]) {
         self.add_output(id.client_id, |client| {
             if client.can_send_frames(id.sequence) {

@@ -1,4 +1,4 @@
-//! The held requests of each connection, in arrival order.
+//! Each connection's *held* requests (those queued until they can run), in arrival order.
 
 use std::collections::VecDeque;
 
@@ -25,8 +25,7 @@ pub enum ClientRequest {
     Unwatch(Reply),
     Exec(Box<Exec>),
     Resume(Box<Resume>),
-    /// Placeholder for a command that is waiting for an up-to-date copy of the users
-    /// (`data/users.rs`).
+    /// Placeholder for a command that is waiting for up-to-date user accounts (`data/users.rs`).
     Barrier,
     /// A gateway's request to open a session or settle a chunk.
     Session(SessionAction),
@@ -36,14 +35,15 @@ pub enum ClientRequest {
 }
 
 impl Clients {
-    /// Holds a request that was already dispatched, so that it is routed again.
+    /// Returns an already dispatched request to its connection's wait queue, so that it is routed
+    /// again.
     pub(in crate::data) fn restart(&mut self, id: RequestId, request: ClientRequest) {
         self.set_stage(id, Stage::Waiting, 0);
         self.hold(HeldRequest { id, request, counted: None });
     }
 
-    /// Holds a request. A connection's held requests stay in arrival order, so a restarted read
-    /// goes ahead of newer requests.
+    /// Queues a request until it can run. Each connection's queue stays in arrival order, so a
+    /// restarted read goes ahead of newer requests.
     pub fn hold(&mut self, held: HeldRequest) {
         let client_id = held.id.client_id;
         let Some(client) = self.table.by_id.get_mut(&client_id) else { return };
@@ -75,7 +75,7 @@ impl Clients {
         Some(self.table.get_mut(id)?.held.pop_front()?.request)
     }
 
-    /// Removes and returns the next connection's held requests, for a retry.
+    /// Removes and returns the next connection's held (waiting) requests, for a retry.
     pub fn remove_next_held(&mut self) -> Option<(ClientId, VecDeque<HeldRequest>)> {
         let id = self.holding.pop_front()?;
         Some((id, self.remove_held(id)))
@@ -91,7 +91,7 @@ impl Clients {
 }
 
 impl ClientTable {
-    /// Whether this is the first held request of its connection.
+    /// Whether this request is first in its connection's wait queue.
     pub(in crate::data) fn holds_first(&self, id: RequestId) -> bool {
         self.get(id.client_id)
             .and_then(|client| client.held.front())

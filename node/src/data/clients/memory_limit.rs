@@ -45,7 +45,7 @@ pub struct MemoryLimit {
     small_bytes: usize,
     /// Memory used by all [`SharedBytes`], which is not attributed to any connection.
     shared_bytes: Arc<AtomicUsize>,
-    /// The part of `bytes` that accounts for `shared_bytes`.
+    /// The share of `bytes` that comes from `shared_bytes`.
     counted_shared_bytes: usize,
     /// The part of `shared_bytes` that does not count toward this limit, because it fits in the
     /// unused part of the data limit.
@@ -131,7 +131,7 @@ impl Client {
 }
 
 impl ClientTable {
-    /// Returns the maximum size of the reply to one of this client's writes, in bytes.
+    /// Returns the maximum reply size for one of this client's writes, in bytes.
     pub fn room_for_reply_bytes(&self, id: ClientId) -> usize {
         match self.get(id).filter(|client| !client.drops_replies) {
             None => 0,
@@ -235,7 +235,7 @@ impl ClientTable {
         has_room && (!self.memory.is_reached || std::mem::take(&mut self.memory.allows_one_reply))
     }
 
-    /// Call this whenever the connection's memory usage may have changed.
+    /// Recomputes the connection's memory usage. Call this whenever it may have changed.
     pub fn recount(&mut self, id: ClientId) {
         self.update(id, |_| ());
     }
@@ -327,7 +327,7 @@ impl MemoryLimit {
         self.bytes / 3 * 2 > self.bytes_max
     }
 
-    /// Prepares a message for [`ClientTable::send_shared`].
+    /// Wraps a message so that [`ClientTable::send_shared`] can send it to many clients.
     pub(in crate::data) fn share(&self, bytes: Vec<u8>) -> Arc<SharedBytes> {
         SharedBytes::new(bytes, &self.shared_bytes)
     }

@@ -75,13 +75,14 @@ impl MemoryPressure {
 }
 
 impl ClientTable {
-    /// Call this when a client above the memory floor has made progress.
+    /// Restarts the timer that triggers evictions. Call this when a client above the memory floor
+    /// has made progress.
     pub(in crate::data) fn note_progress(&mut self) {
         self.pressure.progress_us = self.pressure.clock_us;
     }
 
-    /// Evicts at most one client, and returns its ID and the reason why it used so much memory.
-    /// Call this in each iteration.
+    /// Evicts at most one client, and returns its ID and the reason for its high memory usage. Call
+    /// this in each iteration.
     pub fn evict(&mut self, now_us: u64) -> Option<(ClientId, &'static str)> {
         let passed_us =
             now_us.saturating_sub(std::mem::replace(&mut self.pressure.advanced_us, now_us));
@@ -169,8 +170,8 @@ impl ClientTable {
         self.change(id, |_| ());
     }
 
-    /// Whether no client above the memory floor has made progress for too long, or the floor has
-    /// dropped to zero.
+    /// Whether eviction must start: no client above the memory floor has made progress for too
+    /// long, or the floor has dropped to zero.
     fn is_stuck(&self) -> bool {
         let works = |client: &Client| {
             (client.is_executing() || client.has_held()) && !self.is_below_memory_floor(client)

@@ -1,6 +1,7 @@
-//! Tracks a write that the store may *postpone*, or has postponed: if the write runs out of steps,
-//! it is rolled back and must pass a dry run before it is retried (`design/long-requests.md`).
-//! During the dry run, the write is its connection's first held request.
+//! Tracks a write that the store may *postpone*, or has postponed: if the write exceeds its work
+//! budget, it is rolled back and must pass a dry run before it is retried
+//! (`design/long-requests.md`). During the dry run, the write is its connection's first held
+//! request.
 
 use rules::{required, rule};
 use store::Store;
@@ -38,7 +39,8 @@ impl Client {
         Some(seed)
     }
 
-    /// Checks that a request overtakes neither a held request nor a write that may be postponed.
+    /// Returns the reason to wait if this request would overtake a queued request or a write that
+    /// may be postponed.
     pub(in crate::data) fn check_order(&self, sequence: Sequence) -> Result<(), Hold> {
         match self.postponement {
             _ if self.has_held() => Err(Hold::EarlierRequest),
@@ -50,7 +52,7 @@ impl Client {
         }
     }
 
-    /// Returns the leading arguments of the log command, which come before a direct client's write.
+    /// Returns the arguments that precede a direct (non-gateway) client's write in the log command.
     pub(in crate::data) fn direct_head(&self, sequence: Sequence) -> CommandBuf {
         match self.postponement_of(sequence) {
             Some(Postponement::Possible) => SessionAction::Postponable(None).command(),
@@ -68,7 +70,7 @@ impl Client {
         }
     }
 
-    /// Returns the first held request, encoded as a log command.
+    /// Returns the write at the front of the connection's wait queue, encoded as a log command.
     pub(in crate::data) fn first_held_write(&self) -> Option<Vec<u8>> {
         match &self.held.front()?.request {
             ClientRequest::Command(write) => Some(write.call().command.encoded().to_vec()),
@@ -91,8 +93,8 @@ impl Client {
 }
 
 impl Clients {
-    /// Call this for a new script or transaction. It becomes postponable if it comes from a direct
-    /// client with no other pending request.
+    /// Lets the store postpone a new script or transaction (roll it back for a dry run), provided
+    /// that it comes from a direct client with no other pending request.
     pub(in crate::data) fn allow_postponement(&mut self, id: RequestId) {
         let Some(client) = self.table.get(id.client_id) else { return };
         if !client.connection.is_upstream() && !client.has_pipeline() {
@@ -100,7 +102,7 @@ impl Clients {
         }
     }
 
-    /// Sets the postponement state and restarts the request's hold timeout. That timeout limits the
+    /// Sets the postponement state and restarts the request's wait timeout. That timeout limits the
     /// wait for the cluster, so time spent in a dry run must not count.
     fn set_postponement(&mut self, id: RequestId, state: Postponement) {
         let now_us = self.table.now_us;
@@ -109,8 +111,8 @@ impl Clients {
         client.restart_request(id.sequence, now_us);
     }
 
-    /// Holds a request for its dry run. If the request has already passed a dry run, rejects it and
-    /// returns false.
+    /// Queues a request until its dry run finishes. If it has already passed a dry run, rejects it
+    /// instead and returns false.
     pub(in crate::data) fn postpone(
         &mut self,
         id: RequestId,

@@ -58,7 +58,7 @@ pub(super) struct ReplyQueue {
     front: Sequence,
     /// The node does not read from the connection until `front` reaches this number.
     resumes_at: Sequence,
-    /// One past the sequence number of the highest completed request.
+    /// One past the highest completed sequence number.
     completed_below: Sequence,
     /// Number of requests without a reply, for each [`Stage`].
     stages: [u32; 4],
@@ -345,7 +345,7 @@ impl Client {
         self.replies.ready.len()
     }
 
-    /// Memory of the replies that the client can read now, including shared messages.
+    /// Memory used by the replies that are ready for the client to read, including shared messages.
     pub(super) fn unread_bytes(&self) -> usize {
         self.replies.ready.own_bytes() + self.shared_bytes()
     }

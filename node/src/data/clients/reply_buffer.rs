@@ -1,12 +1,12 @@
-//! A connection's output buffer. It consists of several pieces, so that long replies need not be
-//! copied and all subscribers can share one long message.
+//! A connection's output buffer. It consists of several *pieces* (byte segments), so that long
+//! replies need not be copied and all subscribers can share one long message.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Once a piece reaches this length, the next reply starts a new one.
+/// Once a buffer segment reaches this length, the next reply starts a new one.
 const PIECE_BYTES: usize = 256 << 10;
 /// A message shorter than this is copied instead of shared, because each shared piece needs a
 /// separate write to the socket.
@@ -133,7 +133,7 @@ impl ReplyBuffer {
         }
     }
 
-    /// Returns the unsent bytes of the first piece.
+    /// Returns the unsent bytes of the first buffer segment.
     pub(super) fn next_bytes(&self) -> &[u8] {
         let first = self.closed.front().map_or(&self.open[..], Piece::bytes);
         &first[self.sent_bytes..]

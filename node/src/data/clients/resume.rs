@@ -10,8 +10,8 @@ use super::{Clients, RequestId};
 /// The subscribe command for each list in [`Resumption::names`].
 const COMMANDS: [&[u8]; 3] = [b"subscribe", b"psubscribe", b"ssubscribe"];
 
-/// A [`Resumption`] whose names are expressed as subscribe commands, so that the same permissions
-/// apply.
+/// A [`Resumption`] whose channels and patterns are expressed as subscribe commands, so that the
+/// same permissions apply.
 #[derive(Clone, Debug)]
 pub struct Resume {
     pub position: Position,

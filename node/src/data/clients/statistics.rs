@@ -1,5 +1,4 @@
-//! Statistics about the requests of this node's clients. They never affect the reply to a data
-//! command.
+//! Request statistics for this node's clients. They never affect the reply to a data command.
 
 use std::sync::Arc;
 

@@ -21,8 +21,8 @@ pub struct ClientTable {
 }
 
 impl ClientTable {
-    /// Gives this node its own ID range, so that the ID of a connection to another node (as in
-    /// `CLIENT TRACKING ON REDIRECT`) never matches a connection here.
+    /// Gives this node its own ID range, so that a client ID issued by another node (and passed to
+    /// `CLIENT TRACKING ON REDIRECT`, for example) never matches a connection here.
     pub fn use_ids_of(&mut self, node: u32) {
         self.next_id = u64::from(node) * 1_000_000_000;
     }
@@ -112,7 +112,7 @@ impl ClientTable {
         }
         let clock_us = self.pressure.clock_us();
         self.change(id, |client| {
-            // The time that a client has to read its replies starts with the first unread one.
+            // The client's read timeout starts with its first unread reply.
             if !client.has_unsent() {
                 client.memory.active_us = clock_us;
             }

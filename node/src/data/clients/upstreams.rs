@@ -11,8 +11,8 @@ use store::resp::gateway::{Frame, Status};
 use super::{Client, ClientId, ClientTable, Clients, RequestId};
 use crate::status::metrics::{Code, Op};
 
-/// Maximum number of unsent bytes to retain when the node dismisses a gateway's client. If
-/// finishing a partially sent frame takes more, no [`Frame::Close`] is sent.
+/// Maximum number of unsent bytes to retain when the node tells a gateway to disconnect its client.
+/// If finishing a partially sent frame takes more, no [`Frame::Close`] is sent.
 const DISMISSED_BYTES_MAX: usize = 64 << 10;
 
 fn bytes_of(frame: &Frame<'_>) -> Vec<u8> {
@@ -39,7 +39,7 @@ impl Client {
 }
 
 impl Clients {
-    /// Like [`Clients::add_request`], for an internal request of the node or the gateway.
+    /// Like [`Clients::add_request`], for a request that the node or the gateway itself makes.
     /// `CLIENT REPLY` and `CLIENT CACHING` do not apply to it.
     pub fn add_internal_request(
         &mut self,

@@ -34,7 +34,7 @@ pub(super) struct Announcement {
 }
 
 impl PubSub {
-    /// Adds the update of the subscriber counts for a resuming subscriber to the open batch.
+    /// Adds a resuming subscriber's subscriber-count update to the open batch.
     pub(in crate::data) fn request_resume(
         &mut self,
         clients: &mut Clients,
@@ -64,7 +64,8 @@ impl PubSub {
         batches.add_steps(missed_count / MESSAGES_PER_STEP);
     }
 
-    /// Call this when the update from [`PubSub::request_resume`] is applied.
+    /// Restores a rerouted client's subscriptions and sends the messages it missed. Call this when
+    /// the update from [`PubSub::request_resume`] is applied.
     pub(super) fn resume(
         &mut self,
         clients: &mut Clients,

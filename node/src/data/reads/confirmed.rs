@@ -10,7 +10,7 @@ use crate::data::clients::{ClientId, OwnedCommand, RequestId};
 #[derive(Debug)]
 pub(in crate::data) struct WaitingRead {
     pub(in crate::data) id: RequestId,
-    /// `None` for a barrier, which only waits for an up-to-date copy of the users (`users.rs`).
+    /// `None` for a barrier, which only waits for up-to-date user accounts (`users.rs`).
     pub(in crate::data) command: Option<OwnedCommand>,
     pub(in crate::data) path: ReadPath,
     /// When the node started confirming the read.
@@ -65,7 +65,7 @@ impl ConfirmedReads {
         reads.push_back(read);
     }
 
-    /// Removes and returns the reads of the next connection in round-robin order.
+    /// Removes and returns the next connection's reads, in round-robin order.
     pub(in crate::data) fn pop_next_ready(&mut self) -> Option<VecDeque<WaitingRead>> {
         self.reads.remove(&self.queues[Wait::Turn as usize].pop_front()?)
     }

@@ -26,7 +26,7 @@ pub struct Append {
     pub position: Position,
     /// Whether these records may use the journal's reserved space if the disk is full.
     pub must_write: bool,
-    /// If set, the log was trimmed below this slot. Once this group is durable, the journal can
+    /// If set, the log was trimmed below this slot. Once these records are durable, the journal can
     /// delete segments that hold only earlier slots. The group includes a record of the trim;
     /// without it, a restarted node would assume that it never accepted anything in the deleted
     /// slots.
@@ -109,7 +109,7 @@ pub struct Appender {
     /// Position after the last appended records. `None` if all appended records are durable.
     appended: Option<Position>,
     appended_bytes: u64,
-    /// The highest `trim_below` among the groups that are appended but not yet fsynced.
+    /// The highest `trim_below` among the record groups that are appended but not yet fsynced.
     trim_below: Option<u64>,
     waits_for_space: bool,
 }
@@ -136,7 +136,7 @@ impl Appender {
         self.waiting.len()
     }
 
-    /// Appends the queued groups in order, until the disk has no space for the next one.
+    /// Appends the queued record groups in order, until the disk has no space for the next one.
     pub fn append_waiting(&mut self) -> Result<(), Error> {
         self.waits_for_space = false;
         while let Some(append) = self.waiting.pop_front() {
@@ -220,8 +220,8 @@ impl Appender {
         let records: Vec<(u64, &[u8])> =
             records.iter().map(|(label, bytes)| (*label, &bytes[..])).collect();
         let group = Group { records: &records, checkpoint: &append.checkpoint };
-        // Groups are written in order, so if a later group is allowed to use the reserved space,
-        // this group must be allowed to use it too.
+        // Record groups are written in order, so if a later group may use the reserved disk space,
+        // this one must be allowed to as well.
         let must_write = || append.must_write || self.waiting.iter().any(|later| later.must_write);
         match self.journal.append(group) {
             Err(error) if error.is_full() && must_write() => self.journal.append_reserved(group),

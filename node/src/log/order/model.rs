@@ -8,7 +8,7 @@ use super::*;
 
 const ROUNDS: u64 = 3;
 const NODES: u32 = 2;
-/// The runs of each node, one per restart. The last one uses a copy of the second one's disk.
+/// Each node's process runs, one per restart. The last run uses a copy of the second run's disk.
 const PROCESSES: [ProcessId; 3] = [
     ProcessId { start: 1, nonce: 7 },
     ProcessId { start: 2, nonce: 3 },

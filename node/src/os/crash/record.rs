@@ -87,7 +87,8 @@ impl Record {
         Some(record)
     }
 
-    /// Accounts for how the node's previous run ended, and prepares the record for a new run.
+    /// Counts a crash if the node's previous run died while applying a request, and prepares the
+    /// record for a new run.
     pub(super) fn begin_process(&mut self, machine: Machine, skipped: &[Position]) {
         let request = std::mem::take(&mut self.applying);
         let ending = match std::mem::replace(&mut self.ending, ending::KILLED) {
@@ -121,7 +122,7 @@ impl Record {
         self.crashed.slot
     }
 
-    /// Returns the request that is to blame, if any.
+    /// Returns the request that is blamed for repeated crashes, if any.
     pub(super) fn crash(&self) -> Option<Crash> {
         let (cause, count_min) = match self.crash_ending {
             ending::KILLED => (Cause::Killed, KILLS_MIN),

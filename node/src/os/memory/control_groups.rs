@@ -28,7 +28,7 @@ pub(super) fn find(mounted: &Path, memberships: &str) -> Vec<PathBuf> {
     groups
 }
 
-/// Returns the group's lowest memory limit. Above `memory.high`, the kernel throttles the group's
+/// Returns the cgroup's lowest memory limit. Above `memory.high`, the kernel throttles the group's
 /// processes almost to a halt. Above the other limits, it kills a process.
 pub(super) fn limit_bytes(group: &Path) -> Option<u64> {
     let limits = ["memory.max", "memory.high", "memory.limit_in_bytes"];
@@ -36,11 +36,11 @@ pub(super) fn limit_bytes(group: &Path) -> Option<u64> {
     limits.iter().filter_map(|name| number(group, name)).filter(|bytes| *bytes < 1 << 62).min()
 }
 
-/// Returns how much more memory this group may use. The page cache counts as free.
+/// Returns how much more memory this cgroup may use. The page cache counts as free.
 pub(super) fn left_bytes(group: &Path) -> Option<u64> {
     let limit_bytes = limit_bytes(group)?;
     let stat = read_to_string(group.join("memory.stat")).ok()?;
-    // In cgroup v1, only the entries prefixed with "total" include descendant groups.
+    // In cgroup v1, only the entries prefixed with "total" include descendant cgroups.
     let pages = |total, own| number_after(total, &stat).or_else(|| number_after(own, &stat));
     let active = pages("total_active_file", "active_file").unwrap_or(0);
     let inactive = pages("total_inactive_file", "inactive_file").unwrap_or(0);
@@ -49,7 +49,8 @@ pub(super) fn left_bytes(group: &Path) -> Option<u64> {
     Some(limit_bytes.saturating_sub(used_bytes.saturating_sub(active + inactive)))
 }
 
-/// Returns `None` if the file does not exist or contains "max" (no limit).
+/// Reads a number from one of a cgroup's files. Returns `None` if the file does not exist or
+/// contains "max" (no limit).
 fn number(group: &Path, name: &str) -> Option<u64> {
     read_to_string(group.join(name)).ok()?.trim().parse().ok()
 }

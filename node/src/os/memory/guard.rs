@@ -120,7 +120,8 @@ impl CopyGuard {
         CopyGuard { reserve_bytes: reserve_bytes(), ..CopyGuard::default() }
     }
 
-    /// Call this on every iteration of the data thread. `measure` returns the free memory in bytes.
+    /// Returns true if memory is so low that scripts on store copies must be aborted. Call this on
+    /// every data thread iteration. `measure` returns the free memory in bytes.
     pub fn must_abort_scripts(
         &mut self,
         now_us: u64,

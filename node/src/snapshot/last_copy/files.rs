@@ -146,8 +146,8 @@ impl Save {
                 format!("{name} needs {needed} bytes of free space, but only {free} are available");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
-        // The installation of the received snapshot is waiting for this file, so it is written
-        // unthrottled.
+        // Write unthrottled, because the received snapshot cannot be installed until this file is
+        // complete.
         let (below, head) = (state.below, state.head());
         let mut writer = Writer::create_as(disk, &name, below, &head, &state.configuration, None)?;
         state.store.snapshot_chunks(|chunk| writer.chunk(chunk))?;

@@ -75,8 +75,8 @@ impl Endpoints {
         self.graphs.lock().expect("lock is not poisoned").points()
     }
 
-    /// Returns the graph points of this node and of every other node whose status was scraped
-    /// successfully.
+    /// Returns the graph data points from this node and from every other node whose status was
+    /// scraped successfully.
     async fn histories(&self, samples: &[Sample], own: u32) -> Vec<Vec<Point>> {
         let mut requests = JoinSet::new();
         for sample in samples.iter().filter(|it| it.target.id != own && it.outcome.is_ok()) {

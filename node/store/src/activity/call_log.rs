@@ -18,7 +18,7 @@ const KEPT_BYTES_MAX: usize = 2 << 20;
 const ARGUMENTS_MAX: usize = 32;
 const ARGUMENT_BYTES_MAX: usize = 128;
 
-/// The properties of a command that the call log needs, taken from the command table.
+/// The command properties that the call log needs, taken from the command table.
 #[derive(Clone, Copy)]
 pub struct Label {
     pub(crate) name: &'static str,
@@ -69,7 +69,7 @@ pub(super) struct Calls {
     /// The commands recorded for `SLOWLOG` and `MONITOR`, in the order in which they started.
     pub(super) kept: Vec<KeptCall>,
     kept_bytes: usize,
-    /// The total time of all commands.
+    /// The total execution time of all commands.
     took_us: u64,
     /// Bit N is set if a command flushed database N.
     flushed: u16,
@@ -89,7 +89,7 @@ pub(super) struct KeptCall {
     pub(super) took_us: u64,
 }
 
-/// The statistics of one command in `INFO commandstats`.
+/// One command's statistics in `INFO commandstats`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CommandTotals {
     pub(crate) calls: u64,

@@ -35,7 +35,8 @@ pub enum LogCommand<'a> {
     ClearSessions,
 }
 
-/// A write from a gateway's client, together with the commands that follow it.
+/// A chunk of commands as stored in the log: a write from a gateway's client, and the commands that
+/// follow it.
 pub struct LoggedChunk<'a> {
     pub head: ChunkHead,
     pub(super) first: Command<'a>,
@@ -68,13 +69,13 @@ pub struct ChunkHead {
 /// How the store treats the first command of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum ChunkKind {
-    /// The command has had no dry run. Since store version 2, it is postponed if it needs too many
-    /// steps.
+    /// The command has had no dry run. Since store version 2, it is postponed if it exceeds its
+    /// work budget.
     NoDryRun,
     /// One attempt at a blocking command. If the attempt finds no data (a null reply), the next
     /// attempt reuses the chunk's sequence number.
     MayBlock,
-    /// The command completed in a dry run on a copy of the store, so it gets a larger step budget.
+    /// The command completed in a dry run on a copy of the store, so it gets a larger work budget.
     /// Requires store version 2.
     DryRun(DryRun),
     /// The first command gets no special treatment: as with any later command, the chunk may end
@@ -85,8 +86,8 @@ pub enum ChunkKind {
 /// The result of running a write on a copy of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DryRun {
-    /// The number of steps that the dry run used. The real execution is postponed again if it needs
-    /// more than about twice as many, because intervening writes may have turned it into an endless
+    /// The dry run's cost, in budget steps. The real execution is postponed again if it needs more
+    /// than about twice as many, because intervening writes may have turned it into an endless
     /// loop.
     pub steps: u64,
     /// The dry run's random seed, which the real execution reuses. A new seed per attempt would
@@ -95,7 +96,8 @@ pub struct DryRun {
 }
 
 impl<'a> LogCommand<'a> {
-    /// Accepts arbitrary bytes, so that all nodes handle even a malformed command identically.
+    /// Decodes one command from a log entry. Accepts arbitrary bytes, so that all nodes handle even
+    /// a malformed command identically.
     #[inline]
     pub fn decode(command: Command<'a>) -> LogCommand<'a> {
         match command.name() {
@@ -118,8 +120,9 @@ impl<'a> LogCommand<'a> {
         }
     }
 
-    /// Returns the first command of a chunk, or the command itself if it is not a chunk. Faster
-    /// than [`LogCommand::decode`], and intended for [`Store::prefetch`](crate::Store::prefetch).
+    /// Returns the first command in a gateway's chunk of commands, or the command itself if it is
+    /// not a chunk. Faster than [`LogCommand::decode`], and intended for
+    /// [`Store::prefetch`](crate::Store::prefetch).
     pub fn peek(command: Command<'a>) -> Command<'a> {
         if command.name() == SESSION { command.words_after(4).rest() } else { command }
     }
@@ -167,8 +170,8 @@ impl ChunkHead {
     /// The maximum encoding overhead of a chunk in bytes, on top of its commands and replies.
     pub const OVERHEAD_BYTES: usize = 66;
 
-    /// Returns the arguments that precede the first command. Each argument in `subsequent` is an
-    /// encoded command.
+    /// Returns the log command arguments that precede the chunk's first command. Each argument in
+    /// `subsequent` is an encoded command.
     pub fn command(
         self,
         local_replies: &[LocalReply],

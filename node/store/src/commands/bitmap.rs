@@ -74,7 +74,8 @@ fn extend(db: &mut Db<'_>, key: &[u8], length: usize) -> Outcome<bool> {
     Ok(true)
 }
 
-/// The key must exist. `WATCH` is triggered only if the field's value changes.
+/// Writes a bit field in the string at `key`, which must exist. `WATCH` is triggered only if the
+/// field's value changes.
 fn set_field(db: &mut Db<'_>, key: &[u8], field: Field, number: i64) -> Outcome {
     let old = bitmap(db, key)?;
     if field.get(old) != number {
@@ -252,7 +253,7 @@ fn bitop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
     Ok(())
 }
 
-/// Like [`bitmap`], but also charges the steps for reading the whole string.
+/// Like [`bitmap`], but also charges the step budget for reading the whole string.
 fn charged_bitmap<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Outcome<&'a [u8]> {
     let length = bitmap(db, key)?.len();
     db.view().spend(length / STEP_BYTES)?;
@@ -296,7 +297,7 @@ struct Operation {
     overflow: Overflow,
 }
 
-/// A cursor over the operations of `BITFIELD`. The command parses them twice instead of collecting
+/// A cursor over the `BITFIELD` operations. The command parses them twice instead of collecting
 /// them in a list.
 #[derive(Clone)]
 struct Operations<'a> {

@@ -70,7 +70,7 @@ impl<'a> BlockingCall<'a> {
 }
 
 impl Store {
-    /// Returns what a command blocks on, in the order of [`BlockingCall::keys`].
+    /// Returns the keys that a command blocks on, in the order of [`BlockingCall::keys`].
     pub fn awaited(&self, call: BlockingCall<'_>) -> Vec<Awaited> {
         let awaited = |key, kind: Kind, name: &[u8]| Awaited {
             key: self.keyspace.key_id(call.db, key),
@@ -90,8 +90,9 @@ impl Store {
         }
     }
 
-    /// Checks the key at `position` in [`BlockingCall::keys`]. Idle times are measured up to the
-    /// log time `now_ms`, which may be later than the last log entry.
+    /// Checks whether the key at `position` in [`BlockingCall::keys`] can serve the blocked
+    /// command. Idle times are measured up to the log time `now_ms`, which may be later than the
+    /// last log entry.
     pub fn readiness(&self, call: BlockingCall<'_>, position: usize, now_ms: u64) -> Readiness {
         let readiness = self.inspect(call.db, |view| match call.spec.blocks {
             Some(Blocks::TimeoutLast(kind) | Blocks::TimeoutFirst(kind)) => {
@@ -142,8 +143,8 @@ impl Store {
         is_due.ok()?.then(|| waiting::without_block(call.command))
     }
 
-    /// Returns the `XREAD` with each `$` replaced by the last ID of its stream. Otherwise each
-    /// retry would skip the very entries that the client was waiting for.
+    /// Returns the `XREAD` with each `$` replaced by its stream's last ID. Otherwise each retry
+    /// would skip the very entries that the client was waiting for.
     pub fn pinned(&self, call: BlockingCall<'_>) -> CommandBuf {
         let pinned = |view: View<'_>| waiting::pinned(view, call.command, &call.stream_request()?);
         self.inspect(call.db, pinned).unwrap_or_else(|| call.command.to_buf())

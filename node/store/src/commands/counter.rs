@@ -15,7 +15,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("incrbyfloat", 3, FLAGS, incrbyfloat).keys_at(KEY),
 ];
 
-/// Steps charged per digit of a float, because the longest floats have thousands of digits.
+/// Budget steps charged per digit of a float, because the longest floats have thousands of digits.
 pub(super) const DIGIT_STEPS: usize = 4;
 
 /// `INCR key`
@@ -71,7 +71,8 @@ fn incrbyfloat(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) 
     Ok(())
 }
 
-/// Steps charged for adding two floats. The cost is high because they can have thousands of digits.
+/// Budget steps charged for adding two floats. The cost is high because they can have thousands of
+/// digits.
 pub(super) const FLOAT_STEPS: usize = 200;
 
 pub(super) fn float(text: &[u8]) -> Outcome<LongDouble> {

@@ -38,7 +38,7 @@ impl Store {
     }
 
     /// Like [`Store::apply_command`], but rolls the request back and returns `None` if it needs
-    /// more than `postponed_at_steps` steps. Call [`Store::begin_command`] first.
+    /// more than `postponed_at_steps` steps (units of work). Call [`Store::begin_command`] first.
     pub(crate) fn apply_or_postpone(
         &mut self,
         seed: u64,
@@ -126,7 +126,7 @@ impl Store {
     }
 
     /// Applies a request to this copy of the store as if it were the first request of the next log
-    /// entry. Returns the number of steps it used, or the limit it hit.
+    /// entry. Returns the budget steps it used, or the limit it hit.
     pub fn dry_run(mut self, request: (Sender, Command<'_>), seed: u64) -> Result<u64, Limit> {
         let slot = self.keyspace.key_versions.slot + 1;
         self.begin_command(Applying { slot, time_ms: self.time_ms(), seed });
@@ -161,9 +161,9 @@ impl Store {
         Ok(reply)
     }
 
-    /// Executes a read with at most `steps_max` steps and returns the number it used. With
-    /// `usize::MAX`, the read gets the full configured budget, and exceeding it produces an error
-    /// reply.
+    /// Executes a read with at most `steps_max` steps (units of work) and returns the number it
+    /// used. With `usize::MAX`, the read gets the full configured budget, and exceeding it produces
+    /// an error reply.
     pub fn read_command(
         &self,
         reading: Reading,

@@ -78,9 +78,9 @@ pub(super) fn read(
     outcome.inspect_err(|_| discard(view, start, reply))
 }
 
-/// Discards a failed command's partial reply from `start` onward and charges steps for it. These
-/// bytes do not count toward the reply size limits, so without this charge a script or transaction
-/// could generate large replies repeatedly for free.
+/// Discards a failed command's partial reply from `start` onward and charges it to the step budget.
+/// These bytes do not count toward the reply size limits, so without this charge a script or
+/// transaction could generate large replies repeatedly for free.
 fn discard(view: View<'_>, start: usize, reply: &mut ReplyWriter) {
     const BYTES_PER_STEP: usize = 32;
     let bytes = reply.len_bytes() - start;

@@ -85,7 +85,8 @@ impl Condition {
         }
     }
 
-    /// No expiration is treated as an infinite TTL.
+    /// Whether the condition allows replacing the expiration time `old` with `new`. No expiration
+    /// counts as an infinite TTL.
     pub(super) fn holds(self, old: ExpiresAt, new: ExpiresAt, behind_ms: i64) -> bool {
         match self {
             Condition::HasNoExpiry => old.is_never(),

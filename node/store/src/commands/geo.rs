@@ -96,7 +96,7 @@ fn geodist(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) 
     Ok(())
 }
 
-/// Parses `key [member …]` and returns the position of each member.
+/// Parses `key [member …]` and returns each member's position.
 fn positions(
     mut args: Args<'_>,
     view: Access<View<'_>>,

@@ -42,7 +42,7 @@ fn field<'a>(mut args: Args<'_>, view: Access<View<'a>>) -> Outcome<Option<&'a [
     Ok(view.field(view.collection(key, Kind::Hash)?, name)?.map(|field| field.value))
 }
 
-/// Parses `key`, returns the hash and charges the steps for visiting all of its fields.
+/// Parses `key`, returns the hash and charges the step budget for visiting all of its fields.
 fn all_fields<'a>(mut args: Args<'_>, view: Access<View<'a>>) -> Outcome<Unexpired<'a>> {
     let view = view.open()?;
     let hash = view.unexpired(view.collection(args.word()?, Kind::Hash)?)?;

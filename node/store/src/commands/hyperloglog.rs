@@ -21,7 +21,7 @@ pub(super) const COMMANDS: &[Spec] = &[
         .keys_at(&[key(1, "RW access insert"), keys(2, -1, 1, "RO access")]),
 ];
 
-/// The cost of one pass over all registers.
+/// The budget steps charged for one pass over all registers.
 const PASS_STEPS: usize = 256;
 /// Above this many elements, one pass over all registers is faster than a separate update for each
 /// element.
@@ -56,7 +56,7 @@ fn put(db: &mut Db<'_>, key: &[u8], value: &[u8]) -> Outcome {
     Ok(())
 }
 
-/// Looks up the HyperLogLog at `key` and charges the steps for reading all registers.
+/// Looks up the HyperLogLog at `key` and charges the step budget for reading all registers.
 fn find<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Outcome<Option<Stored<'a>>> {
     db.view().spend(PASS_STEPS)?;
     db.string(key)?.map(|parts| Stored::parse(parts.value)).transpose()

@@ -15,7 +15,7 @@ use crate::state::{DatabaseStats, Store};
 pub(super) const COMMANDS: &[Spec] = &[local("info", -1, "loading stale @dangerous", info)
     .tips("nondeterministic_output request_policy:all_shards response_policy:special")];
 
-/// The data that the sections are rendered from.
+/// The data from which the `INFO` sections are rendered.
 struct InfoData<'a> {
     stats: ServerStats,
     cluster: ClusterView,

@@ -14,7 +14,7 @@ pub(super) fn non_negative_count(argument: &[u8]) -> Outcome<usize> {
     at_least(0, argument, "ERR value is out of range, must be positive")
 }
 
-/// Charges the steps for reading one item.
+/// Charges the step budget for reading one list or set item.
 pub(super) fn charge(view: View<'_>, item: &[u8]) -> Outcome {
     view.spend(1 + item.len() / STEP_BYTES)
 }

@@ -90,8 +90,8 @@ fn last_access(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrit
 fn encoding(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     // Strings up to this length have the `embstr` encoding, as in Redis.
     const EMBEDDED_BYTES_MAX: usize = 44;
-    /// The step cost of the worst case: reading all members of a small set to check whether it is
-    /// an `intset`.
+    /// The budget steps charged for the worst case: reading all members of a small set to check
+    /// whether it is an `intset`.
     const STEPS: usize = 512;
     let view = view.open()?;
     view.spend(STEPS)?;

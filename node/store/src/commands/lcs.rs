@@ -12,7 +12,7 @@ const CELLS_PER_STEP: usize = 8;
 const CELLS_MAX: usize = 128 << 20;
 const _: () = assert!(CELLS_MAX.isqrt() <= u16::MAX as usize, "every length must fit in 16 bits");
 
-/// The options of `LCS`. If neither `with_length` nor `with_ranges` is set, the reply is the
+/// The `LCS` options. If neither `with_length` nor `with_ranges` is set, the reply is the
 /// subsequence itself.
 #[derive(Default)]
 struct Query {

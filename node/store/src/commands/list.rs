@@ -72,7 +72,8 @@ fn pop_event(end: End) -> &'static str {
     if end == End::Left { "lpop" } else { "rpop" }
 }
 
-/// A negative index counts from the end. Returns `None` if the list has no such item.
+/// Resolves a list index argument. A negative index counts from the end. Returns `None` if the list
+/// has no such item.
 fn index_in(list: List<'_>, index: i64) -> Option<usize> {
     let index = if index < 0 { index + list.len() as i64 } else { index };
     usize::try_from(index).ok().filter(|index| *index < list.len())
@@ -308,7 +309,7 @@ fn brpop(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome
     pop_from_first(db.open()?, keys, End::Right, None, reply)
 }
 
-/// Pops from the first of these keys that exists. The reply starts with the name of that key.
+/// Pops from the first of these keys that exists. The reply starts with that key's name.
 fn pop_from_first(
     mut db: Db<'_>,
     mut keys: Args<'_>,

@@ -36,7 +36,7 @@ impl<'a> Scan<'a> {
         text.and_then(|text| text.parse().ok()).ok_or(error("ERR invalid cursor"))
     }
 
-    /// `kind` is `None` when scanning keys.
+    /// Parses the scan options. `kind` is the collection type, or `None` when scanning keys.
     pub(super) fn parse(mut args: Args<'a>, kind: Option<Kind>) -> Outcome<Scan<'a>> {
         let mut scan = Scan { count: 10, type_name: None, pattern: b"*", with_values: true };
         while let Some(option) = args.keyword() {

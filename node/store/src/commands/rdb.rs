@@ -25,7 +25,7 @@ const VERSION_OF_VALKEY_9: u16 = 80;
 static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 /// Maximum LZF expansion ratio: three bytes expand to at most 264.
 const EXPANSION_MAX: u64 = 88;
-/// Bytes processed per step. Checksumming and decompression are slower than copying.
+/// Bytes processed per budget step. Checksumming and decompression are slower than copying.
 pub(super) const BYTES_PER_STEP: usize = 16;
 
 // The leading bytes of large numbers and of specially encoded strings.
@@ -63,7 +63,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Checks the version and the checksum of a payload.
+    /// Checks a `DUMP` payload's version and checksum.
     pub(super) fn open(payload: &'a [u8], execution: &'a Execution) -> Outcome<Reader<'a>> {
         let wrong = || error("ERR DUMP payload version or checksum are wrong");
         execution.spend(payload.len() / BYTES_PER_STEP)?;

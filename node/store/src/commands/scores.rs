@@ -17,7 +17,7 @@ pub(super) fn score_of(set: Collection<'_>, name: &[u8]) -> Option<f64> {
     set.get(name).map(score)
 }
 
-/// Returns the cost in steps of looking up the member with this name.
+/// Returns the budget steps charged for looking up the member `name`.
 pub(super) fn steps_for(name: &[u8]) -> usize {
     TREE_STEPS + name.len() / STEP_BYTES
 }
@@ -60,7 +60,7 @@ fn set_score(set: &mut Editor<'_>, name: &[u8], score: f64) -> Outcome {
     Ok(())
 }
 
-/// The options of `ZADD`.
+/// The `ZADD` options.
 #[derive(Clone, Copy, Default)]
 pub(super) struct AddOptions {
     pub(super) only_new: bool,

@@ -200,7 +200,7 @@ fn smove(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
     let ([source, destination, member], mut db) = (args.words()?, db.open()?);
     let view = db.view();
     let set = view.collection(source, Kind::Set)?;
-    // As in Redis, the type of the destination matters only if the source exists.
+    // As in Redis, the destination's type matters only if the source exists.
     if set.is_empty() {
         reply.integer(0);
         return Ok(());

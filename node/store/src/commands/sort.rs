@@ -32,7 +32,7 @@ pub(super) const COMMANDS: &[Spec] = &[
         .keys_at(&[SOURCE, PATTERNS]),
 ];
 
-/// Returns the position of the argument of the last `STORE`.
+/// Returns the position of the last `STORE` option's argument.
 fn destination_position(command: Command<'_>) -> Option<usize> {
     let (mut args, mut position) = (command.words_after(2), None);
     while let Some(option) = args.keyword() {
@@ -73,7 +73,8 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    /// A key of the wrong type is treated as missing.
+    /// Returns the string that this pattern looks up for `item`. A key of the wrong type is treated
+    /// as missing.
     fn find<'v>(self, view: View<'v>, item: &'v [u8]) -> Outcome<Option<&'v [u8]>> {
         match self {
             Pattern::Item => Ok(Some(item)),

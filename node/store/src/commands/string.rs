@@ -107,8 +107,8 @@ enum Condition<'a> {
 }
 
 impl Condition<'_> {
-    /// `record` is `None` if the key does not exist. Only the value comparisons require the key to
-    /// hold a string.
+    /// Whether the key satisfies this condition. `record` is `None` if the key does not exist. Only
+    /// the value comparisons require the key to hold a string.
     fn holds(self, record: Option<&Record>) -> Result<bool, WrongType> {
         let value = || record.map(|record| Ok(record.string()?.value)).transpose();
         Ok(match self {
@@ -159,8 +159,8 @@ impl<'a> Options<'a> {
         if has_conflict { Err(syntax_error()) } else { Ok(parsed) }
     }
 
-    /// As in Redis, a client may repeat an expiration option but may not combine two different
-    /// ones.
+    /// Records an expiration option. As in Redis, a client may repeat an expiration option but may
+    /// not combine two different ones.
     fn set_time(&mut self, form: TimeFormat, text: &'a [u8]) -> Outcome {
         let earlier = self.time.replace((form, text));
         if earlier.is_none_or(|earlier| earlier.0 == form) { Ok(()) } else { Err(syntax_error()) }

@@ -59,8 +59,8 @@ fn read_options<'a>(
     Ok(options)
 }
 
-/// The target connection must belong to the same user. Otherwise any user could flood any
-/// connection.
+/// Parses the `REDIRECT` client ID. The target connection must belong to the same user. Otherwise
+/// any user could flood any connection.
 fn redirect_target(context: &CommandContext<'_>, id: &[u8]) -> Result<u64, Reply> {
     let id = integer(id)? as u64;
     let connections = context.server.connections();
@@ -76,7 +76,8 @@ fn redirect_target(context: &CommandContext<'_>, id: &[u8]) -> Result<u64, Reply
     }
 }
 
-/// The new options replace the previous ones, except for prefixes, which accumulate.
+/// Returns the tracking state after `CLIENT TRACKING ON`. The new options replace the previous
+/// ones, except for prefixes, which accumulate.
 fn enable(previous: Option<&Tracking>, options: &Options<'_>) -> Result<Tracking, Reply> {
     let mode = choose_mode(previous.map(|previous| previous.mode), options)?;
     let mut prefixes = previous.map_or(Vec::new(), |previous| previous.prefixes.to_vec());
@@ -183,7 +184,7 @@ pub(super) fn getredir(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Res
     Ok(Reply::Integer(shown_redirect(context.connection.tracking.as_ref())))
 }
 
-/// Returns the target's client ID, 0 without `REDIRECT`, or -1 if tracking is off.
+/// Returns the redirect target's client ID, 0 without `REDIRECT`, or -1 if tracking is off.
 pub(super) fn shown_redirect(tracking: Option<&Tracking>) -> i64 {
     tracking.map_or(-1, |tracking| tracking.redirect.unwrap_or(0) as i64)
 }

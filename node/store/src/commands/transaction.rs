@@ -116,9 +116,9 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// Executes all commands of a transaction in order, or none if a watched key was modified. As in
-/// Redis, execution continues after a command fails. If a limit is exceeded, the caller rolls back
-/// all commands.
+/// Executes a transaction's commands in order, or none if a watched key was modified. As in Redis,
+/// execution continues after a command fails. If a limit is exceeded, the caller rolls back all
+/// commands.
 ///
 /// Every node also executes the reads, because a read can exceed a limit. Otherwise `LRANGE`
 /// followed by `DEL` could delete a list that the client never receives.

@@ -85,8 +85,8 @@ impl<'a> Collection<'a> {
         self.len() == 0
     }
 
-    /// Returns the number of items in a list, which is the sum of its chunks'
-    /// [weights](element::weight).
+    /// Returns the number of items in a list, which is the sum of its chunks' item counts
+    /// ([weights](element::weight)).
     pub(crate) fn weight(self) -> usize {
         match self {
             Collection::Packed(_, bytes) => packed::elements(bytes).map(element::weight).sum(),
@@ -94,8 +94,8 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Locates the list item at index `weight`. Returns the rank of the chunk that contains it, and
-    /// the item's offset within that chunk.
+    /// Locates the list item at index `weight`. Returns the rank (index) of the list chunk that
+    /// contains it, and the item's offset within that chunk.
     pub(crate) fn find_weight(self, mut weight: usize) -> (usize, usize) {
         let bytes = match self {
             Collection::Packed(_, bytes) => bytes,
@@ -129,8 +129,8 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Iterates over the deadlines of the elements from `rank` onward. Elements with deadlines sort
-    /// first, so iteration stops at the first element without one.
+    /// Iterates over the elements' expiration deadlines, starting at index `rank`. Elements with
+    /// deadlines sort first, so iteration stops at the first element without one.
     pub(crate) fn deadlines_from(self, rank: usize) -> impl Iterator<Item = ExpiresAt> + use<'a> {
         let (bytes, tree) = match self {
             Collection::Packed(_, bytes) => (bytes, None),
@@ -151,7 +151,7 @@ impl<'a> Collection<'a> {
         tree.partition_point(&|(position, _)| is_before(ExpiresAt(position.0)))
     }
 
-    /// Returns the elements with these ranks. Ranks beyond the last element are ignored.
+    /// Returns the elements in this index range. Indexes beyond the last element are ignored.
     pub(crate) fn range(self, ranks: Range<usize>) -> Elements<'a> {
         Elements(match self {
             Collection::Packed(_, bytes) => {

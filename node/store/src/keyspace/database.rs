@@ -1,4 +1,4 @@
-//! One Redis database: its records, and the indexes of their deadlines.
+//! One Redis database: its records and their expiration indexes.
 
 use super::collection::Trees;
 use super::deadlines::Deadlines;
@@ -17,7 +17,7 @@ pub(crate) struct Database {
     pub(crate) expiring_hashes: usize,
 }
 
-/// A summary of the field deadlines in one record.
+/// A summary of one hash's field expiration deadlines.
 #[derive(Clone, Copy, Default, PartialEq)]
 struct FieldSummary {
     /// The earliest deadline in log time, and the earliest in wall time.
@@ -121,7 +121,8 @@ impl Database {
         Some(due.expect("each deadline in the index belongs to a hash").key())
     }
 
-    /// Returns the key with the earliest deadline, if that has passed at log time `time_ms`.
+    /// Returns the key with the earliest expiration deadline, if it has expired by log time
+    /// `time_ms`.
     pub(super) fn first_expired_key(&self, time_ms: u64, behind_ms: i64) -> Option<&[u8]> {
         let (expires, position) = self.deadlines.first(behind_ms)?;
         if !expires.has_passed(time_ms, behind_ms) {

@@ -14,9 +14,9 @@ use crate::budget::{Budget, Limit, TREE_STEPS};
 const ELEMENT_BYTES: usize = 64;
 /// Approximate additional memory for a field with a deadline.
 const DEADLINE_BYTES: usize = 32;
-/// The memory of an [`OldElement`], excluding the element that it holds.
+/// The size of an [`OldElement`], excluding the element that it holds.
 const OLD_ELEMENT_BYTES: usize = 16;
-/// Searching this many bytes of a packed collection costs one step.
+/// Searching this many bytes of a packed collection costs one budget step.
 const PACKED_BYTES_PER_STEP: usize = 64;
 
 pub(crate) struct Editor<'a> {
@@ -38,7 +38,7 @@ enum Target<'a> {
     InPlace(&'a mut Trees, &'a mut Vec<OldElement>),
 }
 
-/// The state of an element before a change.
+/// An element's state before a change, kept for the undo log.
 #[derive(Clone)]
 pub(super) enum OldElement {
     /// There was no element with this name.
@@ -114,7 +114,7 @@ impl<'a> Editor<'a> {
         Ok(self.put([name, field.value], field.expires))
     }
 
-    /// Sets the deadline of a field, if the field exists.
+    /// Sets a field's expiration deadline, if the field exists.
     pub(crate) fn set_deadline(&mut self, name: &[u8], expires: ExpiresAt) -> Result<(), Limit> {
         self.budget.for_command(|| {
             let Some(value) = self.view().get(name) else { return Ok(()) };
@@ -162,7 +162,7 @@ impl<'a> Editor<'a> {
         }
     }
 
-    /// Returns false if there is no element with this name.
+    /// Removes an element. Returns false if there is no element with this name.
     pub(crate) fn remove(&mut self, name: &[u8]) -> Result<bool, Limit> {
         self.charge(OLD_ELEMENT_BYTES)?;
         let existed = match &mut self.target {

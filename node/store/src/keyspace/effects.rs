@@ -74,7 +74,8 @@ impl Topic {
 
 impl Publication {
     pub(crate) fn memory_bytes(&self) -> usize {
-        /// Approximate overhead per message part or pattern, excluding its bytes.
+        /// Approximate overhead for each string in a message (channel, payload or pattern),
+        /// excluding its bytes.
         const PART_BYTES: usize = 64;
         let parts = [&self.channel, &self.payload].into_iter().chain(&self.patterns);
         parts.map(|part| PART_BYTES + part.len()).sum()

@@ -1,6 +1,5 @@
-//! The fields of a large hash that have deadlines. They are stored separately from the other
-//! fields, so giving a field the hash's first deadline does not require reorganizing the entire
-//! hash.
+//! A large hash's expiring fields. They are stored separately from the other fields, so adding the
+//! first field deadline does not require reorganizing the entire hash.
 
 use super::element::SharedElement;
 use super::table::{ENTRY_BYTES, Item, Position, Table, Totals};
@@ -25,7 +24,7 @@ impl ExpiringFields {
         &self.by_deadline
     }
 
-    /// The caller must first remove any field with the same name.
+    /// Adds an expiring field. The caller must first remove any field with the same name.
     pub(super) fn insert(&mut self, position: Position, field: SharedElement) {
         self.by_name.put(position, field.clone());
         let deadline = Position(field.expires().0);

@@ -4,10 +4,10 @@ use std::cmp::Ordering;
 
 use super::expires::ExpiresAt;
 
-/// The name and the value of an element.
+/// An element's name and value.
 pub(crate) type Element<'a> = [&'a [u8]; 2];
 
-/// The value and the deadline of an element. Only hash fields can have deadlines.
+/// An element's value and expiration deadline. Only hash fields can have deadlines.
 #[derive(Clone, Copy)]
 pub(crate) struct Field<'a> {
     pub(crate) value: &'a [u8],
@@ -69,7 +69,7 @@ impl Order {
     }
 }
 
-/// Decodes the value of a sorted set element, which is the score in `f64::to_le_bytes` format.
+/// Decodes a sorted set element's value, which is its score in `f64::to_le_bytes` format.
 pub(crate) fn score(value: &[u8]) -> f64 {
     f64::from_le_bytes(value.try_into().unwrap_or_default())
 }

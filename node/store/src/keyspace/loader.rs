@@ -12,7 +12,8 @@ use super::record::Record;
 pub(crate) struct IncompleteRecord(Record);
 
 impl IncompleteRecord {
-    /// Returns `None` if the element has a deadline but is not a hash field.
+    /// Adds an element to the collection. Returns `None` if the element has a deadline but is not a
+    /// hash field.
     pub(crate) fn add(&mut self, element: Element<'_>, expires: ExpiresAt) -> Option<()> {
         let trees = self.trees();
         if trees.kind != Kind::Hash && !expires.is_never() {
@@ -37,7 +38,7 @@ impl IncompleteRecord {
 }
 
 impl Keyspace {
-    /// Returns `None` if `kind` is not a valid [`Kind`] number.
+    /// Starts loading a large collection. Returns `None` if `kind` is not a valid [`Kind`] number.
     pub(crate) fn begin_collection(
         &self,
         key: &[u8],

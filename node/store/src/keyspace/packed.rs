@@ -122,7 +122,7 @@ pub(super) fn set(
     Some(old.is_none())
 }
 
-/// Returns false if there is no element with this name.
+/// Removes an element. Returns false if there is no element with this name.
 pub(super) fn remove(packed: &mut Vec<u8>, name: &[u8]) -> bool {
     let Some(position) = position(packed, name) else { return false };
     packed.drain(position);

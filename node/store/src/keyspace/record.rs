@@ -110,7 +110,7 @@ pub(crate) enum Value<'a> {
     Collection(Collection<'a>),
 }
 
-/// Returns the sum of the hashes of the blocks that contain the bytes in `range`.
+/// Returns the sum of the block hashes for all blocks that overlap `range`.
 fn sum_of_blocks(bytes: &[u8], range: Range<usize>) -> u128 {
     let blocks = bytes.chunks(BLOCK_BYTES).enumerate().take(range.end.div_ceil(BLOCK_BYTES));
     let blocks = blocks.skip(range.start / BLOCK_BYTES);
@@ -195,7 +195,7 @@ impl Record {
             })
     }
 
-    /// Returns the bytes of the value, or the trees of a large collection.
+    /// Returns the value's bytes as `Ok`, or a large collection's trees as `Err`.
     pub(crate) fn content(&self) -> Result<Parts<'_>, &Trees> {
         match self.0.target() {
             Target::Bytes(bytes) => Ok(short_parts(bytes)),
@@ -298,7 +298,7 @@ impl Record {
         )
     }
 
-    /// The memory that this record is charged in the store's accounting. It depends only on the
+    /// The memory charged for this record in the store's accounting. It depends only on the
     /// content, not on the build.
     pub(crate) fn memory_bytes(&self) -> usize {
         const LONG: usize = 208;

@@ -193,7 +193,7 @@ impl<K: Key, V: Value> Tree<K, V> {
         }
     }
 
-    /// The caller must not change the weight of the value.
+    /// Looks up a value for modification. The caller must not change the value's weight.
     pub(crate) fn get_mut(&mut self, key: K, compare: impl Fn(&V) -> Ordering) -> Option<&mut V> {
         let (mut tree, mut wanted) = (self, SearchKey::new(key));
         loop {
@@ -233,7 +233,8 @@ impl<K: Key, V: Value> Tree<K, V> {
         self.rank_of(key, |_| Ordering::Greater)
     }
 
-    /// Returns the rank that the matching entry has, or would have.
+    /// Returns the matching entry's rank (its index in sort order), or the rank at which it would
+    /// be inserted.
     pub(crate) fn rank_of(&self, key: K, compare: impl Fn(&V) -> Ordering) -> usize {
         let (mut tree, mut wanted, mut before) = (self, SearchKey::new(key), 0);
         loop {
@@ -251,7 +252,7 @@ impl<K: Key, V: Value> Tree<K, V> {
         }
     }
 
-    /// Returns the entries with these ranks. Ranks beyond the last entry are ignored.
+    /// Returns the entries in this index range. Indexes beyond the last entry are ignored.
     pub(crate) fn range(&self, ranks: Range<usize>) -> Iter<'_, K, V> {
         let ranks = ranks.start..ranks.end.min(self.len);
         Iter { tree: self, front: [].iter(), ranks, back: [].iter() }

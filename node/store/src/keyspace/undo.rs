@@ -84,7 +84,7 @@ impl Change {
         }
     }
 
-    /// The memory of this change, including the old values that it retains.
+    /// Memory used by this change, including the old values that it retains.
     fn memory_bytes(&self) -> usize {
         let kept_bytes = match self {
             Change::Inserted(key) | Change::Expires { key, .. } => key.len(),
@@ -107,16 +107,18 @@ impl Change {
 
 #[derive(Clone, Default)]
 pub(super) struct Undo {
-    /// The memory of the data before the first change. `None` while changes are not being recorded.
+    /// The data's memory usage before the first change. `None` while changes are not being
+    /// recorded.
     bytes_before: Option<usize>,
-    /// The memory of `changes` and of their old values.
+    /// Memory used by `changes` and the old values that they retain.
     old_bytes: usize,
     /// Each change, with its database and the position of its key.
     changes: Vec<(u8, Position, Change)>,
 }
 
 impl Keyspace {
-    /// Must be called after each change.
+    /// Adds a change to the undo log, or finalizes it immediately if changes are not being
+    /// recorded. Must be called after each change.
     pub(super) fn changed(&mut self, db: u8, position: Position, change: Change) {
         if !self.records_changes() {
             return self.complete(db, position, change);
@@ -129,7 +131,7 @@ impl Keyspace {
         self.undo.bytes_before.is_some()
     }
 
-    /// Starts recording changes. Returns the number of changes already recorded.
+    /// Starts recording changes in the undo log. Returns the number of changes already recorded.
     pub(crate) fn begin_changes(&mut self) -> usize {
         if !self.records_changes() {
             self.undo.bytes_before = Some(self.memory_bytes());
@@ -142,8 +144,8 @@ impl Keyspace {
         self.undo.changes.len()
     }
 
-    /// Returns the memory growth since recording started: the current size of the data plus the
-    /// undo log, minus the earlier size of the data.
+    /// Returns the memory growth since recording started: the current data size plus the undo log,
+    /// minus the initial data size.
     pub(crate) fn changed_bytes(&self) -> usize {
         let bytes = self.memory_bytes() + self.undo.old_bytes;
         self.undo.bytes_before.map_or(0, |before| bytes.saturating_sub(before))

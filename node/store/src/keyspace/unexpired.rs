@@ -31,7 +31,8 @@ impl<'a> From<Collection<'a>> for Unexpired<'a> {
 }
 
 impl<'a> Unexpired<'a> {
-    /// `time_ms` is a log time, and `behind_ms` is wall time minus log time.
+    /// Selects the elements that have not expired at log time `time_ms`. `behind_ms` is wall time
+    /// minus log time.
     pub(crate) fn new(all: Collection<'a>, time_ms: u64, behind_ms: i64) -> Self {
         if !all.has_deadlines() {
             return all.into();
@@ -47,7 +48,7 @@ impl<'a> Unexpired<'a> {
         self.front.len() + self.back.len()
     }
 
-    /// `rank` counts only unexpired elements.
+    /// Returns the element at index `rank`, counting only unexpired elements.
     pub(crate) fn at(&self, rank: usize) -> Option<Element<'a>> {
         self.all.at(self.front.clone().chain(self.back.clone()).nth(rank)?)
     }

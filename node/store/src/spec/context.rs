@@ -93,7 +93,8 @@ pub enum TrackingMode {
 }
 
 impl ConnectionState {
-    /// If `open` is true, the client starts out authenticated as the default user.
+    /// Creates the state for a new connection. If `open` is true, the client starts out
+    /// authenticated as the default user.
     pub fn new(id: u64, address: String, local_address: String, open: bool, now_ms: u64) -> Self {
         ConnectionState {
             id,

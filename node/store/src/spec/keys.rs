@@ -4,10 +4,10 @@ use crate::permissions::KeyAccess;
 use crate::resp::Command;
 use crate::resp::number::parse_u64;
 
-/// Returns the flags of a key specification for an invocation with these arguments.
+/// Returns a key specification's flags for an invocation with these arguments.
 type AccessOf = fn(Command<'_>) -> &'static str;
 
-/// One group of keys in a command's arguments.
+/// A Redis key specification: describes one group of keys among a command's arguments.
 #[derive(Clone, Copy, Debug)]
 pub struct Keys {
     pub begin: Begin,
@@ -19,7 +19,8 @@ pub struct Keys {
     pub notes: &'static str,
 }
 
-/// Where the group starts (`begin_search` in Redis). The command name is at position 0.
+/// Where a key specification's arguments start (`begin_search` in Redis). The command name is at
+/// position 0.
 #[derive(Clone, Copy, Debug)]
 pub enum Begin {
     At(usize),
@@ -36,7 +37,7 @@ pub enum Begin {
     Unknown,
 }
 
-/// Which arguments in the group are keys (`find_keys` in Redis).
+/// Which of a key specification's arguments are keys (`find_keys` in Redis).
 #[derive(Clone, Copy, Debug)]
 pub enum Find {
     /// The last key is `last` positions after the first. A negative `last` counts from the end of
@@ -44,9 +45,9 @@ pub enum Find {
     Range { last: i32, step: usize },
     /// The first half of the remaining arguments.
     Half,
-    /// The group starts with its key count.
+    /// The first argument is the number of keys that follow.
     Counted,
-    /// The group starts with its key count, and each key is followed by a value.
+    /// The first argument is the number of keys, and each key is followed by a value.
     CountedPairs,
     /// For [`Begin::Unknown`]: the function returns the position of the only key.
     By(fn(Command<'_>) -> Option<usize>),
@@ -76,8 +77,8 @@ impl Keys {
         Some(needed)
     }
 
-    /// Whether the group starts with a key count that is zero, invalid, or larger than the number
-    /// of remaining arguments.
+    /// Whether this key specification's arguments start with a key count that is zero, invalid, or
+    /// larger than the number of remaining arguments.
     pub(crate) fn has_invalid_count(&self, command: Command<'_>) -> bool {
         let (Begin::At(position), Find::Counted) = (self.begin, self.find) else { return false };
         let mut words = command.words_after(position);
@@ -111,12 +112,13 @@ impl Keys {
     }
 }
 
-/// See [`Find::Range`].
+/// Returns a key specification for a fixed range of arguments, starting at position `first`. See
+/// [`Find::Range`].
 pub(crate) const fn keys(first: usize, last: i32, step: usize, access: &'static str) -> Keys {
     Keys::new(Begin::At(first), Find::Range { last, step }, access)
 }
 
-/// The argument at this position is a key.
+/// Returns a key specification for a single key at argument `position`.
 pub(crate) const fn key(position: usize, access: &'static str) -> Keys {
     keys(position, 0, 1, access)
 }

@@ -22,7 +22,7 @@ use crate::keyspace::{
     ExpiresAt, Kind, Publication, Record, SUBSCRIBERS, Topic, with_default_encoding,
 };
 
-/// Maximum number of steps for the events of one log entry.
+/// The work budget, in steps, for one log entry's keyspace events.
 const STEPS_MAX: usize = 1 << 25;
 /// Maximum memory per command for messages without subscribers. Once half of it is used, further
 /// messages are stored without their payloads.
@@ -120,7 +120,7 @@ impl fmt::Display for EventFlags {
 pub(super) struct Events {
     /// A cached copy of the [`FLAGS_KEY`] record, so that writes need no lookup.
     pub(super) flags: EventFlags,
-    /// The steps used so far by this log entry's events.
+    /// The budget steps used so far by this log entry's keyspace events.
     pub(super) entry_steps: usize,
     /// The memory used so far by this command's events.
     pub(super) command_bytes: usize,
@@ -140,7 +140,8 @@ impl Store {
         self.events.flags = flags;
     }
 
-    /// Call this after loading the records of a snapshot.
+    /// Restores the cached keyspace notification flags from their record. Call this after loading a
+    /// snapshot's records.
     pub(super) fn load_event_flags(&mut self) {
         let saved = self.keyspace.find(SUBSCRIBERS, FLAGS_KEY).and_then(|it| it.string().ok());
         let bits = saved.and_then(|parts| parts.value.try_into().ok());

@@ -32,8 +32,8 @@ impl Store {
         }
     }
 
-    /// Call this before a write, and pass the result to [`Store::remove_expired_after_write`].
-    /// Returns `None` if no key has expired.
+    /// Returns the store's statistics, or `None` if no key has expired. Call this before a write,
+    /// and pass the result to [`Store::remove_expired_after_write`].
     pub(crate) fn stats_if_expired(&self) -> Option<StoreStats> {
         self.has_expired_keys().then(|| self.stats())
     }

@@ -20,9 +20,10 @@ const STRING_BYTES_MAX: usize = 512 << 20;
 /// limit applies to all replies of a transaction combined, because a short transaction can read a
 /// long value many times.
 const REPLY_BYTES_MAX: usize = 64 << 20;
-/// Every write gets at least this many steps, regardless of what earlier requests in its entry did.
+/// Every write gets a work budget of at least this many steps, regardless of what earlier requests
+/// in its log entry did.
 pub(crate) const ORDINARY_STEPS: usize = 1 << 16;
-/// A request that uses this many steps delays other clients by about 0.1 s.
+/// A request that uses this many budget steps delays other clients by about 0.1 s.
 pub(crate) const BRIEF_STEPS: usize = 1 << 22;
 
 /// The limits for the requests in one entry. For `data_bytes_max` and `value_bytes_max`, 0 means no
@@ -36,15 +37,15 @@ pub struct Limits {
     /// huge value from many short commands, and every later write to that value would delay all
     /// clients.
     pub value_bytes_max: u64,
-    /// Maximum number of steps for one request.
+    /// The work budget for one request, in steps.
     pub steps_max: u64,
     /// The memory that a request may use while it runs, even if the data has reached its limit.
     pub working_bytes: u64,
 }
 
 impl Store {
-    /// Sets the limits for subsequent commands. They are not part of the state, because each entry
-    /// carries its own.
+    /// Sets the resource limits for subsequent commands. They are not part of the state, because
+    /// each entry carries its own.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
@@ -103,7 +104,7 @@ impl Store {
     }
 
     /// Returns a copy of the store for a background thread. Once `cancel` is set, requests on the
-    /// copy abort as if they had run out of steps.
+    /// copy abort as if they had exhausted their work budget.
     pub fn cancellable_copy(&self, cancel: &lua::Cancel) -> Store {
         Store { cancel: Some(cancel.clone()), ..self.clone() }
     }
@@ -120,17 +121,17 @@ impl Store {
             .cancelled_by(self.cancel.clone())
     }
 
-    /// Returns the step limit for a write. Each request that runs out of steps divides the limit
-    /// for later requests in the same entry by eight, so many non-terminating scripts take little
-    /// longer than one. A request that stays within its limit does not affect the others.
+    /// Returns a write's work budget, in steps. Each request that exhausts its budget divides the
+    /// limit for later requests in the same entry by eight, so many non-terminating scripts take
+    /// little longer than one. A request that stays within its limit does not affect the others.
     pub(crate) fn steps_for_write(&self) -> usize {
         let exhausted_count = rule!(EndlessRequestsShareSteps, self.exhausted_count);
         let share = self.steps_max() / 8_usize.saturating_pow(exhausted_count);
         share.max(ORDINARY_STEPS).min(self.steps_max())
     }
 
-    /// Returns the step budget of a write that has had no dry run; a write that exceeds it is
-    /// postponed. Earlier postponed requests in the same entry shrink the budget, as in
+    /// Returns the work budget, in steps, for a write that has had no dry run. A write that exceeds
+    /// it is postponed. Earlier postponed requests in the same entry shrink the budget, as in
     /// [`Store::steps_for_write`]. Each request byte adds one step, so that a long `MSET` is not
     /// postponed.
     pub(crate) fn steps_before_postponing(&self, request_bytes: usize) -> usize {
@@ -158,7 +159,7 @@ impl Store {
         outcome
     }
 
-    /// The memory of the data, excluding cached script sources, which have their own allowance
+    /// The data's memory usage, excluding cached script sources, which have their own allowance
     /// above the data limit.
     pub(crate) fn bytes_without_scripts(&self) -> usize {
         self.memory_bytes() - self.keyspace.database(SCRIPTS).memory_bytes()

@@ -20,7 +20,8 @@ use crate::resp::{Command, CommandBuf};
 /// then, the sending node or client is probably gone.
 const RETENTION_MS: u64 = 60_000;
 
-/// The header of a part, which locates its bytes within the write.
+/// The header of one part of a long write (a write split across several log entries). It gives the
+/// part's offset within the write.
 #[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
 pub struct Part {
     /// A random number shared by all parts of one write.
@@ -39,7 +40,7 @@ pub enum PartOutcome {
     Lost,
 }
 
-/// The unfinished write of each node.
+/// Each node's unfinished long write.
 #[derive(Clone, Default)]
 pub(super) struct LongWrites(BTreeMap<u32, LongWrite>);
 
@@ -47,7 +48,7 @@ pub(super) struct LongWrites(BTreeMap<u32, LongWrite>);
 struct LongWrite {
     /// The next expected part.
     next: Part,
-    /// The log time of the latest part.
+    /// The log time at which the latest part arrived.
     time_ms: u64,
     pieces: Vec<Arc<[u8]>>,
     /// The sum of the hashes of `pieces`.
@@ -75,7 +76,8 @@ impl Part {
 }
 
 impl Store {
-    /// Applies a [`Part::command`] from `node`.
+    /// Buffers one part of a long write, sent by `node` as a [`Part::command`]. Returns the
+    /// complete write once its last part has arrived.
     pub(crate) fn add_part(&mut self, node: u32, command: Command<'_>) -> PartOutcome {
         let earlier = self.long_writes.0.remove(&node);
         let mut words = command.words_after(1);
@@ -137,7 +139,7 @@ impl LongWrites {
         self.0.retain(|_, write| time_ms.saturating_sub(write.time_ms) < RETENTION_MS);
     }
 
-    /// Returns 0 if no write is unfinished.
+    /// Hashes the unfinished long writes, for the state hash. Returns 0 if there are none.
     pub(super) fn state_hash(&self) -> u128 {
         let mut hash = 0;
         for (node, write) in &self.0 {
@@ -149,7 +151,7 @@ impl LongWrites {
         hash
     }
 
-    /// Returns the keys and values for a snapshot.
+    /// Returns the unfinished long writes as key-value pairs for a snapshot.
     pub(super) fn save(&self) -> impl Iterator<Item = (Vec<u8>, &[u8])> {
         self.0.iter().flat_map(|(node, write)| {
             let key = serialize_numbers((node, write.next, write.time_ms));

@@ -18,7 +18,7 @@ pub struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    /// The current permissions of the request's user.
+    /// The requesting user's current permissions.
     pub(crate) fn permissions(self) -> &'a Permissions {
         self.store.users.permissions(self.execution.request.user_id)
     }
@@ -37,19 +37,20 @@ impl<'a> View<'a> {
         self.store.behind_ms
     }
 
-    /// Charges `steps` to the request. Call this, with one step per element, before doing work that
-    /// scales with the data or with a numeric argument. A read that runs out of steps is restarted
-    /// on a background thread.
+    /// Charges `steps` units of work to the request's budget. Call this, with one step per element,
+    /// before doing work that scales with the data or with a numeric argument. A read that exhausts
+    /// its budget is restarted on a background thread.
     pub(crate) fn spend(self, steps: usize) -> Outcome {
         self.execution.spend(steps)
     }
 
-    /// Use this to charge for memory that scales with the data or with a numeric argument.
+    /// Returns the request's budget. Use it to charge for memory that scales with the data or with
+    /// a numeric argument.
     pub(crate) fn budget(self) -> &'a Budget {
         self.execution.budget()
     }
 
-    /// Like `collect`, but charges for the memory, plus one step per item.
+    /// Like `collect`, but charges for the memory, plus one budget step per item.
     pub(crate) fn gather<T: Counted>(self, items: impl IntoIterator<Item = T>) -> Outcome<Vec<T>> {
         let mut list = Vec::new();
         for item in items {
@@ -72,7 +73,7 @@ impl<'a> View<'a> {
         !record.has_expired(self.store.time_ms, self.behind_ms())
     }
 
-    /// Returns the record of a key, or `None` if the key does not exist or has expired by log time.
+    /// Returns a key's record, or `None` if the key does not exist or has expired by log time.
     /// Returns [`Stop::PastDeadline`] if the key has expired by the leader's clock but not yet by
     /// log time.
     pub(crate) fn find(self, key: &[u8]) -> Outcome<Option<&'a Record>> {
@@ -118,8 +119,8 @@ impl<'a> View<'a> {
         Ok((!self.has_passed(field.expires)?).then_some(field))
     }
 
-    /// Returns the unexpired fields of a hash, or [`Stop::PastDeadline`] if any field has expired
-    /// by the leader's clock but not yet by log time.
+    /// Returns a hash's unexpired fields, or [`Stop::PastDeadline`] if any field has expired by the
+    /// leader's clock but not yet by log time.
     pub(crate) fn unexpired(self, hash: Collection<'a>) -> Outcome<Unexpired<'a>> {
         if !hash.has_deadlines() {
             return Ok(hash.into());

@@ -29,16 +29,16 @@ const SHARE_SESSIONS: usize = 32;
 /// long.
 const IDLE_MS_MIN: u64 = 60_000;
 
-/// The limits that determine where a chunk ends. All nodes must end it at the same command, so
-/// changing them requires a new store version.
+/// The limits that determine where a gateway's chunk of commands ends. All nodes must end it at the
+/// same command, so changing them requires a new store version.
 #[derive(Debug)]
 pub struct ChunkLimits {
-    /// A chunk ends after the command that brings its total reply size or write steps up to these
-    /// limits.
+    /// A chunk ends after the command that brings its total reply size, or its total write work (in
+    /// budget steps), up to these limits.
     pub reply_bytes_max: usize,
     pub write_steps_max: usize,
     /// A chunk ends before a read whose reply would exceed `read_bytes_max`, or that would take the
-    /// chunk's total read steps over `read_steps_max`.
+    /// chunk's total read work over `read_steps_max`.
     pub read_bytes_max: usize,
     pub read_steps_max: usize,
 }
@@ -58,7 +58,7 @@ pub const CHUNK_LIMITS: ChunkLimits = ChunkLimits {
 )]
 pub struct TooManySessions;
 
-/// The final outcome of a chunk.
+/// The final outcome of a gateway's chunk of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settled {
     Executed,
@@ -74,7 +74,7 @@ struct Session {
     /// The highest chunk number that was executed, or that was settled as never to be executed.
     last_number: u64,
     was_executed: bool,
-    /// The log time of the last use.
+    /// The log time at which the session was last used.
     used_ms: u64,
     /// The user ID that used the session last. Snapshots store it once per group of sessions, as
     /// the group's key.
@@ -131,7 +131,8 @@ impl Store {
         oldest.filter(|position| self.time_ms.saturating_sub(used_ms(position)) >= IDLE_MS_MIN)
     }
 
-    /// Whether the commands of this chunk may be executed now.
+    /// Whether a gateway's chunk of commands may be executed now: its session must exist, and its
+    /// sequence number must be higher than any used so far.
     pub fn accepts_chunk(&self, id: ChunkId) -> bool {
         match self.session(id.session) {
             Some(session) => required!(OnlyHigherNumberIsExecuted, id.number > session.last_number),
@@ -139,7 +140,8 @@ impl Store {
         }
     }
 
-    /// Call this after executing commands from an [accepted](Store::accepts_chunk) chunk.
+    /// Marks a chunk's sequence number as used. Call this after executing commands from an
+    /// [accepted](Store::accepts_chunk) chunk.
     pub fn note_executed_chunk(&mut self, id: ChunkId, user_id: UserId) {
         assert!(
             self.accepts_chunk(id),
@@ -148,8 +150,8 @@ impl Store {
         self.use_number(id, true, user_id);
     }
 
-    /// Returns the final outcome of a chunk. If the chunk has not been executed, invalidates its
-    /// number so that it never will be. Idempotent.
+    /// Returns the final outcome of a gateway's chunk of commands. If the chunk has not been
+    /// executed, invalidates its sequence number so that it never will be. Idempotent.
     pub fn settle_chunk(&mut self, id: ChunkId) -> Settled {
         let Some(&session) = self.session(id.session).filter(|it| it.last_number <= id.number)
         else {
@@ -200,7 +202,7 @@ impl Store {
     }
 }
 
-/// Returns the shard index of a session. The hash is seeded with a secret, so that a client cannot
+/// Returns a session's shard index. The hash is seeded with a secret, so that a client cannot
 /// deliberately fill one shard.
 fn shard_of(secret: Secret, id: SessionId) -> usize {
     (xxh3_64_with_seed(&id.0.to_le_bytes(), secret.0) % SHARD_COUNT as u64) as usize
@@ -239,12 +241,12 @@ impl Sessions {
         self.hash ^= self.shard_mut(index).remove(position).hash();
     }
 
-    /// Returns 0 if there are no sessions.
+    /// Returns the sessions' contribution to the state hash, or 0 if there are none.
     pub(super) fn state_hash(&self) -> u128 {
         rule!(SnapshotContainsSessions, self.hash)
     }
 
-    /// Returns the keys and values for a snapshot. A key is a user ID, or empty for
+    /// Returns the sessions as key-value pairs for a snapshot. A key is a user ID, or empty for
     /// [`UserId::OPEN`].
     pub(super) fn save(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let used = self.shards.iter().filter(|it| rule!(SnapshotContainsSessions, !it.is_empty()));

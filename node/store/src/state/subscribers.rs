@@ -22,7 +22,7 @@ use crate::resp::glob;
 /// A pattern that needs more comparisons than this is treated as not matching the channel, so that
 /// one subscriber cannot make every publish fail.
 const MATCH_STEPS_MAX: usize = 1 << 14;
-/// The command is charged one step per this many pattern-matching comparisons.
+/// The command is charged one budget step per this many pattern-matching comparisons.
 const COMPARISONS_PER_STEP: usize = 32;
 
 pub(crate) fn leases(store: &Store) -> impl Iterator<Item = &Record> {

@@ -97,7 +97,7 @@ impl UsersRequest {
 }
 
 impl Users {
-    /// The number of changes so far.
+    /// The number of changes made to the users so far.
     pub fn revision(&self) -> u32 {
         self.revision
     }

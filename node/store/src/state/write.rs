@@ -70,7 +70,7 @@ impl<'a> Db<'a> {
         Ok(self.execution.budget().change(CHANGE_BYTES + key.len() + value_bytes)?)
     }
 
-    /// Returns false if the key did not exist.
+    /// Deletes a key. Returns false if it did not exist.
     pub(crate) fn delete(&mut self, key: &[u8]) -> Outcome<bool> {
         self.store.remove_if_expired(self.number(), key);
         let existed = self.store.keyspace.remove(self.number(), key);
@@ -95,7 +95,7 @@ impl<'a> Db<'a> {
         Ok(())
     }
 
-    /// Copies the value and the deadline of `source` to `key`. A long value is shared rather than
+    /// Copies `source`'s value and deadline to `key`. A long value is shared rather than
     /// duplicated. As in Redis, the key counts as new even if it already existed.
     pub(crate) fn put_copy(&mut self, key: &[u8], source: &Record) -> Outcome {
         // Charge for the entire value, because the next change to either key copies it.
@@ -118,7 +118,7 @@ impl<'a> Db<'a> {
     /// Overwrites part of an existing key's string value. If `offset` is past the end, the gap is
     /// padded with zeros.
     pub(crate) fn write_at(&mut self, key: &[u8], offset: usize, value: &[u8]) -> Outcome {
-        /// The cost of rehashing one block for the state hash.
+        /// The cost, in budget steps, of rehashing one block for the state hash.
         const HASH_STEPS: usize = 32;
         let old_length = self.string(key)?.map_or(0, |old| old.value.len());
         self.execution.spend(HASH_STEPS)?;
@@ -127,7 +127,7 @@ impl<'a> Db<'a> {
         Ok(())
     }
 
-    /// Modifies the elements of a collection. Creates the key when the first element is added, and
+    /// Modifies a collection's elements. Creates the key when the first element is added, and
     /// deletes it when the last one is removed. `WATCH` is triggered and `event` is published only
     /// if an element was set or removed.
     pub(crate) fn edit<T>(
@@ -218,7 +218,8 @@ impl<'a> Db<'a> {
         Ok(())
     }
 
-    /// Sets the deadline of an existing key, or deletes the key if the deadline has already passed.
+    /// Sets an existing key's expiration deadline, or deletes the key if the deadline has already
+    /// passed.
     pub(crate) fn set_expires(&mut self, key: &[u8], expires: ExpiresAt) -> Outcome {
         self.charge(key, 0)?;
         if self.store.has_expired(expires) {

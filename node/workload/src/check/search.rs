@@ -29,7 +29,7 @@ pub(super) struct Bound {
     pub(super) deadline: Instant,
 }
 
-/// The index of a key in `Search::keys`, and an action on this key.
+/// A key's index in `Search::keys`, and an action on that key.
 type Step = (usize, Action);
 
 /// An operation with a known outcome.
@@ -227,7 +227,7 @@ impl<'a> Search<'a> {
 }
 
 /// Applies an operation and returns the new values of all keys. Returns `None` if a command would
-/// fail, or if its response would differ from the one the client received.
+/// fail, or if its response would differ from the recorded response.
 fn apply(values: &[Value], steps: &[Step], responses: Option<&[&Response]>) -> Option<Vec<Value>> {
     let mut values = values.to_vec();
     for (index, (key, action)) in steps.iter().enumerate() {
@@ -255,9 +255,9 @@ fn indeterminate_groups(
     mut unknown: Vec<&Operation>,
 ) -> Vec<Indeterminate> {
     unknown.sort_by_key(|operation| operation.invoked_ns);
-    // All values that a client read or compared with `SET … IFEQ`.
+    // All values that a client read, or compared against with `SET … IFEQ`.
     let mut observed: HashSet<&Bytes> = HashSet::new();
-    // The keys that an INCR or APPEND changes.
+    // Keys modified by `INCR` or `APPEND`.
     let mut counted: HashSet<&Bytes> = HashSet::new();
     for operation in all {
         if let Outcome::Ok(response) = &operation.outcome {

@@ -139,7 +139,7 @@ impl Record {
         Actor { is_last: true, ..Actor::new(vec![steps], 0, LONG_STAY_MS) }
     }
 
-    /// Returns the commands that read all queues. Pass their replies to
+    /// Returns the Redis commands that read all queues. Pass their replies to
     /// [`Record::record_remaining`].
     pub fn reads(&self) -> Vec<Command> {
         let mut commands = Vec::new();
@@ -257,7 +257,7 @@ impl Actor {
         !self.asked.is_empty()
     }
 
-    /// Whether a request was rejected or got no reply.
+    /// Whether any of this actor's requests was rejected or got no reply.
     pub fn has_failed(&self) -> bool {
         self.has_failed
     }
@@ -299,7 +299,8 @@ impl Actor {
         }
     }
 
-    /// Returns the next pipeline. On `None`, the caller should close the connection.
+    /// Records and returns the actor's next pipeline of commands. On `None`, the caller should
+    /// close the connection.
     pub fn send(&mut self, record: &mut Record, node: usize, now_ns: u64) -> Option<Vec<Command>> {
         if self.has_failed || (record.is_ending && !self.is_last) {
             return None;
@@ -355,7 +356,8 @@ impl<T> Attempt<T> {
 }
 
 impl Record {
-    /// Records a request, and returns its command.
+    /// Records the start of a request. Returns a handle for matching its reply, and the Redis
+    /// command text.
     fn begin(&mut self, step: Step, node: usize, now_ns: u64) -> (Pending, String) {
         match step {
             Step::Push { round, queue } | Step::Transaction { round, queue } => {
@@ -447,7 +449,7 @@ impl Record {
         Some(())
     }
 
-    /// Records a confirmation or a message for a subscriber.
+    /// Records a subscription confirmation or a Pub/Sub message for a subscriber.
     fn record_pubsub_reply(&mut self, index: usize, now_ns: u64, items: &[Reply]) -> Option<()> {
         let subscriber = &mut self.subscribers[index];
         match (text(items.first()?)?, items) {
@@ -487,7 +489,7 @@ fn pop_text(round: usize, queues: &[Queue], timeout_ms: u64) -> String {
     }
 }
 
-/// Extracts the queue and the element from the reply to a pop.
+/// Extracts the queue and element from a pop's reply.
 fn taken(round: usize, queues: &[Queue], reply: &Reply) -> Option<(Queue, Element)> {
     let (key, value) = match queues[0] {
         Queue::Source => return Some((Queue::Source, element(round, reply)?)),

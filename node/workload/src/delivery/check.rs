@@ -27,8 +27,8 @@ pub enum Finding {
 use Finding::{Overdue, Violation};
 
 impl Record {
-    /// Checks the record. Call [`Record::record_remaining`] first. Each finding starts with the
-    /// violated guarantee, followed by a colon.
+    /// Checks the recorded history of pushes, pops and messages. Call [`Record::record_remaining`]
+    /// first. Each finding starts with the violated guarantee, followed by a colon.
     pub fn check(&self) -> Result<(), Finding> {
         if let Some(strange) = &self.impossible_reply {
             return Err(Violation(format!("impossible reply: {strange}")));
@@ -104,7 +104,8 @@ impl Record {
         Ok(())
     }
 
-    /// Returns the messages that subscriber `one` received on the channels of `other`.
+    /// Returns the messages that subscriber `one` received on channels that `other` also subscribes
+    /// to.
     fn shared(&self, one: usize, other: usize) -> Vec<Message> {
         let channels = self.subscribers[other].subscription.channels;
         let messages = self.subscribers[one].messages.iter().copied();

@@ -50,7 +50,7 @@ impl Record {
         record
     }
 
-    /// Returns how often each effect occurred, including effects with a count of 0.
+    /// Returns how often each tracked scenario ([`Effect`]) occurred, including zero counts.
     pub fn effects(&self) -> BTreeMap<Effect, u64> {
         let mut counts = BTreeMap::from(Effect::ALL.map(|effect| (effect, 0)));
         for round in &self.rounds {

@@ -52,8 +52,8 @@ impl Actors {
         self.shared.record().clone()
     }
 
-    /// Ends the run and checks it. Call this after the last fault. `timeout` limits the wait for a
-    /// missing reply or message.
+    /// Stops the workload and checks its history. Call this after the last fault. `timeout` limits
+    /// the wait for a missing reply or message.
     pub async fn finish(self, timeout: Duration) -> (Verdict, Record) {
         let shared = &self.shared;
         shared.record().end();
@@ -185,8 +185,8 @@ impl Shared {
             (Instant::now() + timeout, Client::new(self.direct().clone(), 0));
         let mut previous = None;
         loop {
-            // Copy the record before reading the queues, so that the reads reflect every operation
-            // that the copy lists as complete.
+            // Copy the history before reading the queues, so that the reads reflect every operation
+            // that is complete in the copy.
             let mut record = self.record().clone();
             let is_late = Instant::now() >= deadline;
             if let Some(replies) = read_queues(&mut client, &record).await {

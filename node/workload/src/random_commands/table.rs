@@ -125,8 +125,8 @@ pub(super) const ROWS: &[Row] = &[
     script("EVAL $script 2 @set @list $number", EXCEED_MEMORY).fails("OOM"),
     script("INCR v:undone; DEL @hash; EVAL $script 2 @set @list $number", EXCEED_MEMORY)
         .fails("EXECABORT"),
-    // `SRANDMEMBER` exceeds the step limit. Its steps are charged up front, so it fails
-    // immediately.
+    // `SRANDMEMBER` exceeds the limit on steps (units of work). Its whole cost is charged up front,
+    // so it fails immediately.
     write("INCR v:undone; SADD v:set:0 $member; SRANDMEMBER v:set:0 -9999999999999; DEL @list")
         .fails("EXECABORT"),
     script("EVAL_RO $script 0", "return assert(not redis.call('GET', 'v:undone'))").read(),

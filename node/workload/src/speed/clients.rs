@@ -107,12 +107,12 @@ impl Server {
         })
     }
 
-    /// Returns the `SET` and `GET` key with this number.
+    /// Returns the name of key `number` in the `SET` and `GET` workloads.
     pub fn key(&self, number: u32) -> String {
         format!("{}{number:012}", self.key_prefix)
     }
 
-    /// Opens and authenticates the connection for the client with this number.
+    /// Opens and authenticates the connection for client `number`.
     pub async fn connect(&self, number: usize) -> Result<Connection> {
         let Target { nodes, credentials, timeout, .. } = &self.target;
         let address = &nodes[number % nodes.len()];
@@ -186,8 +186,8 @@ async fn run_shared(
     }
 }
 
-/// Sends the `count` requests in `out`. Waits for their replies, and for the replicas. Returns the last
-/// reply, or the first error.
+/// Sends the `count` requests in `out`. Waits for their replies and, if `wait` is set, for
+/// replication. Returns the last reply, or the first error.
 pub async fn exchange(
     connection: &mut Connection,
     out: &mut BytesMut,

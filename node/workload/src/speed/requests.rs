@@ -72,7 +72,7 @@ pub(super) struct Requests {
     /// The workload's secondary write: `LTRIM` for lists, or the release script for locks. Other
     /// workloads have none.
     second: Template,
-    /// The number of the lock that the client holds.
+    /// The number of the lock currently held by this client.
     held: Option<u32>,
 }
 
@@ -110,7 +110,7 @@ impl Requests {
         }
     }
 
-    /// Only valid for a [`Write::Set`] workload.
+    /// Appends a `SET` for key `number`. Only valid for a [`Write::Set`] workload.
     pub(super) fn append_set(&self, out: &mut BytesMut, number: u32) {
         self.write.append(out, &[number]);
     }

@@ -1,4 +1,4 @@
-//! Schedules the requests of a measurement and counts the replies.
+//! Schedules a measurement's requests and counts the replies.
 //!
 //! In an open loop, latency is measured from a request's scheduled time, not from when a client is
 //! free to send it. Otherwise, only a few requests would reflect a server stall (*coordinated
@@ -133,8 +133,8 @@ impl Stopwatch {
         }
     }
 
-    /// Whether a closed loop must keep running because it has not measured any request yet.
-    /// Otherwise, a server that stalls during a short measurement would be reported with zero
+    /// Whether a closed-loop measurement must keep running because it has not measured any request
+    /// yet. Otherwise, a server that stalls during a short measurement would be reported with zero
     /// throughput and zero latency.
     fn needs_first_sample(&self) -> bool {
         self.arrivals.is_none() && self.measured.borrow().latencies.count() == 0

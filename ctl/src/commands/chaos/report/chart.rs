@@ -86,7 +86,7 @@ impl Report {
         periods
     }
 
-    /// Draws the lane of one node: when it was the leader, and the faults that affected it.
+    /// Draws one node's timeline, which shows when it was the leader and which faults affected it.
     fn lane(&self, node: usize) -> Markup {
         let led = self.periods_as_leader(node);
         let name = &self.nodes[node];

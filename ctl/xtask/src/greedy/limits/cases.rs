@@ -13,7 +13,7 @@ pub struct LimitScenario {
     pub nodes: Nodes,
     forms: &'static [Form],
     routes: &'static [Route],
-    /// Length of the list that another client reads in the meantime.
+    /// Length of the list that the unrelated client reads while the script runs.
     item_count: usize,
 }
 
@@ -123,7 +123,7 @@ impl LimitScenario {
 }
 
 impl Case<'_> {
-    /// The first three columns of the table.
+    /// Returns this case's first three table columns: the limit, the request form and the route.
     pub fn titles(&self) -> [&'static str; 3] {
         let form = match self.form {
             Form::Eval => "EVAL",
@@ -143,7 +143,7 @@ impl Case<'_> {
         self.titles().join(" ")
     }
 
-    /// Whether the name contains each of these words.
+    /// Whether this case's name contains every word in `words`.
     pub fn matches(&self, words: &str) -> bool {
         let name = self.name();
         words.split_whitespace().all(|wanted| name.split(' ').any(|word| word == wanted))

@@ -97,7 +97,7 @@ async fn read_and_count(address: SocketAddr, has_ended: &AtomicBool) -> Result<M
     Ok(measured)
 }
 
-/// Retries a command until it gets a reply, and records the wait.
+/// Retries a Redis command until it gets a reply, and updates `measured.longest_wait`.
 async fn call_with_retries(
     client: &mut Client,
     words: &[&[u8]],
@@ -166,7 +166,8 @@ async fn exceed_between_neighbors(case: &Case<'_>, servers: &Servers) -> Result<
     Ok((was_shared || !measured.failures.is_empty()).then_some(measured))
 }
 
-/// Pauses the gateway while the clients send, so that it reads their commands in one iteration.
+/// Suspends the gateway process while the clients send, so that it reads all their commands in one
+/// event-loop iteration.
 async fn send_together(
     [before, greedy, after]: &mut [Connection; 3],
     request: Vec<Command>,

@@ -27,8 +27,8 @@ impl Client {
             }
             return;
         }
-        // Restore the client's state on a new connection only after the outcome of the in-flight
-        // chunk is known, because an `EXEC` in the chunk changes that state.
+        // Restore the client's state on a new connection only after the in-flight chunk's outcome
+        // is known, because an `EXEC` in the chunk changes that state.
         if !upstream.has_state {
             upstream.restore(&self.state, &mut shared.sockets);
         }
@@ -110,8 +110,8 @@ impl Client {
         }
     }
 
-    /// Sends the next `count` commands as a chunk. If no session is free, asks the node to open one
-    /// instead.
+    /// Sends the next `count` commands as a chunk (a numbered group). If no deduplication session
+    /// is free, asks the node to open one instead.
     fn send_chunk(&mut self, form: Form, count: usize, shared: &mut Shared) {
         assert!(
             self.chunk.is_none(),

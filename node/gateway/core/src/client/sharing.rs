@@ -15,8 +15,8 @@ use crate::sockets::Socket;
 /// other clients.
 const SHARING_COOLDOWN_US: u64 = 10_000_000;
 
-/// Where a client's oldest pending command is in the process of being batched on a shared upstream
-/// connection.
+/// The batching state of a client's oldest pending command, with respect to shared upstream
+/// connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Sharing {
     /// The command has not been offered for batching.
@@ -59,7 +59,8 @@ impl Client {
         self.sharing = Sharing::Offered(key, offer);
     }
 
-    /// Whether the oldest command is waiting for a shared connection or is in flight on one.
+    /// Whether the client's oldest pending command is waiting for a shared upstream connection or
+    /// is in flight on one.
     pub(super) fn is_sharing(&self) -> bool {
         matches!(self.sharing, Sharing::Offered(..) | Sharing::InBatch(_))
     }
@@ -85,8 +86,8 @@ impl Client {
         }
     }
 
-    /// Call this when the offered commands are sent. For writes, `chunk` is the shared chunk and
-    /// `indexes` are their positions in it.
+    /// Records that the client's offered commands were sent on the shared connection `upstream`.
+    /// For writes, `chunk` identifies the batch and `indexes` are the commands' positions in it.
     pub(crate) fn join_batch(
         &mut self,
         upstream: Socket,
@@ -119,9 +120,9 @@ impl Client {
         }
     }
 
-    /// Call this when a node ended a shared chunk just before this client's oldest command. If that
-    /// command is a read, the client is barred from shared connections for a while, because a
-    /// repeated long read would end every chunk early.
+    /// Call this when a node stopped executing a shared batch (chunk) just before this client's
+    /// oldest command. If that command is a read, the client is barred from shared connections for
+    /// a while, because repeating a slow read would cut every batch short.
     pub(crate) fn note_chunk_ended_early(&mut self, shared: &Shared) {
         let is_read =
             |command| shared.nodes.is_shareable(command) && shared.nodes.is_repeatable(command);
@@ -131,8 +132,8 @@ impl Client {
     }
 
     /// Stops waiting for a reply on the shared connection `upstream`. If the client's write may
-    /// have been executed, its chunk is retained, so that the outcome is determined before any
-    /// retry.
+    /// have been executed, the client keeps its record of the in-flight chunk, so that the outcome
+    /// is determined before any retry.
     pub(crate) fn leave_batch(&mut self, upstream: Socket, may_be_executed: bool) {
         if self.is_in_batch_on(upstream) {
             self.sharing = Sharing::Returned;
@@ -140,8 +141,8 @@ impl Client {
         }
     }
 
-    /// Whether the client is fetching the outcome of a shared chunk, and the next reply to arrive
-    /// belongs to another client's command.
+    /// Whether the client is fetching a shared chunk's outcome, and the next reply belongs to
+    /// another client's command.
     pub(crate) fn skips_next_reply(&self) -> bool {
         self.chunk.as_ref().is_some_and(SentChunk::skips_next_reply)
     }

@@ -96,7 +96,7 @@ impl<'a> Query<'a> {
         Ok((query, set))
     }
 
-    /// The number of values in the reply for each member, in addition to its name.
+    /// The number of values that the reply includes for each member besides its name.
     pub(super) fn detail_count(&self) -> usize {
         [self.with_distance, self.with_score, self.with_position].map(usize::from).iter().sum()
     }

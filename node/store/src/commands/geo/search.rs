@@ -7,7 +7,7 @@ use super::text::{write_distance, write_position};
 use crate::commands::prelude::*;
 use crate::commands::scores::{member, new_set};
 
-/// Steps charged for computing one member's distance and sorting it.
+/// Budget steps charged for computing one member's distance and sorting it.
 const STEPS_PER_MEMBER: usize = 16;
 
 struct Found<'a> {

@@ -14,7 +14,7 @@ pub(super) fn parse_position([longitude, latitude]: [&[u8]; 2]) -> Outcome<Posit
     Ok(position)
 }
 
-/// Parses `M | KM | FT | MI` and returns the length of the unit in meters.
+/// Parses `M | KM | FT | MI` and returns the unit's length in meters.
 pub(super) fn parse_unit(args: &mut Args<'_>) -> Outcome<f64> {
     match args.keyword().as_deref() {
         Some(b"m") => Ok(1.0),

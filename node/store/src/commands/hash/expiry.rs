@@ -67,7 +67,7 @@ fn hash_key<'a>(args: &mut Args<'a>, db: &mut Db<'_>) -> Outcome<&'a [u8]> {
     Ok(key)
 }
 
-/// Parses `FIELDS count field [field …]` and charges the steps for looking up each field.
+/// Parses `FIELDS count field [field …]` and charges the step budget for looking up each field.
 fn field_names<'a>(
     mut args: Args<'a>,
     view: View<'_>,
@@ -130,7 +130,7 @@ impl Action {
         }
     }
 
-    /// `old` is the field's current expiration time.
+    /// Applies this action to the hash field `name`. `old` is the field's current expiration time.
     fn apply(self, hash: &mut Editor<'_>, name: &[u8], old: ExpiresAt) -> Result<(), Limit> {
         match self {
             Action::Keep => Ok(()),
@@ -267,7 +267,7 @@ fn get_and_change(
     })
 }
 
-/// The options of `HSETEX`.
+/// The `HSETEX` options.
 #[derive(Default)]
 struct SetOptions {
     /// True for `FXX`: all fields must exist. False for `FNX`: no field may exist.

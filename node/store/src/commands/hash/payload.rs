@@ -7,7 +7,7 @@ use crate::commands::rdb::listpack::Items;
 use crate::commands::rdb::{Reader, Writer, bad_format, require};
 use crate::keyspace::{Editor, Field, Unexpired};
 
-/// The RDB encodings of such a hash.
+/// The RDB encodings of a hash with field expiration.
 #[derive(Clone, Copy)]
 pub(in crate::commands) enum Layout {
     /// The earliest expiration time (u64) and the field count, then a TTL, name and value for each

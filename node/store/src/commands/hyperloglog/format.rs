@@ -78,7 +78,7 @@ impl<'a> Stored<'a> {
         })
     }
 
-    /// Raises each of the `registers` to its rank in this string.
+    /// Merges this HyperLogLog into `registers`, keeping the higher rank for each register.
     pub(super) fn merge_into(self, registers: &mut Registers) -> Outcome {
         if !self.is_dense() {
             return merge_sparse(self.body, registers);
@@ -159,7 +159,8 @@ fn raise_sparse(body: &[u8], seen: Observation) -> Outcome<RegisterUpdate> {
     })
 }
 
-/// Returns `None` if the rank is too high for the sparse encoding.
+/// Appends a run of `length` registers with the same rank. Returns `None` if the rank is too high
+/// for the sparse encoding.
 fn put_run(value: &mut Vec<u8>, rank: u8, length: usize) -> Option<()> {
     let [n_high, n_low] = (length as u16 - 1).to_be_bytes();
     match (rank, length) {
@@ -175,7 +176,7 @@ fn put_run(value: &mut Vec<u8>, rank: u8, length: usize) -> Option<()> {
     Some(())
 }
 
-/// Returns the rank and the length of the next run.
+/// Consumes the next run of a sparse body and returns its rank and length.
 fn take_run(body: &mut &[u8]) -> Option<(u8, usize)> {
     let first = *body.split_off_first()?;
     let (rank, n) = match first {
@@ -205,7 +206,8 @@ pub(super) fn dense(registers: &Registers) -> Vec<u8> {
     value
 }
 
-/// Returns `None` if the string would be too long, or if a rank is too high for this encoding.
+/// Encodes the registers in the sparse format. Returns `None` if the string would be too long or a
+/// rank is too high for that format.
 pub(super) fn sparse(registers: &Registers) -> Option<Vec<u8>> {
     let mut value = header(SPARSE);
     for run in registers.ranks().chunk_by(|a, b| a == b) {

@@ -55,7 +55,7 @@ impl Registers {
         &self.0
     }
 
-    /// Returns whether the register was lower than `rank`.
+    /// Raises the register at `index` to at least `rank`. Returns true if it changed.
     pub(super) fn raise(&mut self, index: usize, rank: u8) -> bool {
         let old = self.0[index];
         self.0[index] = old.max(rank);

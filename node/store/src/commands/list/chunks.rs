@@ -58,7 +58,7 @@ impl<'a> Items<'a> {
         self.len + count <= u8::MAX.into() && self.bytes.len() + bytes <= CHUNK_BYTES_MAX
     }
 
-    /// Counts the items equal to `wanted` and charges the steps for the search.
+    /// Counts the items equal to `wanted` and charges the search to the step budget.
     fn count_equal(&self, wanted: &[u8], execution: &Execution<'_>) -> Outcome<usize> {
         const ITEMS_PER_STEP: usize = 4;
         let compared_bytes = self.bytes.len().min(self.len * wanted.len());
@@ -85,7 +85,7 @@ fn encoded_len(item: &[u8]) -> usize {
     item.len() + if item.len() < LONG.into() { 1 } else { 1 + size_of::<u32>() }
 }
 
-/// The value of a list chunk that has not been written to the list yet.
+/// An encoded list chunk (a run of consecutive items) that has not been written to the list yet.
 struct NewChunk(Vec<u8>);
 
 impl NewChunk {
@@ -132,7 +132,8 @@ fn parse([name, value]: Element<'_>) -> (Label, Items<'_>) {
     (Label::of(name), Items::of(value))
 }
 
-/// Iterates over the chunks starting from one end, skipping the first `skipped`.
+/// Iterates over the list's chunks (runs of items) starting from one end, skipping the first
+/// `skipped`.
 fn chunks_from(
     chunks: Collection<'_>,
     end: End,
@@ -144,7 +145,7 @@ fn chunks_from(
     std::iter::from_fn(next).map(|[_, value]| Items::of(value))
 }
 
-/// Returns the chunk that is `distance` chunks away from one end.
+/// Returns the list chunk (run of items) that is `distance` chunks away from one end.
 fn chunk_at(chunks: Collection<'_>, end: End, distance: usize) -> Option<(Label, Items<'_>)> {
     let rank = if end == End::Left { distance } else { chunks.len().checked_sub(distance + 1)? };
     chunks.at(rank).map(parse)
@@ -222,7 +223,7 @@ impl<'a> List<'a> {
     }
 }
 
-/// Pushes the items onto one end, in order. Writes each chunk only once.
+/// Pushes the items onto one end, in order. Writes each list chunk (run of items) only once.
 pub(in crate::commands) fn push(
     editor: &mut Editor<'_>,
     end: End,
@@ -359,9 +360,9 @@ fn without(items: Items<'_>, wanted: &[u8], numbers: Range<usize>) -> NewChunk {
     kept
 }
 
-/// Merges `items`, the remainder of the chunk that is `distance` chunks from `end`, into the
-/// neighboring chunk closer to `end`. This avoids nearly empty chunks. Returns false if the items
-/// do not fit.
+/// Merges `items`, the remainder of the list chunk (run of items) that is `distance` chunks from
+/// `end`, into the neighboring chunk closer to `end`. This avoids nearly empty chunks. Returns
+/// false if the items do not fit.
 fn merge_into_neighbor(
     editor: &mut Editor<'_>,
     end: End,

@@ -50,8 +50,8 @@ fn label_at(chunks: Collection<'_>, rank: usize) -> Label {
     Label::of(chunks.at(rank).expect("the list has a chunk with this rank")[0])
 }
 
-/// Returns the label for a new chunk at position `rank`, relabeling other chunks if necessary. The
-/// list must not be empty.
+/// Returns the label (sort key) for a new list chunk at position `rank`, relabeling other chunks if
+/// necessary. The list must not be empty.
 pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> {
     let (chunks, len) = (editor.view(), editor.view().len());
     if rank == 0 {
@@ -84,8 +84,9 @@ pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> 
     }
 }
 
-/// Relabels the chunks at positions `ranks` without ever changing their order. It first lowers
-/// labels, going from left to right, and then raises labels, going from right to left.
+/// Assigns new labels (sort keys) to the list chunks at positions `ranks` without ever changing
+/// their order. It first lowers labels, going from left to right, and then raises labels, going
+/// from right to left.
 fn relabel(editor: &mut Editor<'_>, ranks: Range<usize>, new: impl Fn(usize) -> Label) -> Outcome {
     for rank in ranks.clone() {
         if new(rank) < label_at(editor.view(), rank) {

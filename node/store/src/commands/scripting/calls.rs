@@ -1,5 +1,5 @@
-//! Executes the commands that a script issues with `redis.call`, and charges them to the budget of
-//! the script's request.
+//! Executes the commands that a script issues with `redis.call`, and charges them to the calling
+//! request's budget.
 
 use crate::budget::Limit;
 use crate::commands::{self, acl, execute, info};
@@ -11,11 +11,13 @@ use crate::state::{Execution, Outcome, Stop, Store, View, error};
 /// One step of a request's work budget takes about as long as this many Lua interpreter steps.
 pub(super) const LUA_STEPS_PER_STEP: usize = 4;
 const CALL_STEPS: usize = 16;
-/// Steps charged per argument, because each one can trigger a search through a packed collection.
+/// Budget steps charged per argument, because each one can trigger a search through a packed
+/// collection.
 const ARGUMENT_STEPS: usize = 6;
-/// The cost of a write without keys, such as `FLUSHALL`, which modifies whole databases.
+/// The budget steps charged for a write without keys, such as `FLUSHALL`, which modifies whole
+/// databases.
 const DATABASE_STEPS: usize = 10_000;
-/// The cost of `INFO`, which samples expiration times in all databases.
+/// The budget steps charged for `INFO`, which samples expiration times in all databases.
 const INFO_STEPS: usize = 4_000;
 /// One budget step is charged per this many bytes of a command or its reply.
 const BYTES_PER_STEP: usize = 32;
@@ -67,8 +69,8 @@ impl<'a> Calls<'a> {
         self.failure
     }
 
-    /// A command from a newer store version is treated as unknown, just as on a node running an
-    /// older release.
+    /// Looks up a Redis command. A command from a newer store version is treated as unknown, just
+    /// as on a node running an older release.
     fn find(&self, command: Command<'_>) -> Option<&'static Spec> {
         commands::find(command).ok().filter(|spec| spec.since <= self.target.store().version())
     }
@@ -126,7 +128,8 @@ impl<'a> Calls<'a> {
         ))
     }
 
-    /// Returns the result of `work` and its cost in Lua steps. An error aborts the script.
+    /// Returns the result of `work` and its cost in Lua interpreter steps. An error aborts the
+    /// script.
     fn metered<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Outcome<T>,
@@ -162,8 +165,8 @@ impl<'a> Calls<'a> {
             self.target.store().check_length(word.len())?;
         }
         let mut reply = std::mem::take(&mut self.reply);
-        // Steps for the reply are charged only after it is written, so cap its size at what the
-        // remaining budget can cover.
+        // The reply is charged to the step budget only after it is written, so cap its size at what
+        // the remaining budget can cover.
         let paid_bytes_max = (budget.steps_left() + 1).saturating_mul(BYTES_PER_STEP);
         reply.restart(protocol, budget.bytes_left().min(paid_bytes_max));
         let mut command = std::mem::take(&mut self.command);

@@ -12,7 +12,7 @@ use crate::keyspace::{FUNCTIONS, Form, LIBRARIES};
 use crate::resp::{Command, CommandBuf};
 use crate::state::Store;
 
-/// The fixed cost of writing or removing one record, excluding its bytes.
+/// The fixed number of budget steps for writing or removing one record, excluding its bytes.
 const RECORD_STEPS: usize = 64;
 const BYTES_PER_STEP: usize = 2;
 
@@ -73,7 +73,7 @@ pub(super) fn library<'a>(store: &'a Store, name: &[u8]) -> Option<Library<'a>> 
     Library::of(store.keyspace.find(LIBRARIES, name)?)
 }
 
-/// The lookup is case-insensitive.
+/// Looks up a library function by name, case-insensitively.
 pub(super) fn function<'a>(store: &'a Store, name: &[u8]) -> Option<Function<'a>> {
     let mut words = words(store.keyspace.find(FUNCTIONS, &name.to_ascii_lowercase())?)?;
     let [library, name, flags] = words.words().ok()?;
@@ -93,7 +93,8 @@ pub(super) fn all(view: View<'_>) -> Outcome<Vec<Library<'_>>> {
     Ok(libraries)
 }
 
-/// The caller must ensure that no library with this name exists.
+/// Stores a library and its functions. The caller must ensure that no library with this name
+/// exists.
 pub(super) fn insert(db: &mut Db<'_>, library: &NewLibrary<'_>) -> Outcome {
     let mut keys = Vec::new();
     for lua::Function { name, description, flags } in &library.functions {
@@ -115,8 +116,8 @@ pub(super) fn insert(db: &mut Db<'_>, library: &NewLibrary<'_>) -> Outcome {
 
 fn put(db: &mut Db<'_>, database: u8, key: &[u8], words: &CommandBuf) -> Outcome {
     let value = words.as_command().encoded();
-    // Limit the length of function and library names, because cheap commands read them without
-    // being charged for their length.
+    // Limit the length of function and library names, because cheap commands read them at a fixed
+    // cost.
     const NAME_BYTES_MAX: usize = 64 << 10;
     if key.len() > NAME_BYTES_MAX {
         return Err(Limit::Script.into());

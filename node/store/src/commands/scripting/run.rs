@@ -1,4 +1,4 @@
-//! Runs a script, a function or a library body within the step budget of its command.
+//! Runs a script, a function or a library body within the calling command's step budget.
 
 use smallvec::SmallVec;
 
@@ -11,7 +11,7 @@ use crate::state::{Execution, Store};
 /// The script or function that a command calls.
 pub(super) struct Callee<'a> {
     pub(super) code: &'a lua::Script,
-    /// The SHA-1 of a script, or the name of a function.
+    /// The script's SHA-1 or the function's name.
     pub(super) name: &'a [u8],
     /// `None` for a script that declares no flags. Only `no-writes` has an effect.
     pub(super) flags: Option<lua::Flags>,

@@ -86,7 +86,7 @@ impl<'a> Input<'a> {
         Ok(Input { set, weight: 1.0 })
     }
 
-    /// Returns the weighted score of the element with this value. Infinity times zero gives NaN.
+    /// Returns an element's weighted score, given its stored value. Infinity times zero gives NaN.
     fn weighted(self, value: &[u8]) -> f64 {
         if self.set.kind() == Kind::Set { self.weight } else { self.weight * score(value) }
     }

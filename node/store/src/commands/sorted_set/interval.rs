@@ -86,7 +86,7 @@ fn name_cut(text: &[u8], side: Side) -> Outcome<Cut<'_>> {
 }
 
 impl Cut<'_> {
-    /// Returns the number of members before the cut.
+    /// Returns the number of members before this range bound.
     fn rank(self, set: Collection<'_>) -> usize {
         match self {
             Cut::Start => 0,

@@ -22,7 +22,7 @@ struct Query<'a> {
     interval: Interval<'a>,
     is_reverse: bool,
     with_scores: bool,
-    /// The arguments of `LIMIT`. A negative offset selects nothing, and a negative count means no
+    /// The `LIMIT` arguments. A negative offset selects nothing, and a negative count means no
     /// limit.
     offset: i64,
     count: i64,

@@ -97,7 +97,7 @@ impl<'a> Block<'a> {
         self.bytes.first().map_or(0, |len| (*len).into())
     }
 
-    /// Splits the block into the encoded shared names and the encoded entries.
+    /// Splits the block into the encoded shared field names and the encoded entries.
     fn parts(self) -> (&'a [u8], &'a [u8]) {
         let mut rest = self.bytes.get(1..).unwrap_or_default();
         (take_string(&mut rest).unwrap_or_default(), rest)
@@ -155,7 +155,7 @@ impl<'a> Block<'a> {
 }
 
 impl BlockBuf {
-    /// Creates an empty block whose base and shared names are taken from this first entry.
+    /// Creates an empty block whose base ID and shared field names are taken from this first entry.
     pub(super) fn new(id: Id, fields: Command<'_>) -> BlockBuf {
         let mut names = Vec::new();
         for name in fields.words().step_by(2) {

@@ -36,7 +36,7 @@ enum Attempt {
 }
 
 impl Claim<'_> {
-    /// Parses the options of `XCLAIM`.
+    /// Parses the `XCLAIM` options.
     fn read_options(&mut self, mut args: Args<'_>, clock: Clock) -> Outcome {
         let now_ms = clock.wall_now_ms();
         while let Some(word) = args.peek() {

@@ -39,8 +39,9 @@ impl<'a> Deletion<'a> {
         Ok(Deletion { policy: policy.unwrap_or_default(), ids: ids.ok_or_else(syntax_error)? })
     }
 
-    /// Writes a reply for each ID and returns the number of deleted entries. With a `group`, an ID
-    /// counts as found if it is pending in that group, even if its entry no longer exists.
+    /// Writes a reply for each ID and returns the number of deleted entries. With a consumer
+    /// `group`, an ID counts as found if it is pending in that group, even if its entry no longer
+    /// exists.
     fn apply(
         self,
         editor: &mut StreamEditor<'_, '_>,
@@ -114,7 +115,8 @@ pub(super) fn xackdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
     delete_with_policy(&mut db.open()?, key, Some(name), args, reply)
 }
 
-/// As in Redis, a wrong key type is reported before any other error.
+/// Implements `XDELEX` and `XACKDEL`. As in Redis, a wrong key type is reported before any other
+/// error.
 fn delete_with_policy(
     db: &mut Db<'_>,
     key: &[u8],

@@ -87,7 +87,8 @@ impl<'a> StreamEditor<'a, '_> {
         self.encode(&Section::Header.name(), header)
     }
 
-    /// Stores the block, or removes it if it is empty. The caller must update [`Header::len`].
+    /// Stores a block of stream entries, or removes it if it is empty. The caller must update
+    /// [`Header::len`].
     pub(super) fn set_block(&mut self, block: &BlockBuf) -> Outcome {
         let block = block.as_block();
         if block.len() == 0 {
@@ -96,7 +97,7 @@ impl<'a> StreamEditor<'a, '_> {
         self.set(&Section::Entries.name().and_id(block.base), block.bytes)
     }
 
-    /// The caller must update [`Header::len`].
+    /// Removes the block of entries with this base ID. The caller must update [`Header::len`].
     pub(super) fn remove_block(&mut self, base: Id) -> Outcome {
         self.remove(&Section::Entries.name().and_id(base))?;
         Ok(())
@@ -133,7 +134,8 @@ impl<'a> StreamEditor<'a, '_> {
         Ok(removed)
     }
 
-    /// Allocates an internal ID for a group or consumer. IDs are never reused within a stream.
+    /// Allocates an internal ID for a consumer group or consumer. IDs are never reused within a
+    /// stream.
     pub(super) fn allocate_id(&mut self) -> Outcome<u64> {
         let mut header = self.view().header()?;
         header.last_number = header.last_number.wrapping_add(1);
@@ -145,7 +147,7 @@ impl<'a> StreamEditor<'a, '_> {
         self.encode(&Section::Groups.name().and(name), group)
     }
 
-    /// Removes a group along with its consumers and pending entries.
+    /// Removes a consumer group along with its consumers and pending entries.
     pub(super) fn remove_group(&mut self, name: &[u8], group: Group) -> Outcome {
         let consumers = self.view().named::<Consumer>(&group.consumers())?;
         self.execution.budget().hold(consumers.iter().map(|(name, _)| name.len()).sum())?;
@@ -217,7 +219,8 @@ impl<'a> StreamEditor<'a, '_> {
         self.encode(&group.pending().and_id(id), pending)
     }
 
-    /// Returns false if the entry was not pending.
+    /// Removes an entry from the consumer group's pending entries list. Returns false if it was not
+    /// pending.
     pub(super) fn remove_pending(&mut self, group: Group, id: Id) -> Outcome<bool> {
         let Some(pending) = self.view().pending(group, id)? else { return Ok(false) };
         self.remove_from_indexes(group, id, pending)?;

@@ -5,7 +5,7 @@ use super::id::Id;
 use super::layout::{Group, Stream};
 use crate::commands::prelude::*;
 
-/// The options of `CREATE` and `SETID`.
+/// The `XGROUP CREATE` and `XGROUP SETID` options.
 #[derive(Default)]
 struct Options {
     makes_stream: bool,
@@ -38,7 +38,7 @@ pub(super) fn subcommand_error(command: &str, subcommand: &str) -> Stop {
     ))
 }
 
-/// Looks up a group, failing with the `NOGROUP` message that `XGROUP` and `XINFO` use.
+/// Looks up a consumer group, failing with the `NOGROUP` message that `XGROUP` and `XINFO` use.
 pub(super) fn group_of_key(stream: Stream<'_>, key: &[u8], name: &[u8]) -> Outcome<Group> {
     stream.group(name)?.ok_or_else(|| {
         let (name, key) = (for_display(name), for_display(key));
@@ -46,8 +46,8 @@ pub(super) fn group_of_key(stream: Stream<'_>, key: &[u8], name: &[u8]) -> Outco
     })
 }
 
-/// Looks up a group, failing with the `NOGROUP` message that consumer commands use, followed by
-/// `suffix`.
+/// Looks up a consumer group, failing with the `NOGROUP` message that consumer commands use,
+/// followed by `suffix`.
 pub(super) fn key_and_group(
     stream: Stream<'_>,
     key: &[u8],

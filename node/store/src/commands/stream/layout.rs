@@ -30,7 +30,7 @@ use super::id::Id;
 use crate::commands::prelude::*;
 use crate::state::Execution;
 
-/// The cost of finding a block and reading the IDs in it.
+/// The budget steps charged for finding a block of entries and reading its IDs.
 pub(super) const BLOCK_STEPS: usize = 16;
 /// The value that Redis reports for an unknown [`Group::entries_read`], and for the active time of
 /// a consumer that was never active ([`NEVER`]).
@@ -138,7 +138,7 @@ impl Section {
         Name(SmallVec::from_slice(&[self as u8]))
     }
 
-    /// Returns the prefix of the names that belong to one group or consumer.
+    /// Returns the element name prefix for one consumer group or consumer.
     pub(super) fn of(self, number: u64) -> Name {
         self.name().and(&number.to_be_bytes())
     }
@@ -169,7 +169,7 @@ impl Group {
         Section::PendingOfGroup.of(self.number)
     }
 
-    /// Returns the name prefix of the pending entries that were delivered at this time.
+    /// Returns the element name prefix for the pending entries delivered at this time.
     pub(super) fn delivered_at(self, time_ms: i64) -> Name {
         // Flip the sign bit so that the bytes sort in the same order as the times.
         Section::PendingByTime.of(self.number).and(&(time_ms ^ i64::MIN).to_be_bytes())
@@ -245,7 +245,7 @@ impl<'a> Stream<'a> {
         self.elements.range(start..self.rank_after_block_of(Id::MAX)).map(Block::of)
     }
 
-    /// Returns the number of elements up to and including the last block whose base is at most
+    /// Returns the number of elements up to and including the last block whose base ID is at most
     /// `id`.
     fn rank_after_block_of(self, id: Id) -> usize {
         self.elements.rank_after(Section::Entries.name().and_id(id).bytes())
@@ -259,8 +259,8 @@ impl<'a> Stream<'a> {
         Ok(element.filter(is_block).map(Block::of))
     }
 
-    /// Returns the entries in this ID range. The caller must charge steps for each entry that it
-    /// consumes.
+    /// Returns the entries in this ID range. The caller must charge the step budget for each entry
+    /// that it consumes.
     pub(super) fn entries(
         self,
         ids: RangeInclusive<Id>,
@@ -341,8 +341,8 @@ impl<'a> Stream<'a> {
         start..end.max(start)
     }
 
-    /// Returns the entry ID at the end of the name of each element in `ranks`. Charges nothing to
-    /// the step budget.
+    /// Returns the entry ID that ends each element name in `ranks`. Charges nothing to the step
+    /// budget.
     pub(super) fn ids(self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = Id> + use<'a> {
         self.elements.range(ranks).map(|[name, _]| Id::at_end_of(name))
     }
@@ -354,7 +354,7 @@ impl<'a> Stream<'a> {
         Ok(self.ids(ranks).take(count).collect())
     }
 
-    /// Returns all groups, or all consumers of a group, sorted by name.
+    /// Returns all consumer groups, or all of one group's consumers, sorted by name.
     pub(super) fn named<T: BorshDeserialize + Counted>(
         self,
         prefix: &Name,
@@ -374,7 +374,7 @@ impl<'a> Stream<'a> {
         Ok(Counters { header: self.header()?, first_id: first.map_or(Id::ZERO, |entry| entry.id) })
     }
 
-    /// Writes an entry's ID and fields. The fields of a deleted entry are null.
+    /// Writes an entry's ID and fields. A deleted entry's fields are null.
     pub(super) fn write_entry(self, id: Id, reply: &mut ReplyWriter) -> Outcome {
         reply.array(2);
         self.write_fields(id, self.entry(id)?, reply)
@@ -445,7 +445,8 @@ impl Counters {
         Some(removed.wrapping_add((id == self.first_id).into()))
     }
 
-    /// Advances a group's read position to `id`, which must be the next entry in the stream.
+    /// Advances a consumer group's read position to `id`, which must be the next entry in the
+    /// stream.
     pub(super) fn advance(&self, group: &mut Group, id: Id) {
         let may_skip = group.last_id < self.first_id || self.has_gap_from(group.last_id);
         let entries_read = match group.entries_read {
@@ -456,7 +457,7 @@ impl Counters {
         group.entries_read = entries_read.filter(|count| *count != UNKNOWN);
     }
 
-    /// Returns the number of entries that the group has not yet read, if known.
+    /// Returns the number of entries that the consumer group has not yet read, if known.
     pub(super) fn lag(&self, group: Group) -> Option<i64> {
         let Header { len, entries_added: added, .. } = self.header;
         if len == 0 || (group.last_id < self.first_id && !self.has_gap_from(self.first_id)) {

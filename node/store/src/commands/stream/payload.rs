@@ -226,7 +226,8 @@ impl Builder<'_, '_> {
         self.edit(|editor| editor.set_block(&block))
     }
 
-    /// Without shared `names`, each value in `items` is preceded by its name.
+    /// Reads an entry's field-value pairs. Without shared field `names`, each value in `items` is
+    /// preceded by its name.
     fn read_fields<'i>(
         &self,
         pair_count: i64,
@@ -247,7 +248,8 @@ impl Builder<'_, '_> {
         Ok(fields)
     }
 
-    /// Each pending entry of the group must belong to exactly one consumer.
+    /// Restores one consumer group from the payload. Each of its pending entries must belong to
+    /// exactly one consumer.
     fn add_group(&mut self, input: &mut Reader<'_>) -> Outcome {
         let (name, last_id) = (input.string()?, read_id(input)?);
         let entries_read = if self.release >= Release::Redis7 {

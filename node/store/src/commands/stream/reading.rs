@@ -302,7 +302,7 @@ fn write_delivery(
     Ok(())
 }
 
-/// Advances the group past these new entries and marks them as pending.
+/// Advances the consumer group past these new entries and marks them as pending.
 fn record_delivery(
     editor: &mut StreamEditor<'_, '_>,
     request: &StreamRead<'_>,

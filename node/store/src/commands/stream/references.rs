@@ -42,12 +42,12 @@ impl Groups {
         Ok(Groups(groups))
     }
 
-    /// Returns the ID up to which all groups have read.
+    /// Returns the ID up to which all consumer groups have read.
     pub(super) fn min_delivered_id(&self) -> Id {
         self.0.iter().map(|group| group.last_id).min().unwrap_or(Id::MAX)
     }
 
-    /// Returns true if any group has not yet read or acknowledged this ID.
+    /// Returns true if any consumer group has not yet read or acknowledged this ID.
     pub(super) fn still_need(&self, stream: Stream<'_>, id: Id) -> Outcome<bool> {
         for &group in &self.0 {
             if id > group.last_id || stream.pending(group, id)?.is_some() {
@@ -57,7 +57,7 @@ impl Groups {
         Ok(false)
     }
 
-    /// Filters the sorted IDs down to those that are not pending in any group.
+    /// Filters the sorted IDs down to those that are not pending in any consumer group.
     pub(super) fn without_pending(&self, stream: Stream<'_>, mut ids: Vec<Id>) -> Outcome<Vec<Id>> {
         for &group in &self.0 {
             if ids.is_empty() {
@@ -69,7 +69,7 @@ impl Groups {
         Ok(ids)
     }
 
-    /// Removes all references to these sorted IDs.
+    /// Removes these sorted IDs from every consumer group's pending entries list.
     pub(super) fn remove_pending(&self, editor: &mut StreamEditor<'_, '_>, ids: &[Id]) -> Outcome {
         for &group in &self.0 {
             for id in pending_among(editor.view(), group, ids)? {

@@ -23,8 +23,8 @@ enum Threshold {
 }
 
 impl Threshold {
-    /// Returns how many entries at the start of the stream's first block the threshold requires
-    /// removing.
+    /// Returns how many leading entries of the stream's first block must be removed to meet the
+    /// threshold.
     fn surplus(self, first: Block<'_>, stream_len: usize) -> usize {
         match self {
             Threshold::MaxLen(len) => stream_len.saturating_sub(len).min(first.len()),
@@ -103,7 +103,7 @@ impl Trim {
         }
     }
 
-    /// Returns the number of removed entries.
+    /// Trims the stream and returns the number of entries removed.
     pub(super) fn apply(&self, editor: &mut StreamEditor<'_, '_>) -> Outcome<usize> {
         let Some(threshold) = self.threshold else { return Ok(0) };
         let old = editor.view().header()?;
@@ -157,8 +157,8 @@ impl Trim {
         Ok(removed)
     }
 
-    /// Removes the oldest entries that all groups have read and acknowledged, and returns their
-    /// count. Advances [`Header::checked_id`] in `header`.
+    /// Removes the oldest entries that all consumer groups have read and acknowledged, and returns
+    /// their count. Advances [`Header::checked_id`] in `header`.
     fn remove_acknowledged(
         &self,
         editor: &mut StreamEditor<'_, '_>,

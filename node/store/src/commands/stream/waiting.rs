@@ -12,7 +12,7 @@ const CONSUMERS_MAX: usize = 64;
 /// is a replicated write.
 const SEEN_INTERVAL_MS: i64 = 5_000;
 
-/// How many equivalent blocked reads one stream can currently serve, or when it will be able to.
+/// How many equivalent blocked reads a stream can serve now, or when it can next serve one.
 pub(in crate::commands) enum Availability {
     /// At most this many requests can be served. May be 0.
     Now(usize),
@@ -84,8 +84,8 @@ pub(in crate::commands) fn without_block(command: Command<'_>) -> CommandBuf {
     CommandBuf::of(words)
 }
 
-/// Returns the `XREAD` with each `$` replaced by the last ID of its stream, or `None` if the
-/// command would fail.
+/// Returns the `XREAD` with each `$` replaced by its stream's last ID, or `None` if the command
+/// would fail.
 pub(in crate::commands) fn pinned(
     view: View<'_>,
     command: Command<'_>,
